@@ -88,7 +88,7 @@ def test_jaas_text():
 def test_properties_file():
     text = "tickTime=2000\nssl.keyStore.password = hu\\\n  sh\r\n# old.password hush\nurl=http://a:hush@b\n"
     shown = redact_properties(text)
-    assert shown == "tickTime=2000\nssl.keyStore.password ***\r\n# old.password ***\nurl=http://***@b\n"
+    assert shown == "tickTime=2000\nssl.keyStore.password = ***\r\n# old.password ***\nurl=http://***@b\n"
 
 
 def test_trees():

@@ -19,7 +19,7 @@ _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]{0,30}://"
 _URL: Final = re.compile(_SCHEME + r"\S+")
 _QUERY_VALUE: Final = re.compile(r"(^|&)([^&=]*=)?[^&]+")
 _JAAS_OPTION: Final = re.compile(r"""(?<![\w.-])([\w.-]+)(\s*=\s*)("(?:\\.|[^"\\])*"?|'(?:\\.|[^'\\])*'?|[^\s;]+)""")
-_PROPERTY: Final = re.compile(r"(?m)^([ \t#!]*([^\s=:]+)[ \t]*[=: \t])((?:.*\\\r?\n)*[^\r\n]*)")
+_PROPERTY: Final = re.compile(r"(?m)^([ \t#!]*([^\s=:]+)(?:[ \t]*[=:]|[ \t])[ \t]*)((?:.*\\\r?\n)*[^\r\n]*)")
 
 
 def is_secret(name: str) -> bool:

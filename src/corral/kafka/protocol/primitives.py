@@ -7,6 +7,7 @@ and 0 for null. The other ones have a fixed-size length, and -1 for null.
 from __future__ import annotations
 
 import struct
+import sys
 from typing import Final
 
 NO_UUID: Final = bytes(16)
@@ -20,17 +21,25 @@ class ProtocolError(Exception):
     """Bytes from a peer are not what Kafka's protocol allows."""
 
 
+class LimitError(ProtocolError):
+    """A message exceeds one of the limits in :mod:`corral.kafka.protocol.limits`. The text names the limit."""
+
+
 class Reader:
     """Reads values one after the other from ``data``, which is bytes or a memoryview.
 
-    Every method raises :class:`ProtocolError` if the data ends too early.
+    Every method raises :class:`ProtocolError` if the data ends too early, and :class:`LimitError` after more than
+    ``elements_max`` array elements and tagged fields.
     """
 
-    __slots__ = ("data", "position")
+    __slots__ = ("data", "elements", "elements_max", "position")
 
-    def __init__(self, data: bytes | memoryview, position: int = 0) -> None:
+    def __init__(self, data: bytes | memoryview, position: int = 0, elements_max: int = sys.maxsize) -> None:
         self.data = data
         self.position = position
+        self.elements = 0
+        """Array elements and tagged fields that the counts read so far announce."""
+        self.elements_max = elements_max
 
     @property
     def remaining(self) -> int:
@@ -115,16 +124,28 @@ class Reader:
     def read_compact_count(self) -> int:
         return self._check_count(self.read_varint() - 1)
 
+    def read_tag_count(self) -> int:
+        """The number of tagged fields at the end of a structure."""
+        count = self.read_varint()
+        return count and self._check_count(count)
+
     def _check_count(self, count: int) -> int:
         # Every element takes at least one byte, so a larger count is wrong, and must not reserve any memory.
         if count > self.remaining:
             raise ProtocolError(f"an array of {count} elements exceeds the {self.remaining} bytes that are left")
+        if count > 0:
+            self.elements += count
+            if self.elements > self.elements_max:
+                raise LimitError(
+                    f"The request has more than {self.elements_max} array elements and tagged fields, which is the "
+                    "limit for one request. Send several smaller requests."
+                )
         return count
 
 
 def skip_tags(reader: Reader) -> None:
     """Skip the tagged fields of a structure."""
-    for _ in range(reader.read_varint()):
+    for _ in range(reader.read_tag_count()):
         reader.read_varint()
         reader.take(reader.read_varint())
 

@@ -65,6 +65,8 @@ class LogManager:
         self._filesystem = self._machine.filesystem
         self._complaints = Complaints(self._machine.clock, log, logging.ERROR)
         self.directories = [LogDirectory(path, self._filesystem) for path in paths]
+        self.cordoned: frozenset[Path] = frozenset()
+        """Directories that get no new logs (``cordoned.log.dirs``, KIP-1066). The logs that they have stay."""
         self._config_of = config_of
         self._on_failure = on_failure
         self._context = LogContext(

@@ -51,7 +51,8 @@ def port_in(process: subprocess.Popen[str], pattern: str) -> int:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_without_a_file_both_services_run_until_a_signal(tmp_path: Path, number: signal.Signals) -> None:
     with broker(tmp_path, "--port", "0", "--zookeeper-port", "0") as process:
-        for pattern in (r"ready for Kafka clients on 127\.0\.0\.1:(\d+)\.", r"ZooKeeper clients .* 127\.0\.0\.1:(\d+)"):
+        for clients in ("Kafka", "ZooKeeper"):
+            pattern = rf"^Corral \S+ is ready for {clients} clients on 127\.0\.0\.1:(\d+)\. Try"
             socket.create_connection(("127.0.0.1", port_in(process, pattern))).close()
         process.send_signal(number)
         assert process.wait(PATIENCE_S) == 0

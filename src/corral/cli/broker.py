@@ -58,7 +58,8 @@ def announce(services: Services) -> None:
     click.echo(f"    {own_command()} topic consume{option} greetings")
     if services.coordination is not None:
         place = place_of("127.0.0.1", services.coordination.port)
-        click.echo(f"ZooKeeper clients are welcome on {place}. Try:")
+        # Scripts wait for this line, which `corral server` prints too.
+        click.echo(f"Corral {__version__} is ready for ZooKeeper clients on {place}. Try:")
         click.echo(f"    {own_command()} shell --server {place}")
 
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
+from corral.kafka.controller.acl_matching import entry_problem
 from corral.kafka.controller.acl_store import decode_entries, encode_change, encode_entries, znode_path
 from corral.kafka.controller.acls import (
     ANY,
@@ -98,6 +99,76 @@ RULES = {
 )
 def test_decisions(client: Client, operation: Operation, resource: tuple[ResourceType, str], is_allowed: bool) -> None:
     assert authorizer(RULES).allows(client, operation, *resource) is is_allowed
+
+
+@pytest.mark.parametrize(
+    ("acl_host", "client_host", "matches"),
+    [
+        ("127.0.0.0/8", "127.0.0.1", True),
+        ("10.0.0.0/24", "10.0.0.0", True),
+        ("10.0.0.0/24", "10.0.0.255", True),
+        ("10.0.0.0/24", "10.0.1.0", False),
+        ("10.0.0.77/24", "10.0.0.1", True),
+        ("10.0.0.1/32", "10.0.0.1", True),
+        ("0.0.0.0/0", "192.0.2.1", True),
+        ("0.0.0.0/0", "::1", False),
+        ("::/0", "10.0.0.1", False),
+        ("2001:db8::/32", "2001:db8:ffff::1", True),
+        ("2001:db8::/32", "2001:db9::1", False),
+        ("2001:0DB8:0:0:0:0:0:0001", "2001:db8::1", True),
+        ("fe80::/10", "fe80::1%eth0", True),
+        ("10.0.0.1", "::ffff:10.0.0.1", True),
+        ("10.0.0.0/8", "::ffff:10.0.0.1", True),
+        ("::ffff:a00:1", "10.0.0.1", True),
+        ("::ffff:10.0.0.0/104", "10.9.9.9", True),
+        ("::ffff:10.0.0.0/104", "11.0.0.0", False),
+    ],
+)
+def test_hosts_and_address_ranges(acl_host: str, client_host: str, matches: bool) -> None:
+    client, topic = Client(client_host=client_host), Pattern(TOPIC, "a")
+    allowing = authorizer({topic: (allow(WRITE, host=acl_host),)})
+    denying = authorizer({topic: (allow(WRITE), deny(WRITE, host=acl_host))})
+    assert entry_problem(allow(WRITE, host=acl_host)) is None
+    assert allowing.allows(client, WRITE, TOPIC, "a") is allowing.allows_somewhere(client, WRITE, TOPIC) is matches
+    assert denying.allows(client, WRITE, TOPIC, "a") is denying.allows_somewhere(client, WRITE, TOPIC) is not matches
+
+
+BAD_HOSTS = [
+    "",
+    "localhost",
+    "10.0.0.*",
+    "10.0.0.0/33",
+    "10.0.0.0/",
+    "10.0.0.0/255.0.0.0",
+    "::ffff:10.0.0.0/8",
+    "[::1]",
+]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        *({"host": host} for host in BAD_HOSTS),
+        *({"principal": name} for name in ("ann", "user:ann", "Group:a", "User:")),
+    ],
+    ids=str,
+)
+def test_stored_acl_that_cannot_be_evaluated_grants_nothing(fields: dict[str, str]) -> None:
+    topic = Pattern(TOPIC, "a")
+    assert entry_problem(allow(READ, **fields))
+    assert not authorizer({topic: (allow(READ, **fields),)}).allows(Client(), READ, TOPIC, "a")
+    denying = authorizer({topic: (allow(ALL), deny(READ, **fields))})
+    assert not denying.allows(Client(), READ, TOPIC, "a")
+    assert denying.allows(Client(), WRITE, TOPIC, "a")
+
+
+def test_nothing_is_allowed_until_the_acls_are_loaded() -> None:
+    table = AclTable(is_loaded=False)
+    decides = Authorizer(AuthorizerSettings(allow_everyone_if_no_acl_found=True), table)
+    assert not decides.allows(Client(), Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+    assert not decides.allows_somewhere(Client(), WRITE, TOPIC)
+    table.mark_loaded()
+    assert decides.allows(Client(), Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
 
 
 def test_decision_follows_a_change() -> None:

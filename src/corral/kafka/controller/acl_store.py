@@ -13,7 +13,10 @@ from contextlib import suppress
 from typing import Final
 
 from corral.client import BadVersionError, Change, ChangeKind, Client, NodeExistsError, NoNodeError, NotEmptyError
+from corral.kafka.controller.acl_matching import entry_problem
 from corral.kafka.controller.acls import (
+    EVERYBODY,
+    EVERYTHING,
     AclTable,
     Entry,
     Operation,
@@ -36,6 +39,9 @@ _ATTEMPTS_MAX: Final = 10
 _RESOURCE_TYPES: Final = {title(each): each for each in ResourceType}
 _OPERATIONS: Final = {title(each): each for each in Operation}
 _PERMISSIONS: Final = {title(each): each for each in Permission}
+
+_DENY_ALL: Final = Entry(EVERYBODY, EVERYTHING, Operation.ALL, Permission.DENY)
+"""Stands in for the ACLs of a damaged znode, because any of them may have been a DENY."""
 
 _TOPS: Final = {PatternType.LITERAL: "/kafka-acl", PatternType.PREFIXED: "/kafka-acl-extended/prefixed"}
 _CHANGES: Final = {PatternType.LITERAL: "/kafka-acl-changes", PatternType.PREFIXED: "/kafka-acl-extended-changes"}
@@ -99,21 +105,27 @@ class AclStore:
     def __init__(self, zookeeper: Client, clock: Clock) -> None:
         self._zookeeper = zookeeper
         self._clock = clock
-        self.table = AclTable()
+        self.table = AclTable(is_loaded=False)
         self._caches = {kind: zookeeper.cache(top) for kind, top in _TOPS.items()}
 
     async def start(self) -> None:
         """Read everything, and follow changes from then on.
 
-        Raises ZnodeDataError: without the entries of a damaged znode the rights would be others. ConnectionLoss.
+        Raises ZnodeDataError or NoAuthError if a znode is damaged or unreadable, because it may have a DENY.
+        Raises ConnectionLoss.
         """
         for top in (*_TOPS.values(), *_CHANGES.values()):
             await self._zookeeper.ensure(top)
         for kind, cache in self._caches.items():
+            # The cache skips znodes that this client may not read; a walk raises NoAuthError.
+            async for _ in self._zookeeper.walk(_TOPS[kind]):
+                pass
             await cache.start()
             for path, znode in cache.snapshot().items():
-                self._take(kind, path, znode.data)
+                if pattern := _pattern_of(kind, path):
+                    self._load(pattern, znode.data)
             cache.on_change(lambda change, kind=kind: self._follow(kind, change))  # type: ignore[misc]
+        self.table.mark_loaded()
 
     async def stop(self) -> None:
         """Stop following changes."""
@@ -183,20 +195,33 @@ class AclStore:
                     await self._zookeeper.delete(f"{top}/{name}")
 
     def _follow(self, kind: PatternType, change: Change) -> None:
-        if change.kind is ChangeKind.RESYNCHRONISED:
+        if change.kind is ChangeKind.RESYNCHRONISED or not (pattern := _pattern_of(kind, change.path)):
             return
         try:
-            self._take(kind, change.path, b"" if change.znode is None else change.znode.data)
+            self._load(pattern, b"" if change.znode is None else change.znode.data)
         except ZnodeDataError as error:
-            log.error("a change of access rights is ignored, those from before stay in force: %s", error)  # noqa: TRY400
+            self.table.replace(pattern, (_DENY_ALL,))
+            log.error("%s. Only super users can use its resources until you correct or delete the znode", error)  # noqa: TRY400
 
-    def _take(self, kind: PatternType, path: str, data: bytes) -> None:
-        """Use what a znode contains. Raises ZnodeDataError."""
-        resource_type, _, name = path.removeprefix(_TOPS[kind]).lstrip("/").partition("/")
-        if not name:
-            return
-        if resource_type not in _RESOURCE_TYPES:
-            log.warning("access rights in %s are ignored: there are no resources of type %s", path, resource_type)
-            return
-        pattern = Pattern(_RESOURCE_TYPES[resource_type], name, kind)
-        self.table.replace(pattern, decode_entries(path, data))
+    def _load(self, pattern: Pattern, data: bytes) -> None:
+        """Apply the ACLs in the znode of a pattern. Raises ZnodeDataError."""
+        entries = decode_entries(znode_path(pattern), data)
+        for entry in entries:
+            if problem := entry_problem(entry):
+                effect = "denies every" if entry.permission == Permission.DENY else "allows no"
+                log.warning(
+                    "an ACL in %s %s client that its other fields match, because %s. Replace it with `corral acl`",
+                    *(znode_path(pattern), effect, problem),
+                )
+        self.table.replace(pattern, entries)
+
+
+def _pattern_of(kind: PatternType, path: str) -> Pattern | None:
+    """The pattern whose ACLs a znode has; None for a znode above those."""
+    resource_type, _, name = path.removeprefix(_TOPS[kind]).lstrip("/").partition("/")
+    if not name:
+        return None
+    if resource_type not in _RESOURCE_TYPES:
+        log.warning("the ACLs in %s are ignored: there are no resources of type %s", path, resource_type)
+        return None
+    return Pattern(_RESOURCE_TYPES[resource_type], name, kind)

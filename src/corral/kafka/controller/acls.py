@@ -122,7 +122,11 @@ class Filter(NamedTuple):
 class AclTable:
     """The entries of a cluster by their patterns."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_loaded: bool = True) -> None:
+        self.is_loaded = is_loaded
+        """False until the table has all stored ACLs."""
+        self.version = 0
+        """Grows with every change."""
         self._entries: dict[Pattern, tuple[Entry, ...]] = {}
         self._listeners: list[Callable[[], object]] = []
         self._prefix_lengths: dict[ResourceType, set[int]] | None = None
@@ -136,6 +140,15 @@ class AclTable:
             self._entries[pattern] = entries
         else:
             del self._entries[pattern]
+        self._changed()
+
+    def mark_loaded(self) -> None:
+        """The table now has all stored ACLs."""
+        self.is_loaded = True
+        self._changed()
+
+    def _changed(self) -> None:
+        self.version += 1
         self._prefix_lengths = None
         for listener in self._listeners:
             listener()

@@ -1,18 +1,18 @@
 """Decides what a client may do, by the access rights of the cluster.
 
 As in Kafka: a denial is stronger than any right; without a right nothing is allowed; super users may do everything.
+Until the ACLs are loaded, only super users may do anything.
 """
 
 from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
-from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
+from corral.kafka.controller.acl_matching import applies_to
 from corral.kafka.controller.acls import (
     CLUSTER_NAME,
-    EVERYBODY,
     EVERYTHING,
     AclTable,
     Entry,
@@ -39,6 +39,8 @@ _REFUSED: Final = "Connection is Denied from host = %s on listener = %s: %s"
 
 _DECISIONS_MAX: Final = 100_000
 """The most decisions that are remembered. They take about 20 MB."""
+_REMEMBERED_NAME_MAX: Final = 255
+"""Clients choose the names, so decisions about longer ones could fill the memory."""
 
 _IMPLYING: Final = {
     Operation.DESCRIBE: (Operation.DESCRIBE, Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER),
@@ -171,7 +173,8 @@ class Authorizer:
             if len(self._decisions) >= _DECISIONS_MAX:
                 self._decisions.clear()
             decision = self._decide(subject.principal, subject.client_host, operation, resource_type, name)
-            self._decisions[key] = decision
+            if len(name) <= _REMEMBERED_NAME_MAX:
+                self._decisions[key] = decision
         return decision
 
     def demand(
@@ -204,11 +207,17 @@ class Authorizer:
         """All that a client may do with a resource, a bit for each operation."""
         return sum(1 << each for each in OPERATIONS[resource_type] if self.allows(subject, each, resource_type, name))
 
+    def topic_filter(self, subject: Subject) -> DescribableTopics:
+        """Tells which topics a client may describe, also after its request has ended."""
+        return DescribableTopics(self, subject.principal, subject.client_host, self._acls.version)
+
     def allows_somewhere(self, subject: Subject, operation: Operation, resource_type: ResourceType) -> bool:
         """Whether there can be a resource with which a client may do something."""
         principal, host = subject.principal, subject.client_host
         if principal in self._super_users:
             return True
+        if not self._acls.is_loaded:
+            return False
         allowed: list[Pattern] = []
         denied: list[Pattern] = []
         for pattern, entries in self._acls.items():
@@ -224,6 +233,8 @@ class Authorizer:
     def _decide(self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str) -> bool:
         if principal in self._super_users:
             return True
+        if not self._acls.is_loaded:
+            return False
         entries = self._acls.of(resource_type, name)
         if not entries:
             return self._is_open
@@ -232,14 +243,22 @@ class Authorizer:
         )
 
 
+class DescribableTopics(NamedTuple):
+    """The :data:`~corral.kafka.groups.ports.TopicFilter` of a client."""
+
+    authorizer: Authorizer
+    principal: str
+    client_host: str
+    acl_version: int
+    """Makes the filters from before and after a change of ACLs unequal."""
+
+    def __call__(self, topic: str) -> bool:
+        return self.authorizer.allows(self, Operation.DESCRIBE, ResourceType.TOPIC, topic)
+
+
 def _covers(pattern: Pattern, other: Pattern) -> bool:
     """Whether a pattern includes all resources of another one."""
     return pattern.includes(other.name) and pattern.pattern_type >= other.pattern_type
-
-
-def _java_text(host: str) -> str:
-    """An IPv6 address as Java writes it, and so as the rules for Apache's brokers have it: 0:0:0:0:0:0:0:1."""
-    return ":".join(f"{int(group, 16):x}" for group in ip_address(host.partition("%")[0]).exploded.split(":"))
 
 
 def _has(
@@ -250,11 +269,9 @@ def _has(
     permission: Permission,
 ) -> bool:
     """Whether an entry allows or denies a client one of the operations."""
-    hosts = (host, EVERYTHING, _java_text(host)) if ":" in host else (host, EVERYTHING)
     return any(
         entry.permission == permission
-        and entry.principal in (principal, EVERYBODY)
         and (entry.operation in operations or entry.operation == Operation.ALL)
-        and entry.host in hosts
+        and applies_to(entry, principal, host)
         for entry in entries
     )

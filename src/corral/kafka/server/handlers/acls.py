@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.client import KeeperError
+from corral.client import BadArgumentsError, KeeperError
+from corral.jute.paths import validate_path
+from corral.kafka.controller.acl_matching import entry_problem
+from corral.kafka.controller.acl_store import znode_path
 from corral.kafka.controller.acls import (
     ANY,
     CLUSTER_NAME,
+    EVERYTHING,
     Entry,
     Filter,
     Operation,
@@ -16,6 +20,7 @@ from corral.kafka.controller.acls import (
     Permission,
     ResourceType,
 )
+from corral.kafka.controller.topics import TopicError, check_name
 from corral.kafka.controller.znodes import ZnodeDataError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.security import (
@@ -168,9 +173,25 @@ def _parse(creation: AclCreation) -> tuple[Pattern, Entry]:
         raise _RefusedError(f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}")
     if not name:
         raise _RefusedError("Invalid empty resource name")
-    if ":" not in entry.principal:
-        raise _RefusedError(f"expected a string in format principalType:principalName but got {entry.principal}")
-    return Pattern(resource_type, name, pattern_type), entry
+    if problem := entry_problem(entry):
+        raise _RefusedError(problem)
+    pattern = Pattern(resource_type, name, pattern_type)
+    _check_resource_name(pattern)
+    return pattern, entry
+
+
+def _check_resource_name(pattern: Pattern) -> None:
+    """Raise _RefusedError if a pattern can match no resource, or cannot be stored."""
+    is_wildcard = pattern.name == EVERYTHING and pattern.pattern_type == PatternType.LITERAL
+    try:
+        if pattern.resource_type == ResourceType.TOPIC and not is_wildcard:
+            check_name(pattern.name)
+        validate_path(znode_path(pattern).encode(errors="surrogatepass"))
+    except TopicError as error:
+        advice = "For several topics use the pattern type PREFIXED, or the literal name * for all"
+        raise _RefusedError(f"No topic can match this ACL. {error.message}. {advice}") from None
+    except BadArgumentsError as error:
+        raise _RefusedError(f"ZooKeeper cannot store ACLs for this resource name: {error}") from None
 
 
 def _filter(wanted: DescribeAclsRequest | DeleteAclsFilter) -> Filter:

@@ -12,10 +12,11 @@ from tests.e2e.test_kafka_share_fetch import Worker
 from tests.running_broker import KafkaConnection, produce_request, run, running_broker, values_of
 
 from corral.cli.broker import Services
-from corral.client import Client
+from corral.client import Acl, Client, NoAuthError
 from corral.kafka.controller.acl_store import AclStore
 from corral.kafka.controller.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from corral.kafka.protocol.messages.data import FetchPartition, FetchRequest, FetchTopic
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
 from corral.kafka.protocol.messages.security import (
@@ -25,6 +26,13 @@ from corral.kafka.protocol.messages.security import (
     DeleteAclsRequest,
     DescribeAclsRequest,
 )
+from corral.kafka.protocol.messages.share_groups import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsRequestTopic,
+    ShareGroupHeartbeatRequest,
+)
+from corral.kafka.protocol.messages.streams_groups import StreamsGroupHeartbeatRequest, Subtopology, Topology
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from corral.kafka.protocol.messages.transactions import (
     AddPartitionsToTxnRequest,
@@ -159,9 +167,15 @@ def test_requests_about_rights(tmp_path: Path) -> None:
                     entry("a", 77),
                     entry("a", Operation.READ, principal="nobody"),
                     entry("other", Operation.ALTER, resource_type=CLUSTER),
+                    entry("a", Operation.READ, host="localhost"),
+                    entry("a", Operation.READ, host="10.0.0.0/33"),
+                    entry("a", Operation.READ, principal="user:ann"),
+                    entry("a*", Operation.READ),
+                    entry("*", Operation.READ, resource_pattern_type=PatternType.PREFIXED),
+                    entry("../g", Operation.READ, resource_type=ResourceType.GROUP),
                 ]
                 created = await admin.ask(CreateAclsRequest(creations=creations), 3)
-                assert [each.error_code for each in created.results] == [0, 0, 0, 42, 42, 42, 42]
+                assert [each.error_code for each in created.results] == [0, 0, 0] + [42] * 10
                 refused = await guest.ask(CreateAclsRequest(creations=creations[:2]), 3)
                 assert [each.error_code for each in refused.results] == [31, 31]
                 assert (await guest.ask(everything, 3)).error_code == 31
@@ -182,6 +196,97 @@ def test_requests_about_rights(tmp_path: Path) -> None:
                 ("a", "b-1", "c"), REFUSED
             )
             assert not (await admin.ask(MetadataRequest(topics=None), 9)).topics
+
+    run(test())
+
+
+def test_denied_address_range_and_damaged_znode(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with running_broker(tmp_path, authorizer_class_name=ACL_AUTHORIZER) as services:
+            await let_admin_in(services)
+            assert services.broker is not None
+            zookeeper, acls = services.broker.member.zookeeper, services.broker.acls
+            assert acls is not None
+            async with await connect(services, ADMIN) as admin, await connect(services, GUEST) as guest:
+                await admin.create_topic("a")
+                await admin.ask(CreateAclsRequest(creations=[entry("*", Operation.READ, host="127.0.0.0/8")]), 3)
+                assert (await guest.fetch("a")).error_code == 0
+                denial = entry("a", Operation.READ, host="127.0.0.2/31", permission_type=Permission.DENY)
+                await admin.ask(CreateAclsRequest(creations=[denial]), 3)
+                assert [(await each.fetch("a")).error_code for each in (guest, admin)] == [REFUSED, 0]
+
+                # The znode may have got a DENY for anybody.
+                before = acls.table.version
+                await zookeeper.set("/kafka-acl/Topic/a", b'{"version":2,"acls":[]}')
+                await until(lambda: acls.table.version > before)
+                assert (await admin.fetch("a")).error_code == REFUSED
+                await zookeeper.delete("/kafka-acl/Topic/a")
+                await until(lambda: not acls.table[Pattern(TOPIC, "a")])
+                assert (await guest.fetch("a")).error_code == 0
+
+                await zookeeper.create("/kafka-acl/Topic/a", b"", acl=[Acl("ip", "192.0.2.1")])
+                unready = AclStore(zookeeper, Clock())
+                with pytest.raises(NoAuthError, match="/kafka-acl/Topic/a"):
+                    await unready.start()
+                await unready.stop()
+                assert not unready.table.is_loaded
+
+    run(test())
+
+
+def test_groups_reveal_no_hidden_topic(tmp_path: Path) -> None:
+    """Neither a regular expression nor the offsets of a share group tell of a topic without Describe."""
+
+    async def test() -> None:
+        async with running_broker(tmp_path, authorizer_class_name=ACL_AUTHORIZER) as services:
+            await let_admin_in(services)
+            async with await connect(services, ADMIN) as admin, await connect(services, GUEST) as guest:
+                for name in ("ev-open", "ev-hidden"):
+                    await admin.create_topic(name)
+                creations = [
+                    entry("*", Operation.READ, resource_type=ResourceType.GROUP),
+                    entry("ev-open", Operation.READ),
+                ]
+                await admin.ask(CreateAclsRequest(creations=creations), 3)
+                await guest.ask(FindCoordinatorRequest(key="g"), 1)
+
+                async def first_success(request: Message, version: int) -> Any:
+                    async with asyncio.timeout(60):
+                        while (response := await guest.ask(request, version)).error_code:
+                            await asyncio.sleep(0.02)
+                    return response
+
+                join = ConsumerGroupHeartbeatRequest(
+                    group_id="g",
+                    member_id="m",
+                    rebalance_timeout_ms=60_000,
+                    subscribed_topic_regex="^ev-.*",
+                    topic_partitions=[],
+                )
+                assigned = (await first_success(join, 1)).assignment.topic_partitions
+                assert services.broker is not None
+                assert [services.broker.metadata.topic_name(each.topic_id) for each in assigned] == ["ev-open"]
+
+                topology = Topology(subtopologies=[Subtopology(subtopology_id="0", source_topic_regex=["ev-h.*"])])
+                start = StreamsGroupHeartbeatRequest(
+                    group_id="app",
+                    member_id="m",
+                    rebalance_timeout_ms=60_000,
+                    topology=topology,
+                    process_id="p",
+                    active_tasks=[],
+                    standby_tasks=[],
+                    warmup_tasks=[],
+                )
+                statuses = (await first_success(start, 0)).status
+                assert [each.status_detail for each in statuses] == ["Source topics are missing: ev-h.*."]
+
+                share = ShareGroupHeartbeatRequest(group_id="s", member_id="m", subscribed_topic_names=["ev-open"])
+                await first_success(share, 1)
+                hidden = DescribeShareGroupOffsetsRequestTopic(topic_name="ev-hidden", partitions=[0])
+                asked = DescribeShareGroupOffsetsRequestGroup(group_id="s", topics=[hidden])
+                (topic,) = (await guest.ask(DescribeShareGroupOffsetsRequest(groups=[asked]), 0)).groups[0].topics
+                assert (topic.topic_id, [each.error_code for each in topic.partitions]) == (bytes(16), [REFUSED])
 
     run(test())
 

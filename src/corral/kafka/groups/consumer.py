@@ -14,6 +14,7 @@ from corral.kafka.groups.consumer_member import (
     read_topic_partitions,
 )
 from corral.kafka.groups.group import GroupContext, deletion
+from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling_group import ReconcilingGroup
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.stored import (
@@ -29,7 +30,7 @@ from corral.kafka.groups.stored import (
     ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue,
 )
-from corral.kafka.groups.subscribed_topics import SubscribedTopics
+from corral.kafka.groups.subscribed_topics import SubscribedTopics, Subscription
 from corral.kafka.groups.subscriptions import CONSUMER_PROTOCOL
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.consumer_groups import (
@@ -105,21 +106,35 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
     def put_member(self, member: ConsumerMember) -> None:
         """Add a member. Its id must not be in use."""
         super().put_member(member)
-        self._topics.add((member.topics, member.pattern))
+        self._topics.add(member.subscription)
         self._count_assignor(member.assignor, 1)
 
-    def update_member(self, member: ConsumerMember, topics: frozenset[str], pattern: str, assignor: str | None) -> bool:
+    def update_member(
+        self,
+        member: ConsumerMember,
+        topics: frozenset[str],
+        pattern: str,
+        assignor: str | None,
+        may_describe: TopicFilter | None = None,
+    ) -> bool:
         """Take over what decides about the target assignment. Whether it has changed. Raises InvalidPatternError."""
-        if (member.topics, member.pattern, member.assignor) == (topics, pattern, assignor):
+        old, new = member.subscription, Subscription(topics, pattern, may_describe if pattern else None)
+        if (old, member.assignor) == (new, assignor):
             return False
-        self._topics.add((topics, pattern))
-        self._topics.remove((member.topics, member.pattern))
+        self._topics.add(new)
+        # Most changes of ACLs give the member a new filter but the same topics, and need no rebalance.
+        targeted = {topic_id for topic_id, _ in self.target.get(member.member_id, NOTHING)}
+        is_changed = (
+            (old.names, old.pattern, member.assignor) != (topics, pattern, assignor)
+            or self._topics.names(old) != self._topics.names(new)
+            or not targeted <= self._topics.ids(new)
+        )
+        self._topics.remove(old)
         self._count_assignor(member.assignor, -1)
         self._count_assignor(assignor, 1)
-        member.topics = topics
-        member.pattern = pattern
+        member.topics, member.pattern, member.may_describe = new
         member.assignor = assignor
-        return True
+        return is_changed
 
     def _count_assignor(self, name: str | None, change: int) -> None:
         if name:
@@ -130,7 +145,7 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
     def remove_member(self, member: ConsumerMember) -> list[StoredRecord]:
         """Forget a member. Returns the records that delete it, without those of the new epoch."""
         super().remove_member(member)
-        self._topics.remove((member.topics, member.pattern))
+        self._topics.remove(member.subscription)
         self._count_assignor(member.assignor, -1)
         return deletion(self._member_keys(member.member_id))
 
@@ -168,10 +183,10 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
         interval_ms = self._context.settings.number(self.group_id, "consumer.assignment.interval.ms")
         if self.target and self._assigned_at_ms is not None and now_ms < self._assigned_at_ms + interval_ms:
             return []
-        topic_ids: dict[tuple[frozenset[str], str], frozenset[bytes]] = {}
+        topic_ids: dict[Subscription, frozenset[bytes]] = {}
         subscribers = []
         for member in self.members.values():
-            subscription = (member.topics, member.pattern)
+            subscription = member.subscription
             if subscription not in topic_ids:
                 topic_ids[subscription] = self._topics.ids(subscription)
             previous = self.target.get(member.member_id, NOTHING)
@@ -187,7 +202,7 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
     def _reachable_target(self, member: ConsumerMember) -> Assignment:
         target = super()._reachable_target(member)
         if self.epoch > self.assignment_epoch:
-            topic_ids = self._topics.ids((member.topics, member.pattern))
+            topic_ids = self._topics.ids(member.subscription)
             target = frozenset(partition for partition in target if partition[0] in topic_ids)
         return target
 
@@ -306,7 +321,14 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
                 value, ConsumerGroupTargetAssignmentMemberValue
             ):
                 self.target[key.member_id] = read_topic_partitions(value.topic_partitions)
+        # Principals are not stored. Until a member's next heartbeat, its pattern matches only what the group had.
+        assigned = {topic_id for partitions in self.target.values() for topic_id, _ in partitions}
+
+        def was_assigned(topic: str) -> bool:
+            return self._context.topics.topic_id(topic) in assigned
+
         for member in members.values():
+            member.may_describe = was_assigned if member.pattern else None
             self.put_member(member)
 
 

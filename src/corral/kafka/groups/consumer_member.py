@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from corral.kafka.groups.assignors import Assignment, TopicPartition
+from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.stored import (
@@ -17,6 +18,7 @@ from corral.kafka.groups.stored import (
     ConsumerGroupMemberMetadataKey,
     ConsumerGroupMemberMetadataValue,
 )
+from corral.kafka.groups.subscribed_topics import Subscription
 
 
 @dataclass(slots=True)
@@ -29,6 +31,13 @@ class ConsumerMember(ReconcilingMember[TopicPartition]):
     assignor: str | None = None
     classic: ClassicMemberMetadata | None = None
     """Set for a member that uses the classic protocol."""
+    may_describe: TopicFilter | None = None
+    """Limits what the pattern matches. It is not stored: each heartbeat brings it."""
+
+    @property
+    def subscription(self) -> Subscription:
+        """Names and pattern together."""
+        return Subscription(self.topics, self.pattern, self.may_describe)
 
     def metadata_record(self, group_id: str) -> StoredRecord:
         """What the member said about itself."""

@@ -127,6 +127,7 @@ def _update(
             member.topics if names is None else frozenset(names),
             member.pattern if pattern is None else pattern,
             message.server_assignor or member.assignor,
+            caller.may_describe,
         )
     except InvalidPatternError as error:
         if is_new:

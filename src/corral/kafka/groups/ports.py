@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple, Protocol
+
+TopicFilter = Callable[[str], bool]
+"""Whether a client may describe a topic. Filters are hashable, and equal filters give equal results."""
 
 
 class Caller(NamedTuple):
@@ -14,6 +17,8 @@ class Caller(NamedTuple):
     """Its address, without a slash."""
     version: int
     """Version of the request."""
+    may_describe: TopicFilter | None = None
+    """Limits what the client's regular expressions match (KAFKA-18813). None without an authorizer."""
 
 
 class Topics(Protocol):

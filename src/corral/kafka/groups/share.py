@@ -33,7 +33,7 @@ from corral.kafka.groups.stored import (
     ShareGroupTargetAssignmentMetadataValue,
     TopicPartitionsInfo,
 )
-from corral.kafka.groups.subscribed_topics import SubscribedTopics
+from corral.kafka.groups.subscribed_topics import SubscribedTopics, Subscription
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.share_groups import (
     DescribedShareGroup,
@@ -227,20 +227,20 @@ class ShareGroup(IncrementalGroup):
         topics = frozenset(message.subscribed_topic_names)
         if topics == member.topics:
             return False
-        self._topics.add((topics, ""))
-        self._topics.remove((member.topics, ""))
+        self._topics.add(Subscription(topics))
+        self._topics.remove(Subscription(member.topics))
         member.topics = topics
         return True
 
     def _put(self, member: ShareMember) -> None:
         self.members[member.member_id] = member
-        self._topics.add((member.topics, ""))
+        self._topics.add(Subscription(member.topics))
 
     def _remove(self, member: ShareMember, now_ms: int) -> list[StoredRecord]:
         """Forget a member. Returns the records to write."""
         del self.members[member.member_id]
         self.target.pop(member.member_id, None)
-        self._topics.remove((member.topics, ""))
+        self._topics.remove(Subscription(member.topics))
         self._context.timers.cancel((self.group_id, member.member_id))
         return deletion(self._member_keys(member.member_id)) + self._assign(now_ms)
 
@@ -252,7 +252,7 @@ class ShareGroup(IncrementalGroup):
             Subscriber(
                 member.member_id,
                 None,
-                self._topics.ids((member.topics, "")),
+                self._topics.ids(Subscription(member.topics)),
                 self.target.get(member.member_id, NOTHING),
             )
             for member in self.members.values()

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 
 from corral.kafka.groups.committed_offsets import CommittedOffsets
 from corral.kafka.groups.group import GroupContext, deletion
+from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling_group import ReconcilingGroup
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.streams_member import StreamsMember, as_task_ids, read_tasks
@@ -65,6 +66,7 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
         self._hash = self._plan_hash = 0
         """Stand for the plan of the last epoch, and for the newest one."""
         self._seen_version = -1
+        self._seen_filters: set[TopicFilter] = set()
         self._owners: dict[TaskId, str] = {}
         """The member that has a task as its active one, or has yet to give it up."""
         self._holders: dict[tuple[str, TaskId], str] = {}
@@ -215,12 +217,19 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
     def topics_have_changed(self) -> bool:
         """Look at the topics of the cluster again, if they have changed. Whether the tasks are others now."""
         version = self._context.topics_version
-        if self.topology is not None and version != self._seen_version:
-            self.plan = plan(self.topology.subtopologies, self._context.topics)
-            self._seen_version = version
+        filters = self._topic_filters()
+        if self.topology is not None and (version, filters) != (self._seen_version, self._seen_filters):
+            self.plan = plan(self.topology.subtopologies, self._context.topics, filters)
+            self._seen_version, self._seen_filters = version, filters
             digest = hashlib.blake2b(repr(sorted(self.plan.parts.items())).encode(), digest_size=8)
             self._plan_hash = int.from_bytes(digest.digest(), "big", signed=True)
         return self._plan_hash != self._hash
+
+    def _topic_filters(self) -> set[TopicFilter]:
+        """The filters of all members, because any member can get any task. Only patterns need them."""
+        if self.topology is None or not any(part.source_topic_regex for part in self.topology.subtopologies):
+            return set()
+        return {member.may_describe for member in self.members.values() if member.may_describe is not None}
 
     # Epochs and assignments
 

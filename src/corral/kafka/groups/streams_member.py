@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
+from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.streams_stored import (
@@ -32,6 +33,8 @@ class StreamsMember(ReconcilingMember[Task]):
     endpoint: Endpoint | None = None
     """Where other processes may ask for the member's state."""
     tags: Sequence[KeyValue] = ()
+    may_describe: TopicFilter | None = None
+    """Limits what the patterns of the topology match. It is not stored: each heartbeat brings it."""
 
     def metadata_record(self, group_id: str) -> StoredRecord:
         """What the member said about itself."""

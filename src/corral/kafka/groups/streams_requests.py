@@ -160,6 +160,7 @@ def _replaces(group: StreamsGroup, member_id: str, topology: Topology) -> bool:
 def _update(group: StreamsGroup, member: StreamsMember, message: StreamsGroupHeartbeatRequest, caller: Caller) -> bool:
     """Take over what a heartbeat says about a member. Whether that has changed."""
     before = member.metadata_record(group.group_id)
+    member.may_describe = caller.may_describe
     if message.rack_id is not None:
         member.rack_id = message.rack_id
     if message.rebalance_timeout_ms != -1:

@@ -8,10 +8,10 @@ they need, and creates them.
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from corral.kafka.groups.ports import Topics
+from corral.kafka.groups.ports import TopicFilter, Topics
 from corral.kafka.groups.topic_patterns import matching_topics
 from corral.kafka.protocol.messages.streams_groups import CopartitionGroup, Subtopology, TopicInfo
 
@@ -55,10 +55,10 @@ class Plan(NamedTuple):
     problem: tuple[Status, str] | None
 
 
-def plan(subtopologies: Sequence[Subtopology], topics: Topics) -> Plan:
-    """Look at the topics of the cluster. Patterns must be valid."""
+def plan(subtopologies: Sequence[Subtopology], topics: Topics, filters: Collection[TopicFilter] = ()) -> Plan:
+    """Look at the topics of the cluster. Patterns must be valid, and match only topics that pass all filters."""
     try:
-        sources = _sources(subtopologies, topics)
+        sources = _sources(subtopologies, topics, filters)
         repartition = _repartition_counts(subtopologies, sources, topics)
     except TopologyError as error:
         return Plan({}, (), (error.status, str(error)))
@@ -102,7 +102,9 @@ def _listed(names: Iterable[str]) -> str:
     return ", ".join(sorted(names))
 
 
-def _sources(subtopologies: Sequence[Subtopology], topics: Topics) -> dict[str, tuple[str, ...]]:
+def _sources(
+    subtopologies: Sequence[Subtopology], topics: Topics, filters: Collection[TopicFilter]
+) -> dict[str, tuple[str, ...]]:
     """The topics that each subtopology reads. Raises TopologyError if some do not exist."""
     own = {topic.name for each in subtopologies for topic in each.repartition_source_topics}
     own |= {topic.name for each in subtopologies for topic in each.state_changelog_topics}
@@ -112,7 +114,7 @@ def _sources(subtopologies: Sequence[Subtopology], topics: Topics) -> dict[str, 
     for each in subtopologies:
         names = set(each.source_topics)
         for pattern in each.source_topic_regex:
-            matches = matching_topics(pattern, foreign)
+            matches = {name for name in matching_topics(pattern, foreign) if all(passes(name) for passes in filters)}
             names |= matches
             if not matches:
                 missing.add(pattern)

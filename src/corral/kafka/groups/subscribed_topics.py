@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
+from typing import NamedTuple
 
-from corral.kafka.groups.ports import Topics
+from corral.kafka.groups.ports import TopicFilter, Topics
 from corral.kafka.groups.topic_patterns import matching_topics
 
-Subscription = tuple[frozenset[str], str]
-"""Names of topics, and a regular expression for others or nothing."""
+
+class Subscription(NamedTuple):
+    """The topics that a member wants to read."""
+
+    names: frozenset[str]
+    pattern: str = ""
+    """A regular expression for further topics; empty if there is none."""
+    may_describe: TopicFilter | None = None
+    """The pattern matches only topics that pass this filter."""
 
 
 class SubscribedTopics:
@@ -22,11 +30,13 @@ class SubscribedTopics:
         self._subscriptions: Counter[Subscription] = Counter()
         self._matches: dict[str, frozenset[str]] = {}
         """The topics that each regular expression matches."""
+        self._resolved: dict[Subscription, frozenset[str]] = {}
+        """Cached results of :meth:`names` for subscriptions with a pattern."""
         self._seen_version = -1
 
     def add(self, subscription: Subscription) -> None:
         """A member has this subscription. Raises InvalidPatternError."""
-        pattern = subscription[1]
+        pattern = subscription.pattern
         if pattern and pattern not in self._matches:
             self._matches[pattern] = matching_topics(pattern, self._topics.topics)
         self._subscriptions[subscription] += 1
@@ -36,14 +46,19 @@ class SubscribedTopics:
         self._subscriptions[subscription] -= 1
         if not self._subscriptions[subscription]:
             del self._subscriptions[subscription]
-            pattern = subscription[1]
-            if not any(other == pattern for _, other in self._subscriptions):
+            self._resolved.pop(subscription, None)
+            pattern = subscription.pattern
+            if not any(other.pattern == pattern for other in self._subscriptions):
                 self._matches.pop(pattern, None)
 
     def names(self, subscription: Subscription) -> frozenset[str]:
         """The topics of a subscription, whether they exist or not."""
-        names, pattern = subscription
-        return names | self._matches.get(pattern, frozenset()) if pattern else names
+        names, pattern, may_describe = subscription
+        if not pattern:
+            return names
+        if subscription not in self._resolved:
+            self._resolved[subscription] = names.union(filter(may_describe, self._matches.get(pattern, ())))
+        return self._resolved[subscription]
 
     def ids(self, subscription: Subscription) -> frozenset[bytes]:
         """The ids of those topics of a subscription that exist."""
@@ -66,6 +81,7 @@ class SubscribedTopics:
         self._seen_version = version
         names = self._topics.topics
         self._matches = {pattern: matching_topics(pattern, names) for pattern in self._matches}
+        self._resolved.clear()
         return self._hash() != self.hash
 
     def remember(self) -> None:

@@ -262,7 +262,7 @@ def _delete_topics(broker: Broker, authorizer: Authorizer, request: Request) -> 
         if isinstance(topic, str):
             name: str | None = topic
         else:
-            name = topic.name if topic.name is not None else broker.metadata.topic_name(topic.topic_id)
+            name = topic.name or broker.metadata.topic_name(topic.topic_id)
         if name is None or _demand(authorizer, request, Operation.DELETE, TOPIC, name):
             return ErrorCode.NONE
         if not isinstance(topic, str) and authorizer.allows(request, Operation.DESCRIBE, TOPIC, name):
@@ -544,15 +544,28 @@ def cluster_operations(authorizer: Authorizer, request: Request) -> int:
 
 
 def _describe_share_offsets(_: Broker, authorizer: Authorizer, request: Request) -> bool:
-    """Topics that the client may not see are left out."""
+    """Named topics that the client may not describe get an error. If it asks for all topics, they are left out."""
+    message = request.message
+    assert isinstance(message, share_groups.DescribeShareGroupOffsetsRequest)
+    refused: dict[str, list[share_groups.DescribeShareGroupOffsetsResponseTopic]] = {}
+    for group in message.groups:
+        if group.topics is not None:
+            named, group.topics, hidden = group.topics, [], []
+            for topic in named:
+                is_allowed = _demand(authorizer, request, Operation.DESCRIBE, TOPIC, topic.topic_name)
+                (group.topics if is_allowed else hidden).append(topic)
+            refused[group.group_id] = refuse_items(
+                share_groups.DescribeShareGroupOffsetsResponseTopic, hidden, request.version, ERRORS[TOPIC]
+            )
 
-    def leave_out(response: Any) -> None:
+    def complete(response: Any) -> None:
+        may_describe = authorizer.topic_filter(request)
         for group in response.groups:
-            group.topics = [
-                each for each in group.topics if authorizer.allows(request, Operation.DESCRIBE, TOPIC, each.topic_name)
-            ]
+            group.topics = [topic for topic in group.topics if may_describe(topic.topic_name)]
+            if not group.error_code:
+                group.topics += refused.get(group.group_id, ())
 
-    request.amend(leave_out)
+    request.amend(complete)
     return True
 
 

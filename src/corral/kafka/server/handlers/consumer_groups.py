@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 def heartbeat(broker: Broker, request: Request) -> None:
     """Join, stay in, or leave a consumer group."""
     assert isinstance(request.message, ConsumerGroupHeartbeatRequest)
-    broker.groups.consumer_group_heartbeat(request.message, caller(request), request.reply, broker.clock.monotonic_ms())
+    member = caller(request)._replace(may_describe=broker.authorizer and broker.authorizer.topic_filter(request))
+    broker.groups.consumer_group_heartbeat(request.message, member, request.reply, broker.clock.monotonic_ms())
 
 
 def describe(broker: Broker, request: Request) -> None:

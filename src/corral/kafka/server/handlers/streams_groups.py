@@ -31,9 +31,8 @@ async def heartbeat(broker: Broker, request: Request) -> None:
     message = request.message
     assert isinstance(message, StreamsGroupHeartbeatRequest)
     stored: asyncio.Future[StreamsGroupHeartbeatResponse] = broker.loop.create_future()
-    missing = broker.groups.streams_group_heartbeat(
-        message, caller(request), stored.set_result, broker.clock.monotonic_ms()
-    )
+    member = caller(request)._replace(may_describe=broker.authorizer and broker.authorizer.topic_filter(request))
+    missing = broker.groups.streams_group_heartbeat(message, member, stored.set_result, broker.clock.monotonic_ms())
     problems = filter(None, await asyncio.gather(*(_create(broker, request, topic) for topic in missing)))
     response = await stored
     for problem in problems:

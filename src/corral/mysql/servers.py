@@ -7,10 +7,16 @@ import socket
 import ssl
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import pymysql
 import pymysql.connections
+from pymysql.constants import CLIENT, CR
+
+from corral.system.key_stores import StoreFile
+from corral.system.settings.errors import ConfigError
+from corral.system.tls import client_context
 
 if TYPE_CHECKING:
     from pymysql.connections import Connection
@@ -20,6 +26,7 @@ __all__ = ["Address", "Server", "connect", "disconnect", "identify", "query", "q
 CONNECT_TIMEOUT_S: Final = 10
 _TCP_OPTIONS: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4, "TCP_USER_TIMEOUT": 30_000}
 """Seconds, a number, and milliseconds."""
+_SSL_MODES: Final = ("VERIFY_IDENTITY", "VERIFY_CA")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +42,17 @@ class Address:
     ssl_ca: str | None = None
     ssl_cert: str | None = None
     ssl_key: str | None = None
+    ssl_mode: str | None = None
+    """As for MySQL's client. None: VERIFY_IDENTITY if another ``ssl_`` setting is given, or else PREFERRED."""
+
+    def __post_init__(self) -> None:
+        if self.ssl_mode is not None and self.ssl_mode.upper() not in _SSL_MODES:
+            raise ConfigError(f"ssl_mode of {self} must be {' or '.join(_SSL_MODES)}, not {self.ssl_mode!r}")
+
+    @property
+    def requires_tls(self) -> bool:
+        """Whether the connection must be encrypted, and the server's certificate verified."""
+        return any(value is not None for value in (self.ssl_ca, self.ssl_cert, self.ssl_key, self.ssl_mode))
 
     def __str__(self) -> str:
         return f"{self.user}@{self.socket or f'{self.host}:{self.port}'}"
@@ -71,6 +89,31 @@ class _Connection(pymysql.connections.Connection):
             _Connection._usual_context = original._create_ssl_ctx(settings)
         return _Connection._usual_context
 
+    def _request_authentication(self) -> None:
+        """PyMySQL 1.1 logs in without TLS if the server does not offer it, even though TLS was asked for."""
+        # Any: these attributes are hidden from users of the library.
+        hidden: Any = self
+        if hidden.client_flag & CLIENT.SSL and not hidden.server_capabilities & CLIENT.SSL:
+            raise pymysql.OperationalError(
+                CR.CR_SSL_CONNECTION_ERROR, "TLS is required, but the server does not offer it"
+            )
+        original: Any = super()
+        original._request_authentication()
+
+
+def _tls_context(address: Address) -> ssl.SSLContext:
+    """Raises ConfigError."""
+    trusted = None if address.ssl_ca is None else StoreFile(setting="ssl_ca", path=Path(address.ssl_ca), type="PEM")
+    checks_name = address.socket is None and (address.ssl_mode or "").upper() != "VERIFY_CA"
+    context = client_context(trusted, checks_host_name=checks_name)
+    if address.ssl_cert is not None or address.ssl_key is not None:
+        try:
+            # Without a password OpenSSL would ask for one at the terminal.
+            context.load_cert_chain(address.ssl_cert or "", address.ssl_key, password="")
+        except OSError as error:
+            raise ConfigError(f"ssl_cert and ssl_key cannot be used: {error}") from None
+    return context
+
 
 def connect(address: Address, *, read_timeout: float | None = None, **options: Any) -> Connection[Any]:
     """A connection that gives all values as bytes, as they are stored. It commits each statement.
@@ -80,12 +123,15 @@ def connect(address: Address, *, read_timeout: float | None = None, **options: A
     place: dict[str, Any] = {"host": address.host, "port": address.port}
     if address.socket is not None:
         place = {"unix_socket": address.socket}
-    for name in ("ssl_ca", "ssl_cert", "ssl_key"):
-        if getattr(address, name) is not None:
-            place[name] = getattr(address, name)
+    if address.requires_tls:
+        try:
+            place["ssl"] = _tls_context(address)
+        except ConfigError as error:
+            raise pymysql.OperationalError(CR.CR_SSL_CONNECTION_ERROR, f"no connection to {address}: {error}") from None
     settings: dict[str, Any] = {
         "user": address.user,
-        "password": address.password,
+        # PyMySQL would encode a text as latin1, while the server has hashed the bytes of a UTF-8 client.
+        "password": address.password.encode(errors="surrogateescape"),
         "charset": "utf8mb4",
         "use_unicode": False,
         "conv": {},

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import base64
 import json
-import urllib.error
 import urllib.parse
-import urllib.request
+from http import HTTPStatus
 from typing import Any, Final
 
 from corral.schemas.kinds import RegistryUnreachableError, Schema, SchemaError, make_avro, make_protobuf
+from corral.system.http_client import fetch
+from corral.system.redaction import redact_url
+from corral.system.urls import parse_url
 
 _ANSWER_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 4 << 20
@@ -48,29 +49,28 @@ def _load_json(data: bytes) -> Any:
 
 def check_registry(address: str) -> str:
     """The address of a registry as it is used. Raises SchemaError."""
-    parts = urllib.parse.urlsplit(address)
-    if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise SchemaError(f"{address!r} is not the address of a schema registry, such as http://registry:8081")
+    try:
+        parse_url(address)
+    except ValueError:
+        shown = redact_url(address)
+        raise SchemaError(f"{shown!r} is not the address of a schema registry, such as http://registry:8081") from None
     return address.rstrip("/")
 
 
 def _ask_registry(registry: str, path: str) -> dict[str, Any]:
-    parts = urllib.parse.urlsplit(registry)
-    host = parts.netloc.rpartition("@")[2]
-    request = urllib.request.Request(urllib.parse.urlunsplit((parts.scheme, host, f"{parts.path}/{path}", "", "")))
-    if parts.username:
-        login = f"{parts.username}:{parts.password or ''}"
-        request.add_header("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}")
+    """Only status 404 says that a schema does not exist. After any other failure, the records may still be valid."""
+    name = f"the schema registry at {redact_url(registry)}"
     try:
-        with urllib.request.urlopen(request, timeout=_ANSWER_S) as answer:
-            found = json.loads(answer.read(_ANSWER_BYTES_MAX))
-    except urllib.error.HTTPError as error:
-        error.close()
-        if error.code >= 500:
-            raise RegistryUnreachableError(f"the schema registry at {host} has an error ({error.code})") from None
-        raise SchemaError(f"the schema registry does not have {path} ({error.code})") from None
+        response = fetch(f"{registry.rstrip('/')}/{path}", timeout_s=_ANSWER_S, max_bytes=_ANSWER_BYTES_MAX)
+        found = json.loads(response.body) if response.is_success else None
     except (OSError, ValueError) as error:
-        raise RegistryUnreachableError(f"the schema registry at {host} does not answer: {error}") from None
+        raise RegistryUnreachableError(f"{name} does not answer: {error}") from None
+    if response.status == HTTPStatus.NOT_FOUND:
+        raise SchemaError(f"the schema registry does not have {path} ({response.status})")
+    if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        raise RegistryUnreachableError(f"{name} refuses access ({response.status}): check the user and the password")
+    if not response.is_success:
+        raise RegistryUnreachableError(f"{name} has an error ({response.status})")
     if not isinstance(found, dict):
-        raise SchemaError("the schema registry has sent something else than a schema")
+        raise RegistryUnreachableError(f"{name} has sent something other than a schema")
     return found

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from corral.system.exposition import COUNTER, GAUGE, Metric, Sample
+from corral.system.redaction import REDACTED, redact_text
 from corral.version import __version__
 
 if TYPE_CHECKING:
@@ -26,11 +27,20 @@ ENDPOINTS: Final = ("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", "OTEL_EXPORTER_OTLP_E
 _INTERVAL: Final = "OTEL_METRIC_EXPORT_INTERVAL"
 _INTERVAL_MS: Final = 60_000
 """The default of OpenTelemetry."""
+_HEADER_PARSER: Final = "opentelemetry.util.re"
 
 
 def is_wanted(environment: Mapping[str, str] = os.environ) -> bool:
     """Whether the environment names a collector."""
     return any(environment.get(name) for name in ENDPOINTS)
+
+
+def _redact_record(record: logging.LogRecord) -> bool:
+    """The library logs the endpoint's URL, and the whole text of a header that it cannot parse."""
+    if record.name == _HEADER_PARSER and isinstance(record.args, tuple):
+        record.args = (REDACTED,) * len(record.args)
+    record.msg, record.args = redact_text(record.getMessage()), None
+    return True
 
 
 class MetricsPush:
@@ -63,15 +73,21 @@ class MetricsPush:
 
         interval_ms = os.environ.get(_INTERVAL, "")
         interval_s = (int(interval_ms) if interval_ms.isdecimal() and int(interval_ms) else _INTERVAL_MS) / 1000
-        exporter = await asyncio.to_thread(OTLPMetricExporter)
+        for name in (OTLPMetricExporter.__module__, _HEADER_PARSER):
+            logging.getLogger(name).addFilter(_redact_record)
+        try:
+            exporter = await asyncio.to_thread(OTLPMetricExporter)
+        except Exception as error:
+            log.warning("metrics are not sent to OpenTelemetry: check OTEL_*: %s", redact_text(str(error)))
+            return
         start_ns = time.time_ns()
         while True:
             try:
                 found = encode(await self._collect(), self._service, start_ns, time.time_ns())
                 # The library logs what goes wrong, and tries again by itself.
                 await asyncio.to_thread(exporter.export, found)
-            except Exception:
-                log.exception("cannot send metrics to OpenTelemetry")
+            except Exception as error:
+                log.warning("cannot send metrics to OpenTelemetry: %s", redact_text(repr(error)))
             await asyncio.sleep(interval_s)
 
 

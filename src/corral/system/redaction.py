@@ -16,7 +16,8 @@ _SECRET_NAME: Final = re.compile(
     r"|keystore\.key$|ssl\.key\.pem|(?:private|api|access|master)\.?key$|(?:^|\.)pwd$|token$|headers$"
 )
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]{0,30}://"
-_URL: Final = re.compile(_SCHEME + r"\S+")
+_URL: Final = re.compile(_SCHEME + r"\S+|(?<=url: )/\S+")
+"""The second form is how urllib3 names a request in its errors."""
 _QUERY_VALUE: Final = re.compile(r"(^|&)([^&=]*=)?[^&]+")
 _JAAS_OPTION: Final = re.compile(r"""(?<![\w.-])([\w.-]+)(\s*=\s*)("(?:\\.|[^"\\])*"?|'(?:\\.|[^'\\])*'?|[^\s;]+)""")
 _PROPERTY: Final = re.compile(r"(?m)^([ \t#!]*([^\s=:]+)(?:[ \t]*[=:]|[ \t])[ \t]*)((?:.*\\\r?\n)*[^\r\n]*)")

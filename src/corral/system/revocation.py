@@ -11,9 +11,7 @@ import datetime
 import itertools
 import logging
 import ssl
-from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Final
-from urllib.request import Request, urlopen
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -21,6 +19,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.x509 import ocsp
 from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
+
+from corral.system.http_client import fetch
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -70,12 +70,12 @@ class Revocation:
             for url in _responder_addresses(certificate):
                 try:
                     return await asyncio.to_thread(_ask, url, certificate, issuer)
-                except (OSError, HTTPException, ValueError) as error:
+                except (OSError, ValueError) as error:
                     reasons.append(f"{url}: {error}")
         for url in _list_addresses(certificate):
             try:
                 found = await self._list(url, issuer)
-            except (OSError, HTTPException, ValueError) as error:
+            except (OSError, ValueError) as error:
                 reasons.append(f"{url}: {error}")
             else:
                 return found.get_revoked_certificate_by_serial_number(certificate.serial_number) is not None
@@ -90,7 +90,7 @@ class Revocation:
             if kept is None or loop.time() - self._read_at[url] > _KEPT_FOR_S:
                 try:
                     self._lists[url] = await asyncio.to_thread(_read_list, url)
-                except (OSError, HTTPException, ValueError) as error:
+                except (OSError, ValueError) as error:
                     if kept is None:
                         raise
                     # It says itself until when it counts.
@@ -139,11 +139,11 @@ def _responder_addresses(certificate: x509.Certificate) -> list[str]:
 
 
 def _ask(url: str, certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """Ask an authority whether it has revoked a certificate. Raises OSError, HTTPException, ValueError."""
+    """Ask an authority whether it has revoked a certificate. Raises OSError, ValueError."""
     # Some authorities know only this digest. It identifies the authority, and protects nothing.
     request = ocsp.OCSPRequestBuilder().add_certificate(certificate, issuer, hashes.SHA1()).build()
     data = request.public_bytes(serialization.Encoding.DER)
-    answer = ocsp.load_der_ocsp_response(_fetch(Request(url, data, {"Content-Type": "application/ocsp-request"})))
+    answer = ocsp.load_der_ocsp_response(_fetch(url, data, {"Content-Type": "application/ocsp-request"}))
     if answer.response_status != ocsp.OCSPResponseStatus.SUCCESSFUL:
         raise ValueError(f"it answers {answer.response_status.name}")
     _check_answer(answer, request, issuer)
@@ -152,11 +152,8 @@ def _ask(url: str, certificate: x509.Certificate, issuer: x509.Certificate) -> b
     return bool(answer.certificate_status == ocsp.OCSPCertStatus.REVOKED)
 
 
-def _fetch(request: Request | str) -> bytes:
-    # Only addresses with http and https come here, from certificates that a trusted authority has signed.
-    with urlopen(request, timeout=_LIMIT_S) as answer:
-        data: bytes = answer.read(_ANSWER_BYTES_MAX)
-    return data
+def _fetch(url: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> bytes:
+    return fetch(url, body, headers, timeout_s=_LIMIT_S, max_bytes=_ANSWER_BYTES_MAX).successful_body()
 
 
 def _read_list(url: str) -> x509.CertificateRevocationList:

@@ -133,6 +133,14 @@ def make_context(settings: TlsSettings, *, is_server: bool) -> ssl.SSLContext:
     return context
 
 
+def client_context(trust_store: StoreFile | None = None, *, checks_host_name: bool = True) -> ssl.SSLContext:
+    """The context for a connection to another service: it verifies the certificate authority and the host name.
+
+    Without a trust store it trusts the authorities of this machine, or those in ``SSL_CERT_FILE``. Raises ConfigError.
+    """
+    return make_context(TlsSettings(trust_store=trust_store, checks_host_names=checks_host_name), is_server=False)
+
+
 def _choose_protocols(context: ssl.SSLContext, settings: TlsSettings) -> None:
     names = [name for name in settings.protocols if name not in _BROKEN]
     if not names or any(name not in PROTOCOLS for name in names):

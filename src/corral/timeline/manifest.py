@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from corral.system.errors import StorageError
 from corral.system.filesystem import REAL, FileSystem, replace_file
+from corral.system.redaction import redact_tree
 from corral.timeline.columns import Column, ColumnType, Merge
 from corral.timeline.expressions.periods import Interval
 
@@ -107,7 +108,8 @@ def read(directory: Path) -> Manifest:
                 for topic, partitions in content["offsets"].items()
             },
             counters=content["counters"],
-            specification=content["specification"],
+            # Earlier versions stored some passwords of registries here.
+            specification=redact_tree(content["specification"]),
             version=content["version"],
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:

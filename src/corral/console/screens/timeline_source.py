@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import time
-import urllib.error
-import urllib.parse
-import urllib.request
 from contextlib import contextmanager
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.system.http_client import fetch
+from corral.system.redaction import redact_url
 from corral.timeline import DEFAULT_FOLDER
 
 if TYPE_CHECKING:
@@ -22,6 +20,7 @@ if TYPE_CHECKING:
     from corral.timeline.database import Database
 
 _ANSWER_S: Final = 60.0
+_RESPONSE_BYTES_MAX: Final = 256 << 20
 _MEMORY: Final = "512MiB"
 
 
@@ -47,7 +46,7 @@ def has_timeline(setting: str | None) -> bool:
 def open_source(setting: str | None) -> Iterator[Source]:
     """The source that ``console.timeline`` names."""
     place = setting or DEFAULT_FOLDER
-    if urllib.parse.urlsplit(place).scheme in {"http", "https"}:
+    if place.lower().startswith(("http://", "https://")):
         yield _Server(place.rstrip("/"))
         return
     try:
@@ -56,7 +55,7 @@ def open_source(setting: str | None) -> Iterator[Source]:
     except ImportError as error:
         raise UnavailableError(f"{error.name} is missing: pip install 'corral[timeline]'") from None
     if not Path(place).is_dir():
-        raise UnavailableError(f"there is no folder {place}: see --timeline and console.timeline")
+        raise UnavailableError(f"there is no folder {redact_url(place)}: see --timeline and console.timeline")
     try:
         with Database(Path(place), memory_limit=_MEMORY, time_limit_s=_ANSWER_S) as database:
             yield _Folder(database)
@@ -98,26 +97,19 @@ class _Server:
         return self._request("druid/v2/sql", {"query": sql, "resultFormat": "array"})
 
     def _request(self, path: str, body: dict[str, Any] | None) -> list[Any]:
-        parts = urllib.parse.urlsplit(self._address)
-        host = parts.netloc.rpartition("@")[2]
-        request = urllib.request.Request(
-            urllib.parse.urlunsplit((parts.scheme, host, f"{parts.path}/{path}", "", "")),
-            data=None if body is None else json.dumps(body).encode(),
-            headers={"Content-Type": "application/json"},
-        )
-        if parts.username:
-            login = f"{urllib.parse.unquote(parts.username)}:{urllib.parse.unquote(parts.password or '')}"
-            request.add_header("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}")
+        host = redact_url(self._address)
+        content = None if body is None else json.dumps(body).encode()
+        url, headers = f"{self._address}/{path}", {"Content-Type": "application/json"}
         try:
-            with urllib.request.urlopen(request, timeout=_ANSWER_S) as answer:
-                found = json.load(answer)
-        except urllib.error.HTTPError as error:
-            with error:
-                reason = _reason(error.read(1 << 16)) or f"the server at {host} answers {error.code}"
-            raise ConsoleError(reason, error.code if error.code < HTTPStatus.INTERNAL_SERVER_ERROR else 502) from None
+            response = fetch(url, content, headers, timeout_s=_ANSWER_S, max_bytes=_RESPONSE_BYTES_MAX)
         except OSError as error:
-            cause = getattr(error, "reason", None) or error
-            raise UnavailableError(f"the timeline server at {host} does not answer: {cause}") from None
+            raise UnavailableError(f"the timeline server at {host} does not answer: {error}") from None
+        if not response.is_success:
+            reason = _reason(response.body) or f"the server at {host} answers {response.status}"
+            is_client_error = HTTPStatus.BAD_REQUEST <= response.status < HTTPStatus.INTERNAL_SERVER_ERROR
+            raise ConsoleError(reason, response.status if is_client_error else HTTPStatus.BAD_GATEWAY)
+        try:
+            found = json.loads(response.body)
         except ValueError:
             found = None
         if not isinstance(found, list):

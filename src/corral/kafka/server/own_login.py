@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import base64
 import json
-from http.client import HTTPException
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlencode, urlsplit
-from urllib.request import Request, urlopen
 
 from corral.kafka.replication.broker_connection import KERBEROS, OwnLogin, PasswordLogin
 from corral.kafka.server.token_keys import token_server_context
@@ -16,6 +14,8 @@ from corral.sasl.credentials import Credentials
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.kerberos import KerberosClient, KerberosError, Keys
 from corral.sasl.oauthbearer import OAuthBearerClient
+from corral.system.http_client import basic_authorization, fetch
+from corral.system.redaction import redact_url
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -62,12 +62,12 @@ class BearerLogin:
         if self._machine.clock.wall_ms() >= self._next_ms:
             try:
                 await self._machine.run_aside(self._fetch)
-            except (OSError, HTTPException, ValueError, KeyError) as error:
-                raise AuthenticationError(f"there is no token from {self._url}: {error}") from None
+            except (OSError, ConfigError, ValueError, KeyError, TypeError, OverflowError) as error:
+                raise AuthenticationError(f"there is no token from {redact_url(self._url or '')}: {error}") from None
         return OAuthBearerClient(self._token)
 
     def _fetch(self) -> None:
-        """Raises OSError, HTTPException, ValueError, KeyError."""
+        """Raises OSError or ConfigError, and for a malformed token the errors of its parsing."""
         now_ms = self._machine.clock.wall_ms()
         parts = urlsplit(self._url or "")
         if self._url is None:
@@ -83,12 +83,14 @@ class BearerLogin:
     def _ask(self, url: str) -> str:
         options = self._options
         form = {"grant_type": "client_credentials"} | ({"scope": options["scope"]} if "scope" in options else {})
-        secret = f"{options.get('clientId', '')}:{options.get('clientSecret', '')}"
-        headers = {"Authorization": f"Basic {base64.b64encode(secret.encode()).decode()}", "Accept": "application/json"}
-        # The settings allow only http and https here.
-        request = Request(url, urlencode(form).encode(), headers)
-        with urlopen(request, timeout=_LIMIT_S, context=token_server_context(options)) as answer:
-            return str(json.loads(answer.read(_ANSWER_BYTES_MAX))["access_token"])
+        headers = {
+            "Authorization": basic_authorization(options.get("clientId", ""), options.get("clientSecret", "")),
+            "Accept": "application/json",
+            "Content-Type": "application/x-www-form-urlencoded",
+        }
+        body, context = urlencode(form).encode(), token_server_context(options)
+        response = fetch(url, body, headers, timeout_s=_LIMIT_S, max_bytes=_ANSWER_BYTES_MAX, context=context)
+        return str(json.loads(response.successful_body())["access_token"])
 
 
 class TicketLogin:

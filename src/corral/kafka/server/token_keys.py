@@ -7,13 +7,13 @@ import json
 import logging
 import ssl
 from contextlib import suppress
-from http.client import HTTPException
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
-from urllib.request import urlopen
 
+from corral.system.http_client import fetch
 from corral.system.key_stores import StoreFile
-from corral.system.tls import TlsSettings, make_context
+from corral.system.redaction import redact_url
+from corral.system.tls import client_context
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -78,8 +78,9 @@ class TokenKeys:
         settings = self._settings
         try:
             await self._machine.run_aside(self._read)
-        except (OSError, HTTPException, ValueError) as error:
-            log.warning("the keys for tokens cannot be read from %s: %s", self._url, error)
+        except Exception as error:
+            # No response may end the task: a revoked key would then stay valid until the broker restarts.
+            log.warning("the keys for tokens cannot be read from %s: %s", redact_url(self._url), error)
             longest_s = settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms / 1000
             shortest_s = settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms / 1000
             return max(min(delay_s * 2 or shortest_s, longest_s), 0.01)
@@ -90,23 +91,24 @@ class TokenKeys:
         return 0
 
     def _read(self) -> None:
-        """Raises OSError, HTTPException, ValueError."""
+        """Raises OSError, ValueError."""
         import jwt
 
         file = self._settings.keys_file
         if file is not None:
             data = file.read_bytes()
         else:
-            # The settings allow only http and https here.
-            with urlopen(self._url, timeout=_LIMIT_S, context=self._context) as answer:
-                data = answer.read(_ANSWER_BYTES_MAX)
+            data = fetch(
+                self._url, timeout_s=_LIMIT_S, max_bytes=_ANSWER_BYTES_MAX, context=self._context
+            ).successful_body()
         found = json.loads(data)
         if not isinstance(found, dict) or not isinstance(found.get("keys"), list):
             raise ValueError("there are no keys")  # noqa: TRY004 - callers expect one kind of error
         keys = []
         for each in found["keys"]:
             # Keys for encryption, and those of types that are unknown here, do not sign tokens.
-            with suppress(jwt.PyJWTError):
+            # For a malformed key PyJWT also raises KeyError, TypeError and the errors of its crypto library.
+            with suppress(Exception):
                 if isinstance(each, dict) and each.get("use", "sig") == "sig":
                     keys.append(jwt.PyJWK(each))
         if not keys:
@@ -125,4 +127,4 @@ def token_server_context(options: Mapping[str, str]) -> ssl.SSLContext | None:
         type=options.get("ssl.truststore.type", "PEM" if location.endswith(".pem") else "JKS"),
         password=options.get("ssl.truststore.password", ""),
     )
-    return make_context(TlsSettings(trust_store=store), is_server=False)
+    return client_context(store)

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import http.client
-import socket
-import ssl
 import threading
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
-from urllib.parse import urlsplit
 
 from corral.mysql.core.errors import ConflictError
 from corral.mysql.errors import UnreachableError
+from corral.system.http_client import HttpClient
+from corral.system.redaction import redact_url
+from corral.system.urls import parse_url
 
 if TYPE_CHECKING:
     from corral.mysql.core.settings import Webhook
@@ -34,21 +32,18 @@ class WebhookClient:
     def __init__(self, settings: Webhook) -> None:
         self._settings = settings
         self._stopped = threading.Event()
-        self._connection = _connection(settings.url)
+        self._name = redact_url(settings.url, secret_path=True)
+        self._client = HttpClient(parse_url(settings.url), timeout_s=_TIMEOUT_S, uses_proxy=False)
 
     def close(self) -> None:
         """End the connection, also from another thread that waits for an answer."""
         self._stopped.set()
-        sock = self._connection.sock
-        if sock is not None:
-            with suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)
-        self._connection.close()
+        self._client.close()
 
     def connect(self) -> None:
         """Only connect. Raises OSError."""
-        self._connection.connect()
-        self._connection.close()
+        self._client.connect()
+        self._client.close()
 
     def post(self, body: bytes, key: str) -> None:
         """Return when the program has taken it.
@@ -66,36 +61,21 @@ class WebhookClient:
                 break
             try:
                 status, reason, text, wait = self._send(body, key)
-            except (OSError, http.client.HTTPException) as error:
-                self._connection.close()
-                problem, asked_s = str(error) or type(error).__name__, None
+            except OSError as error:
+                problem, asked_s = str(error), None
                 continue
             if 200 <= status < 300:
                 return
             problem = f"{status} {reason}: {text}" if text else f"{status} {reason}"
             if status < 500 and status not in _MAY_PASS:
-                raise ConflictError(f"{self._settings.url} refuses changes: {problem}")
+                raise ConflictError(f"{self._name} refuses changes: {problem}")
             asked_s = min(float(wait), _LONGEST_PAUSE_S) if wait.isdigit() else None
-        raise UnreachableError(f"{self._settings.url} does not take changes now: {problem}")
+        raise UnreachableError(f"{self._name} does not take changes now: {problem}")
 
     def _send(self, body: bytes, key: str) -> tuple[int, str, str, str]:
         """One attempt. Returns status, reason and beginning of the answer, and how long to wait."""
-        url = urlsplit(self._settings.url)
         headers = {"Content-Type": "application/json", "Idempotency-Key": key, **self._settings.headers}
-        self._connection.request("POST", f"{url.path or '/'}{'?' if url.query else ''}{url.query}", body, headers)
-        answer = self._connection.getresponse()
-        text = answer.read(_SHOWN).decode(errors="replace").strip()
-        if not answer.isclosed():
-            # The rest of a long answer does not matter.
-            self._connection.close()
-        place = answer.headers.get("Location", "")
-        return answer.status, answer.reason, " ".join((place, text)).strip(), answer.headers.get("Retry-After", "")
-
-
-def _connection(address: str) -> http.client.HTTPConnection:
-    url = urlsplit(address)
-    if url.scheme == "https":
-        return http.client.HTTPSConnection(
-            url.hostname or "", url.port, timeout=_TIMEOUT_S, context=ssl.create_default_context()
-        )
-    return http.client.HTTPConnection(url.hostname or "", url.port, timeout=_TIMEOUT_S)
+        response = self._client.send(body, headers, max_bytes=_SHOWN)
+        location = redact_url(response.headers.get("Location", ""), secret_path=True)
+        text = f"{location} {response.body.decode(errors='replace').strip()}".strip()
+        return response.status, response.reason, text, response.headers.get("Retry-After", "")

@@ -7,15 +7,16 @@ import logging
 import os
 import smtplib
 import subprocess
-import urllib.request
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from email.message import EmailMessage
 from typing import TYPE_CHECKING, Final, Protocol
-from urllib.parse import urlsplit
 
 from corral.mysql.monitor.alarms import Occasion
+from corral.system.http_client import fetch
 from corral.system.settings.errors import ConfigError
+from corral.system.tls import client_context
+from corral.system.urls import is_loopback, parse_url
 
 if TYPE_CHECKING:
     from corral.mysql.monitor.alarms import Notice
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 __all__ = ["Channel", "Command", "Log", "Mail", "Webhook", "sentence"]
 
 _PATIENCE_S: Final = 10.0
+_RESPONSE_BYTES_MAX: Final = 1 << 20
+_MAIL_SCHEMES: Final = ("smtp", "smtps")
 
 log = logging.getLogger("corral.replicator")
 
@@ -59,13 +62,17 @@ class Log:
 class Mail:
     """Through a mail server. ``url`` is ``smtp://[USER:PASSWORD@]HOST[:PORT]`` or ``smtps://…``."""
 
-    url: str
+    url: str = field(repr=False)
     sender: str
     recipients: tuple[str, ...]
 
     def __post_init__(self) -> None:
-        if urlsplit(self.url).scheme not in ("smtp", "smtps") or not self.recipients:
-            raise ConfigError("mail needs a url that begins with smtp:// or smtps://, and recipients")
+        try:
+            parse_url(self.url, _MAIL_SCHEMES)
+        except ValueError as error:
+            raise ConfigError(f"the mail server {error}") from None
+        if not self.recipients:
+            raise ConfigError("mail needs recipients")
 
     def send(self, notice: Notice) -> None:
         """See :class:`Channel`."""
@@ -75,13 +82,25 @@ class Mail:
         message["From"] = self.sender
         message["To"] = ", ".join(self.recipients)
         message.set_content(f"{sentence(notice)}\n")
-        server = urlsplit(self.url)
-        kind = smtplib.SMTP_SSL if server.scheme == "smtps" else smtplib.SMTP
-        with kind(server.hostname or "localhost", server.port or 0, timeout=_PATIENCE_S) as connection:
-            if server.scheme == "smtp" and connection.has_extn("starttls"):
-                connection.starttls()
-            if server.username:
-                connection.login(server.username, server.password or "")
+        server = parse_url(self.url, _MAIL_SCHEMES)
+        connection: smtplib.SMTP
+        if server.scheme == "smtps":
+            connection = smtplib.SMTP_SSL(server.host, server.port or 0, timeout=_PATIENCE_S, context=client_context())
+        else:
+            connection = smtplib.SMTP(server.host, server.port or 0, timeout=_PATIENCE_S)
+        with connection:
+            # A relay on this machine usually has a self-signed certificate, and without a password nothing is at risk.
+            if server.scheme == "smtp" and (server.credentials is not None or not is_loopback(server.host)):
+                connection.ehlo_or_helo_if_needed()
+                if connection.has_extn("starttls"):
+                    connection.starttls(context=client_context())
+                elif server.credentials is not None:
+                    raise smtplib.SMTPNotSupportedError(
+                        f"{server.authority} does not offer STARTTLS, so the password is not sent: enable TLS there,"
+                        " or use smtps://"
+                    )
+            if server.credentials is not None:
+                connection.login(*server.credentials)
             connection.send_message(message)
 
 
@@ -89,18 +108,19 @@ class Mail:
 class Webhook:
     """A POST with a JSON object, whose ``text`` chat programs show."""
 
-    url: str
+    url: str = field(repr=False)
 
     def __post_init__(self) -> None:
-        if urlsplit(self.url).scheme not in ("http", "https"):
-            raise ConfigError("a webhook begins with http:// or https://")
+        try:
+            parse_url(self.url)
+        except ValueError as error:
+            raise ConfigError(f"the webhook {error}") from None
 
     def send(self, notice: Notice) -> None:
         """See :class:`Channel`."""
         body = notice._asdict() | {"occasion": notice.occasion.value, "text": sentence(notice), "problem": notice.text}
-        request = urllib.request.Request(self.url, json.dumps(body).encode(), {"Content-Type": "application/json"})
-        with urllib.request.urlopen(request, timeout=_PATIENCE_S):
-            pass
+        content, headers = json.dumps(body).encode(), {"Content-Type": "application/json"}
+        fetch(self.url, content, headers, timeout_s=_PATIENCE_S, max_bytes=_RESPONSE_BYTES_MAX).successful_body()
 
 
 @dataclass(frozen=True, slots=True)

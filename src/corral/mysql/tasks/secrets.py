@@ -1,4 +1,4 @@
-"""Passwords of databases in the coordination service: encrypted with a key that the replicator's processes share."""
+"""Passwords of databases and URLs of webhooks in the coordination service, encrypted with the replicator's key."""
 
 from __future__ import annotations
 
@@ -6,19 +6,22 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cryptography.fernet import Fernet, InvalidToken
 
+from corral.system.redaction import REDACTED, redact_url
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-__all__ = ["HIDDEN", "Vault", "hide"]
+__all__ = ["HIDDEN", "Vault", "hide", "keep_secrets"]
 
 HIDDEN: Final = "********"
-_SECRET_NAMES: Final = frozenset({"password", "ssl_key"})
+_URL: Final = "url"
+_SECRET_NAMES: Final = frozenset({"password", "ssl_key", _URL})
 _SECRET_TABLES: Final = frozenset({"headers"})
 """Tables of which all values are secret: one may be a token."""
 _MARK: Final = "encrypted:"
+"""Begins an encrypted value. That of a URL ends with a space and the redacted URL, for readers without the key."""
 
 
 class Vault:
@@ -43,37 +46,55 @@ class Vault:
             raise ConfigError(f"the key file {path} cannot be used: {error.strerror}") from None
 
     def encrypt(self, settings: dict[str, Any]) -> dict[str, Any]:
-        """The settings with all secrets encrypted."""
-        return _change_all(settings, lambda text: text if text.startswith(_MARK) else self._encrypt(text))
+        """The settings with all secrets encrypted. Raises ConfigError."""
+        return _change_all(settings, lambda name, text: text if text.startswith(_MARK) else self._encrypt(name, text))
 
     def decrypt(self, settings: dict[str, Any]) -> dict[str, Any]:
         """The settings with all secrets readable. Raises ConfigError if another key has encrypted them."""
-        return _change_all(settings, lambda text: self._decrypt(text) if text.startswith(_MARK) else text)
+        return _change_all(settings, lambda _, text: self._decrypt(text) if text.startswith(_MARK) else text)
 
-    def _encrypt(self, text: str) -> str:
-        return _MARK + self._fernet.encrypt(text.encode()).decode()
+    def _encrypt(self, name: str, text: str) -> str:
+        encrypted = _MARK + self._fernet.encrypt(text.encode()).decode()
+        if name != _URL:
+            return encrypted
+        if text.endswith(f"/{REDACTED}") or f"://{REDACTED}@" in text:
+            raise ConfigError(f"url: {REDACTED} stands for a part that is not shown: write the whole URL")
+        return f"{encrypted} {_hide(name, text)}"
 
     def _decrypt(self, text: str) -> str:
         try:
-            return self._fernet.decrypt(text.removeprefix(_MARK)).decode()
+            return self._fernet.decrypt(text.removeprefix(_MARK).partition(" ")[0]).decode()
         except InvalidToken:
             raise ConfigError("the passwords of the task were encrypted with another key") from None
 
 
 def hide(settings: dict[str, Any]) -> dict[str, Any]:
     """The settings as people may see them."""
-    return _change_all(settings, lambda _: HIDDEN)
+    return _change_all(settings, _hide)
 
 
-def _change_all(settings: dict[str, Any], change: Callable[[str], str]) -> dict[str, Any]:
+def keep_secrets(new: Any, old: Any, name: str = "") -> Any:
+    """The new settings, with the stored value wherever they have what :func:`hide` shows for it."""
+    if isinstance(new, dict) and isinstance(old, dict):
+        return {key: keep_secrets(value, old.get(key), key) for key, value in new.items()}
+    return old if new == HIDDEN or (isinstance(old, str) and new == _hide(name, old)) else new
+
+
+def _hide(name: str, text: str) -> str:
+    if name != _URL:
+        return HIDDEN
+    return text.partition(" ")[2] if text.startswith(_MARK) else redact_url(text, secret_path=True)
+
+
+def _change_all(settings: dict[str, Any], change: Callable[[str, str], str]) -> dict[str, Any]:
     return {key: _change(each, change, key) for key, each in settings.items()}
 
 
-def _change(value: Any, change: Callable[[str], str], name: str) -> Any:
+def _change(value: Any, change: Callable[[str, str], str], name: str) -> Any:
     if isinstance(value, dict):
         if name in _SECRET_TABLES:
-            return {key: change(each) if isinstance(each, str) and each else each for key, each in value.items()}
+            return {key: change(name, each) if isinstance(each, str) and each else each for key, each in value.items()}
         return _change_all(value, change)
     if isinstance(value, list):
         return [_change(each, change, name) for each in value]
-    return change(value) if name in _SECRET_NAMES and isinstance(value, str) and value else value
+    return change(name, value) if name in _SECRET_NAMES and isinstance(value, str) and value else value

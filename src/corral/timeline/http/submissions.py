@@ -11,11 +11,11 @@ from starlette.responses import JSONResponse
 from starlette.routing import Route
 
 from corral.system.other_sites import is_from_other_site
+from corral.system.redaction import redact_tree
 from corral.timeline.errors import SpecificationError
 from corral.timeline.http.errors import ApiError
 from corral.timeline.http.queries import read_json
 from corral.timeline.http.supervisors import PATH
-from corral.timeline.specification.druid import without_secrets
 from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ class SubmissionRoutes:
         async def answer(request: Request) -> JSONResponse:
             _refuse_other_sites(request)
             given = await asyncio.to_thread(tasks.suspend, request.path_params["id"], suspended=suspended)
-            return JSONResponse(without_secrets(given))
+            return JSONResponse(redact_tree(given))
 
         return answer
 

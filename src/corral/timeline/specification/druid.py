@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.system.redaction import redact_tree
 from corral.timeline.columns import TIME, Column, ColumnType
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.granularity import ALL, Granularity, parse_granularity
@@ -51,10 +51,6 @@ _MEASURES: Final = {
         (Function.QUANTILES, ColumnType.QUANTILES),
     ),
 }
-HIDDEN: Final = "***"
-"""Stands for a password in what is shown."""
-_SECRET: Final = ("password", "secret", "jaas", "user.info", "keystore.key", "authorization")
-"""Parts of the names of fields with passwords."""
 _PROVIDER: Final = "druid.dynamic.config.provider"
 _TIME_FORMATS: Final = ("auto", "iso", "posix", "millis", "micro", "nano", "ruby")
 _OF_TASKS: Final = (
@@ -131,7 +127,7 @@ def read_druid(given: Mapping[str, Any]) -> Specification:
         resets=tuning.take("resetOffsetAutomatically", bool, False),
         errors_max=tuning.take("maxParseExceptions", int, None),
         errors_kept=max(tuning.take("maxSavedParseExceptions", int, 0), 1000),
-        given=without_secrets(given),
+        given=redact_tree(given),
     )
     rest.end()
     if specification.late and specification.earliest_ms is not None:
@@ -320,15 +316,3 @@ def check_names(specification: Specification, place: str) -> None:
         if column.name.lower() in seen:
             raise SpecificationError(place, f"two columns are called {column.name}")
         seen.add(column.name.lower())
-
-
-def without_secrets(given: Any, name: str = "") -> Any:
-    """A specification as it may be stored and shown."""
-    if isinstance(given, dict):
-        return {key: without_secrets(value, str(key)) for key, value in given.items()}
-    if isinstance(given, list):
-        return [without_secrets(value, name) for value in given]
-    if given is not None and any(word in name.lower() for word in _SECRET):
-        # Also a number can be a password.
-        return HIDDEN
-    return re.sub(r"://[^/@]+@", f"://{HIDDEN}@", given) if isinstance(given, str) else given

@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import re
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
 
 from corral.timeline.errors import SpecificationError
 from corral.timeline.specification.model import Envelope, Format
@@ -164,7 +165,8 @@ def _read_registry(given: Fields) -> dict[str, Any]:
     config = given.part("config")
     if "basic.auth.user.info" in config:
         scheme, _, place = address.partition("://")
-        address = f"{scheme}://{config.take('basic.auth.user.info', str)}@{place}"
+        # The value is literal, so "%" and "/" in the password must be escaped for the URL.
+        address = f"{scheme}://{quote(config.take('basic.auth.user.info', str), safe=':')}@{place}"
     config.ignore("basic.auth.credentials.source")
     config.end()
     return {"registry": address}

@@ -6,12 +6,13 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.system.redaction import redact_tree
 from corral.timeline.columns import TIME, Column, ColumnType
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.granularity import Granularity
 from corral.timeline.expressions.joda import to_strftime
 from corral.timeline.expressions.periods import Period, parse_instant, parse_period, parse_zone
-from corral.timeline.specification.druid import check_names, unit_for, without_secrets
+from corral.timeline.specification.druid import check_names, unit_for
 from corral.timeline.specification.fields import Fields
 from corral.timeline.specification.model import Envelope, Format, Function, Measure, Specification, TimeField, Transform
 
@@ -96,7 +97,7 @@ def read_short(given: Mapping[str, Any], folder: Path) -> Specification:
         retention=read_length(whole.any("retention"), "retention") if "retention" in whole else None,
         late=read_length(whole.any("late"), "late") if "late" in whole else None,
         from_start=whole.choice("start", {"earliest": True, "latest": False}, "earliest"),
-        given=without_secrets(given),
+        given=redact_tree(given),
     )
     if not specification.name:
         raise SpecificationError("name", "is missing: topic_pattern does not say how the data set is called")

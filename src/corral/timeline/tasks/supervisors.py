@@ -13,9 +13,10 @@ from corral.system.clock import Clock
 from corral.system.errors import DirectoryInUseError, StorageError
 from corral.system.filesystem import replace_file
 from corral.system.lock import DirectoryLock
+from corral.system.redaction import REDACTED
 from corral.timeline import manifest as manifests
 from corral.timeline.errors import ChangeRefusedError, SpecificationError, UnknownSupervisorError
-from corral.timeline.specification.druid import HIDDEN, is_druid, read_druid
+from corral.timeline.specification.druid import is_druid, read_druid
 from corral.timeline.storage import DataSet, is_written
 from corral.timeline.tasks.supervisor import Supervisor, id_of
 from corral.timeline.tasks.task import Limits, Task
@@ -281,5 +282,7 @@ def _refuse_hidden(given: Any, place: str) -> None:
     elif isinstance(given, list):
         for index, value in enumerate(given):
             _refuse_hidden(value, f"{place}[{index}]")
-    elif isinstance(given, str) and (given == HIDDEN or f"://{HIDDEN}@" in given):
-        raise SpecificationError(place, f"{HIDDEN} stands for a password that is not shown: write the password itself")
+    elif isinstance(given, str) and (given == REDACTED or ("://" in given and REDACTED in given)):
+        raise SpecificationError(
+            place, f"{REDACTED} stands for a password that is not shown: write the password itself"
+        )

@@ -9,7 +9,7 @@ uint32_t digest_of(const uint8_t *stat, int64_t cversion, int64_t pzxid, int64_t
     uint8_t text[FOR_DIGEST_BYTES];
     memcpy(text, stat + CZXID, 16); /* czxid, mzxid */
     put64(text + 16, (uint64_t)pzxid);
-    memcpy(text + 24, stat + CTIME, 20); /* ctime, mtime, version */
+    memcpy(text + 24, stat + CTIME_AT, 20); /* ctime, mtime, version */
     put32(text + 44, (uint32_t)cversion);
     memcpy(text + 48, stat + AVERSION, 4);
     put64(text + 52, (uint64_t)owner);

@@ -224,7 +224,7 @@ static int set_data(Preparing *p, const Head *head, const uint8_t *body, Py_ssiz
     uint8_t *stat = stat_of(new), next[4];
     memcpy(stat, old, STAT_BYTES);
     put64(stat + MZXID, (uint64_t)head->zxid);
-    put64(stat + MTIME, (uint64_t)head->time_ms);
+    put64(stat + MTIME_AT, (uint64_t)head->time_ms);
     put32(next, (uint32_t)version + 1);
     memcpy(stat + VERSION_AT, next, 4);
     put32(stat + DATA_LENGTH, (uint32_t)data_size);

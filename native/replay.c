@@ -65,7 +65,7 @@ static PyObject *set_data(Transaction *t, PyObject *path, const uint8_t *at) {
     uint8_t *stat = stat_of(body);
     memcpy(stat, stat_of(SLOT(node, in_node.body)), STAT_BYTES);
     put64(stat + MZXID, (uint64_t)t->zxid);
-    put64(stat + MTIME, (uint64_t)t->time_ms);
+    put64(stat + MTIME_AT, (uint64_t)t->time_ms);
     memcpy(stat + VERSION_AT, at + 4 + size, 4);
     put32(stat + DATA_LENGTH, (uint32_t)size);
     int result = put_node(t->tree, path, node, body);

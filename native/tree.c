@@ -17,8 +17,8 @@ void make_stat(uint8_t *stat, int64_t zxid, int64_t time_ms, int64_t owner, uint
     memset(stat, 0, STAT_BYTES);
     put64(stat + CZXID, (uint64_t)zxid);
     put64(stat + MZXID, (uint64_t)zxid);
-    put64(stat + CTIME, (uint64_t)time_ms);
-    put64(stat + MTIME, (uint64_t)time_ms);
+    put64(stat + CTIME_AT, (uint64_t)time_ms);
+    put64(stat + MTIME_AT, (uint64_t)time_ms);
     put64(stat + OWNER, (uint64_t)owner);
     put32(stat + DATA_LENGTH, data_size);
     put64(stat + PZXID, (uint64_t)zxid);

@@ -13,8 +13,8 @@ enum { CREATE = 1, DELETE = 2, GET_DATA = 4, SET_DATA = 5, CREATE2 = 15 };
 enum {
     CZXID = 0,
     MZXID = 8,
-    CTIME = 16,
-    MTIME = 24,
+    CTIME_AT = 16,
+    MTIME_AT = 24,
     VERSION_AT = 32,
     CVERSION = 36,
     AVERSION = 40,

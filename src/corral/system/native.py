@@ -26,7 +26,7 @@ def _load() -> tuple[ModuleType | None, str]:
     try:
         module = importlib.import_module("corral._native")
     except ModuleNotFoundError:
-        return None, "Corral was installed without a C compiler"
+        return None, "installed without a C compiler or the headers of Python, or with CORRAL_REQUIRE_NATIVE=0"
     except ImportError as error:
         return None, f"no compiled module: {error}"
     if getattr(module, "INTERFACE", 0) != INTERFACE:

@@ -27,6 +27,8 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.client.low_level import LowLevel
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from types import ModuleType
@@ -36,9 +38,10 @@ LINE_LENGTH: Final = 120
 
 OMITTED: Final = {
     # Methods that only other modules of the client and the recipes call.
+    "Client": {name for name in vars(LowLevel) if not name.startswith("_")},
     "Execution": {"finish", "flush", "keep", "load"},
     "Session": {"end"},
-    "Held": {"move", "start_release", "watch_claim"},
+    "Held": {"look", "move", "start_release", "watch_claim"},
 }
 IN_CALLER: Final = {
     # Methods that do not wait, and do not change what the loop's thread uses. They run in the caller's thread.

@@ -22,6 +22,7 @@ from corral.client.follow import Follower
 from corral.client.keeper import SessionKeeper
 from corral.client.lifetimes import Startable
 from corral.client.linearizable import QuorumSync
+from corral.client.low_level import LowLevel
 from corral.client.multi import add_operation, decode_results, finish
 from corral.client.protected import ProtectedCreate
 from corral.client.requests import Requests
@@ -70,7 +71,7 @@ _T = TypeVar("_T")
 _CONNECTED: Final = (State.CONNECTED, State.CONNECTED_READ_ONLY)
 
 
-class Client(Startable):
+class Client(LowLevel, Startable):
     """A client of a coordination service. Made by :func:`connect`.
 
     A method that returns an awaitable sends its request at once, so many requests can be in flight::
@@ -402,7 +403,7 @@ class Client(Startable):
 
     def transaction(self) -> Transaction:
         """Several writes that are done together or not at all."""
-        return Transaction(self._requests)
+        return Transaction(self)
 
     # Whole subtrees
 
@@ -443,7 +444,7 @@ class Client(Startable):
 
         The znode need not exist. Without a ``callback``, the watch is an async iterator of the events.
         """
-        return Watch(self._requests, path, Lasting.RECURSIVE if recursive else Lasting.PERSISTENT, callback)
+        return Watch(self, path, Lasting.RECURSIVE if recursive else Lasting.PERSISTENT, callback)
 
     def follow(self, path: str) -> Follower:
         """The newest state of each znode of a subtree, even after lost connections. See :class:`Follower`."""

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import Self
 
-    from corral.client.requests import Requests
+    from corral.client.client import Client
     from corral.client.results import Acl
 
 
@@ -35,9 +35,9 @@ class Transaction:
         ConnectionLoss: either all operations have been done, or none.
     """
 
-    def __init__(self, requests: Requests) -> None:
-        self._requests = requests
-        self._encode = requests.encode
+    def __init__(self, client: Client) -> None:
+        self._requests = client._requests
+        self._encode = self._requests.encode
         self._body = bytearray()
         self._paths: list[str] = []
         self._is_over = False

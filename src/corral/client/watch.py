@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Self
 
-    from corral.client.requests import Requests
+    from corral.client.client import Client
 
 QUEUED_MAX: Final = 65_536
 """Events that wait for a slow reader. If there are more, all are dropped, and the reader gets one MISSED instead."""
@@ -35,10 +35,10 @@ class Watch(Startable):
     """
 
     def __init__(
-        self, requests: Requests, path: str, table: Lasting, callback: Callable[[WatchEvent], object] | None
+        self, client: Client, path: str, table: Lasting, callback: Callable[[WatchEvent], object] | None
     ) -> None:
-        requests.encode.key(path)
-        self._requests = requests
+        self._requests = client._requests
+        self._requests.encode.key(path)
         self.path = path
         self._table = table
         self._callback = callback

@@ -187,6 +187,8 @@ class Held:
         reading.add_done_callback(self._claim_read)
         return reading
 
+    look = watch_claim  # its name in version 0.1.0
+
     def _claim_read(self, reading: asyncio.Future[Znode]) -> None:
         if reading.cancelled():
             return

@@ -15,6 +15,7 @@ from corral.kafka.protocol.messages.data import (
     TopicProduceData,
 )
 from corral.kafka.records.batch import Record, build_batch
+from corral.kafka.records.partitioner import partition_for_key
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -23,13 +24,6 @@ if TYPE_CHECKING:
 
 _TIMEOUT_MS: Final = 20_000
 _ALL_IN_SYNC: Final = -1
-
-
-def partition_of(key: bytes, count: int) -> int:
-    """Where Java's producers put a key."""
-    from kafka.partitioner import murmur2
-
-    return int((murmur2(key) & 0x7FFFFFFF) % count)
 
 
 async def produce(
@@ -47,7 +41,7 @@ async def produce(
     topic = await brokers.topic(name)
     leaders = {each.partition_index: each.leader_id for each in topic.partitions}
     if partition is None:
-        partition = random.choice(sorted(leaders)) if key is None else partition_of(key, len(leaders))
+        partition = random.choice(sorted(leaders)) if key is None else partition_for_key(key, len(leaders))
     if partition not in leaders:
         raise ConsoleError(f"{name} has no partition {partition}; it has {len(leaders)}")
     if leaders[partition] < 0:

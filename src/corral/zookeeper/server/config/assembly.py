@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import Field, dataclass, field
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from corral.system.settings.declarations import Declaration, declarations
@@ -105,7 +106,7 @@ class Reading(NamedTuple):
 
     config: ServerConfig
     notices: tuple[Notice, ...]
-    places: Mapping[str, str]
+    places: Mapping[str, str] = MappingProxyType({})
     """Where each key is written."""
 
     def log(self) -> None:

@@ -44,6 +44,7 @@ from corral.kafka.replication.quotas import ReplicationQuotas
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.server.authorizer import Authorizer, RefusedHandshakes, note_refused_client
+from corral.kafka.server.batch_work import BatchWork
 from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.model import BrokerConfig
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
@@ -124,6 +125,7 @@ class Broker:
             machine=machine,
         )
         self.replicas = Replicas(config.broker_id, self.logs, self.clock)
+        self.batch_work = BatchWork(machine)
         self.replication_quotas = ReplicationQuotas(config.replication_quotas, self.clock)
         self.tiers: Tiers | None = None
         """Set by the start if the broker has tiered storage."""
@@ -512,6 +514,7 @@ class Broker:
         self._end_transactions.close()
         for logins in self._logins.values():
             await logins.stop()
+        self.batch_work.close()
 
     # What connections call
 

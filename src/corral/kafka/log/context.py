@@ -35,6 +35,8 @@ class LogContext:
     """Removes files that the log has renamed to ``.deleted``, after some milliseconds."""
     flush_soon: Callable[[PartitionLog], None] | None = None
     """Syncs a log in a thread. Without it, an append that needs a sync waits for it."""
+    check_timestamps: Callable[[PartitionLog, Callable[[], None] | None], None] | None = None
+    """Reads the unchecked records of a log in a thread, then calls the function. Without it, the caller reads them."""
     failed: Callable[[Path, StorageError], None] = _ignore
     """Called with the directory of a log that met an error of its disk."""
 

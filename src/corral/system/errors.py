@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
+from typing import Final
+
+_SHORTAGES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 
 
 class StorageError(Exception):
@@ -28,6 +32,11 @@ class DiskError(StorageError):
 
 class DirectoryInUseError(StorageError):
     """Another server works on this directory."""
+
+
+def is_shortage(error: BaseException) -> bool:
+    """Whether a call failed for lack of file descriptors or memory. The disk is intact, so a retry can succeed."""
+    return isinstance(error, (OSError, DiskError)) and error.errno in _SHORTAGES
 
 
 def as_storage_error(error: StorageError | OSError, path: Path) -> StorageError:

@@ -1,18 +1,56 @@
-"""Descriptors that clients must leave free for a server's own files."""
+"""How a server process divides its file descriptors (``ulimit -n``).
+
+Each cache of open files gets a fixed share of the limit. Connections get the rest, except for a reserve.
+"""
 
 from __future__ import annotations
 
+import logging
 import resource
-from typing import Final
+import sys
+import time
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from corral.system.errors import is_shortage
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 RESERVED: Final = 50
-"""Without a free descriptor a server cannot begin a new log, and has to stop. Of a low limit it is a quarter."""
+"""Descriptors for files that are open only briefly, such as indexes and checkpoints. Of a low limit it is a quarter."""
+ADVICE: Final = "raise the limit on open files (ulimit -n, LimitNOFILE= of systemd), or free memory"
+_RETRY_S: Final = 0.05
+
+
+def descriptor_limit() -> int:
+    """How many descriptors this process may have open. An operator can change it while the process runs."""
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return sys.maxsize if limit == resource.RLIM_INFINITY else limit
 
 
 def is_reserved(descriptor: int) -> bool:
-    """Whether a new connection has a descriptor that clients must leave free.
+    """Whether a new descriptor comes from the reserve, so that it must not stay open.
 
     The system always gives the lowest free number, so a high number means that all lower ones are in use.
     """
-    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return limit != resource.RLIM_INFINITY and descriptor >= limit - min(RESERVED, limit // 4)
+    limit = descriptor_limit()
+    return descriptor >= limit - min(RESERVED, limit // 4)
+
+
+def retry_during_shortage(call: Callable[[], T]) -> T:
+    """Repeat a call until descriptors or memory are available. It blocks, so it must not run on the event loop."""
+    has_warned = False
+    while True:
+        try:
+            return call()
+        except OSError as error:
+            if not is_shortage(error):
+                raise
+            if not has_warned:
+                has_warned = True
+                log.warning("%s; writes wait until that ends: %s", error, ADVICE)
+            time.sleep(_RETRY_S)

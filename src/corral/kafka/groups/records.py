@@ -73,4 +73,10 @@ def decode_record(key: bytes, value: bytes | None) -> StoredRecord | None:
         return decoded_key, None
     if len(value) < _INT16.size:
         raise ProtocolError("a value of __consumer_offsets has no version")
-    return decoded_key, value_type.decode(value, _INT16.unpack_from(value)[0], _INT16.size)
+    decoded = value_type.decode(value, _INT16.unpack_from(value)[0], _INT16.size)
+    if isinstance(decoded, stored.ConsumerGroupMemberMetadataValue):
+        # Earlier versions left the tag out for a member of the consumer protocol. A classic member has a protocol.
+        classic = decoded.classic_member_metadata
+        if classic is not None and not classic.supported_protocols:
+            decoded.classic_member_metadata = None
+    return decoded_key, decoded

@@ -105,8 +105,9 @@ class ConsumerGroupMemberMetadataValue(Message, key=5, versions="0", flexible="0
     rebalance_timeout_ms: int = int32(default=-1)
     server_assignor: str | None = string(nullable="0+")
     classic_member_metadata: ClassicMemberMetadata | None = structure(
-        ClassicMemberMetadata, nullable="0+", default=None, tag=0, tagged="0+"
+        ClassicMemberMetadata, nullable="0+", tag=0, tagged="0+"
     )
+    """Kafka writes null explicitly, and reads a missing tag as a structure of defaults."""
 
 
 class ConsumerGroupTargetAssignmentMetadataKey(Message, key=6, versions="0"):

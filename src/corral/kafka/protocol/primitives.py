@@ -10,6 +10,8 @@ import struct
 import sys
 from typing import Final
 
+from corral.kafka.protocol.limits import STRING_BYTES_MAX, TAGS_MAX
+
 NO_UUID: Final = bytes(16)
 """The null value of a UUID field. A UUID is 16 bytes here, because it is mostly a key of a dictionary."""
 
@@ -90,8 +92,10 @@ class Reader:
         return None if length < 0 else self._text(length)
 
     def read_compact_string(self) -> str | None:
-        length = self.read_varint()
-        return None if length == 0 else self._text(length - 1)
+        length = self.read_varint() - 1
+        if length > STRING_BYTES_MAX:
+            raise LimitError(f"A string has {length} bytes, and the limit is {STRING_BYTES_MAX}.")
+        return None if length < 0 else self._text(length)
 
     def _text(self, length: int) -> str:
         start = self.position
@@ -127,6 +131,8 @@ class Reader:
     def read_tag_count(self) -> int:
         """The number of tagged fields at the end of a structure."""
         count = self.read_varint()
+        if count > TAGS_MAX:
+            raise LimitError(f"A structure has {count} tagged fields, and the limit is {TAGS_MAX}.")
         return count and self._check_count(count)
 
     def _check_count(self, count: int) -> int:
@@ -138,7 +144,7 @@ class Reader:
             if self.elements > self.elements_max:
                 raise LimitError(
                     f"The request has more than {self.elements_max} array elements and tagged fields, which is the "
-                    "limit for one request. Send several smaller requests."
+                    "limit for this kind of request. Send several smaller requests."
                 )
         return count
 
@@ -163,7 +169,7 @@ def write_string(out: bytearray, value: str | None) -> None:
         out += b"\xff\xff"
         return
     data = value.encode()
-    if len(data) > 0x7FFF:
+    if len(data) > STRING_BYTES_MAX:
         raise ValueError(f"a string of {len(data)} bytes is longer than the 32767 that Kafka's protocol allows")
     out += _INT16.pack(len(data))
     out += data

@@ -17,16 +17,23 @@ and bytes, which a peer that does not know the number skips.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Any, ClassVar, Final, NamedTuple, Self, dataclass_transform
 
 from corral.kafka.protocol import primitives
+from corral.kafka.protocol.chunks import CHUNK_BYTES, Chunk, write_in_steps
 from corral.kafka.protocol.primitives import NO_UUID, ProtocolError, Reader, write_varint
+from corral.system.turns import Steps
 
 _NO_VERSION: Final = range(0)
 _VERSION_MAX: Final = 32767
+_ELEMENT_US: Final = 4
+"""Estimated time to read an element of an array."""
+_ERROR_CHARACTERS_MAX: Final = 8000
+"""An error message may quote a name that is as long as a string can be. It is truncated so that it still fits."""
 
 
 def parse_versions(text: str) -> range:
@@ -278,15 +285,27 @@ class Message(Struct):
         cls.FLEXIBLE = parse_versions(flexible)
 
     @classmethod
-    def decode(cls, data: bytes | memoryview, version: int, position: int = 0) -> Self:
+    def decode(cls, data: bytes | memoryview, version: int, position: int = 0, elements_max: int = sys.maxsize) -> Self:
         """Read a message that begins at ``position``. Bytes after its end are ignored, as Kafka does.
 
-        Raises :class:`~corral.kafka.protocol.primitives.ProtocolError` if the bytes are not such a message.
+        Raises :class:`~corral.kafka.protocol.primitives.ProtocolError` if the bytes are not such a message, or if it
+        has more than ``elements_max`` array elements and tagged fields.
         """
         cls._check(version)
-        reader = Reader(data, position)
+        reader = Reader(data, position, elements_max)
         try:
             message = cls.codec(version, is_flexible=version in cls.FLEXIBLE).read(reader)
+        except struct.error:
+            raise ProtocolError(f"{cls.__name__} ends too early, at position {reader.position}") from None
+        assert isinstance(message, cls)
+        return message
+
+    @classmethod
+    def decode_in_steps(cls, reader: Reader, version: int) -> Steps[Self]:
+        """Read a large message in short steps. Raises ProtocolError."""
+        cls._check(version)
+        try:
+            message = yield from cls.codec(version, is_flexible=version in cls.FLEXIBLE).read_in_steps(reader)
         except struct.error:
             raise ProtocolError(f"{cls.__name__} ends too early, at position {reader.position}") from None
         assert isinstance(message, cls)
@@ -349,11 +368,15 @@ class Encoded:
 
     __slots__ = ("data",)
 
-    def __init__(self, value: Struct, message: type[Message], version: int) -> None:
-        """``value`` is a part of messages of a type and version."""
-        out = bytearray()
-        value.codec(version, is_flexible=version in message.FLEXIBLE).write(out, value)
-        self.data = bytes(out)
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+
+    @classmethod
+    def in_steps(cls, value: Struct, message: type[Message], version: int) -> Steps[Self]:
+        """Encode a part of messages of one type and version. Raises LimitError if it is too large for a response."""
+        chunk = Chunk()
+        value.codec(version, is_flexible=version in message.FLEXIBLE).write(chunk, value)
+        return cls(bytes((yield from write_in_steps(chunk))))
 
 
 class _Fixed(NamedTuple):
@@ -375,12 +398,14 @@ class _Variable(NamedTuple):
     name: str
     read: Callable[[Reader], Any]
     write: Callable[[bytearray, Any], None]
+    read_in_steps: Callable[[Reader], Steps[Any]] | None = None
+    """Set if the field may take long to read."""
 
 
 class _Codec:
     """Reads and writes one structure in one version."""
 
-    __slots__ = ("_absent", "_checked", "_flexible", "_steps", "_struct", "_tagged", "write")
+    __slots__ = ("_absent", "_checked", "_flexible", "_steps", "_struct", "_tagged", "is_flat", "write")
 
     def __init__(self, of: type[Struct], version: int, is_flexible: bool) -> None:
         self._struct = of
@@ -414,6 +439,8 @@ class _Codec:
         if run:
             self._steps.append(_fixed(run, codes))
         self._tagged = dict(sorted(self._tagged.items()))
+        self.is_flat = not any(isinstance(step, _Variable) and step.read_in_steps for step in self._steps)
+        """Whether the structure has no field that may take long to read."""
         self.write: Callable[[bytearray, Any], None] = self.write_fields
         """Appends a structure. Raises ValueError for what cannot be expressed."""
         if issubclass(of, SharedStruct):
@@ -433,19 +460,36 @@ class _Codec:
                     setattr(result, name, value)
             else:
                 setattr(result, step.name, step.read(reader))
-        if self._flexible:
-            for _ in range(reader.read_varint()):
-                tag = reader.read_varint()
-                size = reader.read_varint()
-                end = reader.position + size
-                if tag in self._tagged:
-                    variable = self._tagged[tag][2]
-                    setattr(result, variable.name, variable.read(reader))
-                    if reader.position != end:
-                        raise ProtocolError(f"tagged field {tag} does not have the size that it claims")
-                else:
-                    reader.take(size)
+        if self._flexible and (count := reader.read_tag_count()):
+            self._read_tags(reader, count, result)
         return result
+
+    def read_in_steps(self, reader: Reader) -> Steps[Struct]:
+        """Like :meth:`read`, with a step for each element of an array."""
+        values: dict[str, Any] = {}
+        for step in self._steps:
+            if isinstance(step, _Fixed):
+                values.update(zip(step.names, step.layout.unpack_from(reader.data, reader.position), strict=True))
+                reader.position += step.layout.size
+            else:
+                values[step.name] = (yield from step.read_in_steps(reader)) if step.read_in_steps else step.read(reader)
+        result = self._struct(**values)
+        if self._flexible:
+            self._read_tags(reader, reader.read_tag_count(), result)
+        return result
+
+    def _read_tags(self, reader: Reader, count: int, result: Struct) -> None:
+        for _ in range(count):
+            tag = reader.read_varint()
+            size = reader.read_varint()
+            end = reader.position + size
+            if tag in self._tagged:
+                variable = self._tagged[tag][2]
+                setattr(result, variable.name, variable.read(reader))
+                if reader.position != end:
+                    raise ProtocolError(f"tagged field {tag} does not have the size that it claims")
+            else:
+                reader.take(size)
 
     def write_fields(self, out: bytearray, value: Struct | Encoded) -> None:
         """Append the fields of a structure, one after the other."""
@@ -486,11 +530,14 @@ def _variable(name: str, field: Field, version: int, is_flexible: bool) -> _Vari
     """How a field that is not part of a run is read and written."""
     read, write = _element(field, version, is_flexible)
     is_nullable = version in field.nullable
+    read_in_steps = _steps_of(name, field, read, version, is_flexible)
     if field.is_array:
         code = "" if isinstance(field.element, type) else field.element.code
         read, write = _array_of_numbers(code, is_flexible) if code else _array(read, write, is_flexible)
     elif isinstance(field.element, type) and is_nullable:
-        read, write = _nullable_struct(read, write)
+        read, write = _nullable_struct(read, write, is_tagged=version in field.tagged)
+    elif name == "error_message":
+        write = partial(_write_truncated, write)
 
     def read_checked(reader: Reader) -> Any:
         value = read(reader)
@@ -504,8 +551,44 @@ def _variable(name: str, field: Field, version: int, is_flexible: bool) -> _Vari
         write(out, value)
 
     if is_nullable:
-        return _Variable(name, read, write)
-    return _Variable(name, read_checked, write_checked)
+        return _Variable(name, read, write, read_in_steps)
+    return _Variable(name, read_checked, write_checked, read_in_steps)
+
+
+def _write_truncated(write: Callable[[bytearray, Any], None], out: bytearray, text: str | None) -> None:
+    write(out, text and text[:_ERROR_CHARACTERS_MAX])
+
+
+def _steps_of(
+    name: str, field: Field, read_element: Callable[[Reader], Any], version: int, is_flexible: bool
+) -> Callable[[Reader], Steps[Any]] | None:
+    """How a field is read in steps. None if one call reads it quickly, as it does an array of numbers."""
+    element = field.element
+    codec = element.codec(version, is_flexible=is_flexible) if isinstance(element, type) else None
+    nested = None if codec is None or codec.is_flat else codec.read_in_steps
+    is_nullable = version in field.nullable
+    read_count = Reader.read_compact_count if is_flexible else Reader.read_count
+
+    def read_struct(reader: Reader) -> Steps[Struct | None]:
+        assert nested is not None
+        return None if is_nullable and _is_null_struct(reader) else (yield from nested(reader))
+
+    def read_array(reader: Reader) -> Steps[list[Any] | None]:
+        count = read_count(reader)
+        if count < 0:
+            if is_nullable:
+                return None
+            raise ProtocolError(f"{name} must not be null")
+        values = []
+        for _ in range(count):
+            position = reader.position
+            values.append((yield from nested(reader)) if nested else read_element(reader))
+            yield _ELEMENT_US + (reader.position - position) // 8
+        return values
+
+    if not field.is_array:
+        return read_struct if nested else None
+    return None if isinstance(element, _Kind) and element.code else read_array
 
 
 def _element(
@@ -553,8 +636,18 @@ def _array(
 
     def write_all(out: bytearray, values: list[Any]) -> None:
         write_count(out, len(values))
+        if values and isinstance(out, Chunk):
+            write_rest(iter(tuple(values)), out)
+            return
         for value in values:
             write_element(out, value)
+
+    def write_rest(rest: Iterator[Any], out: Chunk) -> None:
+        for value in rest:
+            write_element(out, value)
+            if len(out) > CHUNK_BYTES:
+                out.defer(partial(write_rest, rest))
+                return
 
     return read, write
 
@@ -589,15 +682,22 @@ def _numbers(code: str, count: int) -> struct.Struct:
     return struct.Struct(f">{code * count if len(code) > 1 else f'{count}{code}'}")
 
 
+def _is_null_struct(reader: Reader) -> bool:
+    return reader.take(1)[0] >= 0x80
+
+
 def _nullable_struct(
-    read_struct: Callable[[Reader], Any], write_struct: Callable[[bytearray, Any], None]
+    read_struct: Callable[[Reader], Any], write_struct: Callable[[bytearray, Any], None], *, is_tagged: bool
 ) -> tuple[Callable[[Reader], Any], Callable[[bytearray, Any], None]]:
+    """A marker precedes the structure. Null is a negative byte in an ordinary field, but 0 in a tagged one."""
+
     def read(reader: Reader) -> Any:
-        return None if reader.take(1)[0] >= 0x80 else read_struct(reader)
+        is_null = not reader.read_varint() if is_tagged else _is_null_struct(reader)
+        return None if is_null else read_struct(reader)
 
     def write(out: bytearray, value: Any) -> None:
         if value is None:
-            out.append(0xFF)
+            out.append(0 if is_tagged else 0xFF)
             return
         out.append(1)
         write_struct(out, value)

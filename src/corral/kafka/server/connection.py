@@ -33,6 +33,8 @@ PATTERN_START: Final = 8
 """In a request, the position after the correlation id."""
 _PATTERNS_MAX: Final = 256
 _PATTERN_ENDS_MAX: Final = 4
+_SRVR: Final = int.from_bytes(b"srvr")
+"""ZooKeeper's admin command, read as a size. `corral doctor` and the console send it to find out what a port is."""
 
 
 Handle: TypeAlias = "Callable[[Answer, memoryview, int, int], None]"
@@ -282,7 +284,8 @@ class Connection(asyncio.BufferedProtocol):
         while end - position >= _SIZE_BYTES and not self.is_closed:
             (size,) = _SIZE.unpack_from(data, position)
             if not 0 <= size <= self._request_bytes_max:
-                log.warning(
+                log.log(
+                    logging.DEBUG if size == _SRVR else logging.WARNING,
                     "closing the connection of %s: it announced a request of %d bytes, and %s=%d",
                     self.client_host,
                     size,

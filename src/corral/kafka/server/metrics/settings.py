@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from corral.system.settings.declarations import admit, setting
-from corral.system.settings.values import Text, Whole
+from corral.system.settings.values import Names, Switch, Text, Whole
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -18,3 +18,8 @@ class AdminSettings:
 
     def __post_init__(self) -> None:
         admit(self)
+
+    admin_server_hosts: frozenset[str] = setting("admin.server.hosts", Names(), frozenset())
+    """Further host names under which clients reach the port."""
+    admin_server_metrics_show_names: bool = setting("admin.server.metrics.show.names", Switch(), default=False)
+    """Metrics name topics and groups even though an anonymous Kafka client could not list them."""

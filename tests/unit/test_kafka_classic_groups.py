@@ -219,10 +219,10 @@ def test_groups_are_listed_and_deleted() -> None:
     groups = Groups(group_initial_rebalance_delay_ms=0)
     member = groups.form(1)[0]
     listed = groups.coordinator.list_groups(ListGroupsRequest(states_filter=["stable"], types_filter=["Classic"]))
-    assert [(group.group_id, group.protocol_type, group.group_state) for group in listed.groups] == [
+    assert [(group.group_id, group.protocol_type, group.group_state) for group in listed if group] == [
         ("g", "consumer", "Stable")
     ]
-    assert not groups.coordinator.list_groups(ListGroupsRequest(states_filter=["Empty"])).groups
+    assert not any(groups.coordinator.list_groups(ListGroupsRequest(states_filter=["Empty"])))
 
     def delete() -> list[int]:
         answers: list[Any] = []

@@ -11,6 +11,7 @@ import signal
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from corral.system import supervision
+from corral.system.collector import shorten_pauses
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -20,9 +21,6 @@ __all__ = ["Program", "allow_open_files", "run", "run_on_fast_loop"]
 
 log = logging.getLogger(__name__)
 
-YOUNG_OBJECTS: Final = 50_000
-"""Allocations between two collections of young objects."""
-NEVER: Final = 1_000_000
 MACOS_OPEN_MAX: Final = 10_240
 """macOS reports no hard limit, but allows a process no more open files than this."""
 
@@ -105,9 +103,7 @@ async def _serve(make: Callable[[], P], ready: Callable[[P], None] | None) -> in
     except StorageError as error:
         log.critical("the server cannot start: %s", error)
         return 1
-    gc.freeze()
-    gc.set_threshold(YOUNG_OBJECTS, 50, NEVER)
-    gc.enable()
+    shorten_pauses()
     if ready is not None:
         ready(program)
     supervision.started()

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from itertools import islice, zip_longest
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from copy import copy
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.controller.metadata_cache import COMPLETE, LEADER_DURING_DELETE
@@ -23,13 +24,14 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataTopicState,
 )
 from corral.kafka.protocol.schema import Message, SharedList
+from corral.system.turns import slices
 
 if TYPE_CHECKING:
     from corral.kafka.controller.cluster import Partition, Topic
 
 SECURITY_PROTOCOLS: Final = {"PLAINTEXT": 0, "SSL": 1, "SASL_PLAINTEXT": 2, "SASL_SSL": 3}
-_ROLES_MAX: Final = 32
-"""Partitions in one LeaderAndIsr message: a broker creates their logs before it serves another client."""
+_PARTITIONS_MAX: Final = 32
+"""Partitions in one LeaderAndIsr or StopReplica: a broker creates or deletes their logs before it serves a client."""
 _NO_STATE: Final = PartitionState(NO_LEADER, 0, (), 0)
 
 TopicPartition = tuple[str, int]
@@ -121,13 +123,12 @@ class Announcements:
         """Tell all brokers about a partition."""
         self._metadata[topic.name, index] = self._metadata_state(topic, index, partition)
 
-    def delete_topic(self, topic: Topic) -> None:
-        """Tell all brokers that a topic is being deleted."""
-        for index, partition in topic.partitions.items():
-            state = self._metadata[topic.name, index] = self._metadata_state(topic, index, partition)
-            state.leader = LEADER_DURING_DELETE
-            for roles in self._roles.values():
-                roles.pop((topic.name, index), None)
+    def delete_partition(self, topic: Topic, index: int, partition: Partition) -> None:
+        """Tell all brokers that the topic of a partition is being deleted."""
+        state = self._metadata[topic.name, index] = self._metadata_state(topic, index, partition)
+        state.leader = LEADER_DURING_DELETE
+        for roles in self._roles.values():
+            roles.pop((topic.name, index), None)
 
     def stop(self, broker: int, topic: str, index: int, *, is_deletion: bool) -> None:
         """Tell a broker to stop its replica, and perhaps to delete it."""
@@ -153,20 +154,25 @@ class Announcements:
             offline_replicas=[each for each in replicas if not self._is_online(topic.name, index, each)],
         )
 
-    def take(self) -> list[Delivery]:
-        """The messages, in the order in which each broker must get them.
+    def take(self) -> Iterator[Delivery]:
+        """The messages, in the order in which each broker must get them. News from now on wait for the next call.
 
         The brokers take turns, so that the leader of a partition hears of it at about the same time as its followers.
         """
-        for_all = SharedList(self._topic_states(self._metadata))
-        deliveries = [self._take_for(broker, live, for_all) for broker, live in self._brokers.items()]
+        taken = copy(self)
         self._roles, self._metadata, self._metadata_of, self._stops = {}, {}, {}, {}
         self._topic_ids, self._are_brokers_new, self._newcomers = {}, False, set()
-        return [each for turn in zip_longest(*deliveries) for each in turn if each is not None]
+        return taken._deliveries()
 
-    def _take_for(self, broker: int, live: LiveBroker, for_all: list[UpdateMetadataTopicState]) -> list[Delivery]:
+    def _deliveries(self) -> Iterator[Delivery]:
+        for_all = SharedList(self._topic_states(self._metadata))
+        deliveries = [self._deliveries_for(broker, live, for_all) for broker, live in self._brokers.items()]
+        return (each for turn in zip_longest(*deliveries) for each in turn if each is not None)
+
+    def _deliveries_for(
+        self, broker: int, live: LiveBroker, for_all: list[UpdateMetadataTopicState]
+    ) -> Iterator[Delivery]:
         """``for_all`` is the news that every broker gets."""
-        deliveries = []
         roles = self._roles.get(broker, {})
         own = self._metadata_of.get(broker)
         news = for_all if own is None else self._topic_states(own | self._metadata)
@@ -175,18 +181,16 @@ class Announcements:
         if is_newcomer:
             # With its roles it gets transactions to end, and partitions that it does not know count as deleted.
             metadata.type = COMPLETE
-            deliveries.append(Delivery(broker, metadata))
+            yield Delivery(broker, metadata)
         elif roles and self._are_brokers_new:
             # Apache's broker does not follow a leader that it does not know.
-            deliveries.append(Delivery(broker, self._update_metadata(live.epoch, [])))
-        states = iter(roles.items())
-        while piece := dict(islice(states, _ROLES_MAX)):
-            deliveries.append(Delivery(broker, self._leader_and_isr(live.epoch, piece)))
+            yield Delivery(broker, self._update_metadata(live.epoch, []))
+        for some in slices(roles.items(), _PARTITIONS_MAX):
+            yield Delivery(broker, self._leader_and_isr(live.epoch, dict(some)))
         if not is_newcomer and (news or (self._are_brokers_new and not roles)):
-            deliveries.append(Delivery(broker, metadata))
-        if stops := self._stops.get(broker):
-            deliveries.append(Delivery(broker, self._stop_replica(live.epoch, stops)))
-        return deliveries
+            yield Delivery(broker, metadata)
+        for stops in slices(self._stops.get(broker, {}).items(), _PARTITIONS_MAX):
+            yield Delivery(broker, self._stop_replica(live.epoch, dict(stops)))
 
     def _leader_and_isr(
         self, broker_epoch: int, roles: Mapping[TopicPartition, LeaderAndIsrPartitionState]

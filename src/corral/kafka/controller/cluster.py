@@ -16,7 +16,8 @@ from corral.kafka.controller.announcements import Announcements, Delivery, LiveB
 from corral.kafka.controller.log_ends import LogEnd, LogEnds
 from corral.kafka.controller.znodes import PartitionAssignment, PartitionState, TopicAssignment
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.brokers import LeaderAndIsrResponse, StopReplicaResponse
+from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
+from corral.kafka.protocol.messages.brokers import LeaderAndIsrRequest, LeaderAndIsrResponse, StopReplicaResponse
 from corral.kafka.protocol.schema import Message
 
 TopicPartition = tuple[str, int]
@@ -69,7 +70,7 @@ class Partition:
 class Topic:
     """A topic with its partitions."""
 
-    __slots__ = ("is_deleting", "name", "partitions", "topic_id", "undeleted", "unwritten", "version")
+    __slots__ = ("is_deleting", "known_bytes", "name", "partitions", "topic_id", "undeleted", "unwritten", "version")
 
     def __init__(self, name: str, topic_id: bytes, version: int) -> None:
         self.name = name
@@ -81,6 +82,14 @@ class Topic:
         self.is_deleting = False
         self.undeleted: set[tuple[int, int]] | None = None
         """Partition and broker of each replica that has still to be deleted; None before deletion begins."""
+        self.known_bytes = 0
+        """The result of :meth:`znode_bytes`; 0 if it has to be computed."""
+
+    def znode_bytes(self) -> int:
+        """About the size of the topic's znode."""
+        if not self.known_bytes:
+            self.known_bytes = len(self.assignment().encode())
+        return self.known_bytes
 
     def assignment(self) -> TopicAssignment:
         partitions = {index: each.assignment for index, each in self.partitions.items()}
@@ -214,7 +223,7 @@ class Cluster:
             topic.unwritten = assignment.topic_id is None
         elif version <= topic.version:
             return
-        topic.version = version
+        topic.version, topic.known_bytes = version, 0
         self._topics_to_examine[name] = None
         for index, replicas in assignment.partitions.items():
             partition = topic.partitions.get(index)
@@ -258,7 +267,8 @@ class Cluster:
         """The znodes of a topic are gone."""
         topic = self.topics.pop(name, None)
         if topic is not None:
-            self._messages.delete_topic(topic)
+            for index, partition in topic.partitions.items():
+                self._messages.delete_partition(topic, index, partition)
 
     def delete_topic(self, name: str) -> None:
         """Delete a topic on all of its brokers, and then its znodes."""
@@ -368,10 +378,17 @@ class Cluster:
         )
         if changed == current:
             return ErrorCode.NONE, None
+        owner = self.topics[topic]
+        size = owner.znode_bytes() + changed.znode_bytes(partition) - current.znode_bytes(partition)
+        if size > max(ZNODE_BYTES_MAX, owner.znode_bytes()):
+            return ErrorCode.POLICY_VIOLATION, (
+                f"The replica assignment of the topic would take more than the limit of {ZNODE_BYTES_MAX} bytes in "
+                "ZooKeeper. Move this partition when the running reassignments have ended."
+            )
+        owner.known_bytes = size
         for broker in set(current.replicas) - set(changed.replicas):
             self._messages.stop(broker, topic, partition, is_deletion=True)
         known.assignment = changed
-        owner = self.topics[topic]
         owner.unwritten = True
         self._topics_to_examine[topic] = None
         self._announce_assignment(owner, partition, known)
@@ -402,7 +419,9 @@ class Cluster:
     def answered(self, broker: int, request: Message, response: Message) -> None:
         """A broker has answered a message of the controller."""
         if isinstance(response, LeaderAndIsrResponse):
-            names = {topic.topic_id: topic.name for topic in self.topics.values()} if response.topics else {}
+            assert isinstance(request, LeaderAndIsrRequest)
+            asked = (self.topics.get(each.topic_name) for each in request.topic_states)
+            names = {topic.topic_id: topic.name for topic in asked if topic is not None}
             for each in response.topics:
                 for error in each.partition_errors:
                     self._set_offline(names.get(each.topic_id, ""), error.partition_index, broker, error.error_code)
@@ -436,9 +455,15 @@ class Cluster:
         All have to be taken before anything else is done with the cluster.
         """
         topics, self._topics_to_examine = self._topics_to_examine, {}
-        writes = [write for name in topics if (write := self._topic_write(name)) is not None]
-        if writes:
-            yield from writes
+        has_writes = False
+        for name in topics:
+            topic = self.topics.get(name)
+            if topic is not None and topic.is_deleting and topic.undeleted is None:
+                yield from self._begin_deletion(topic)
+            write = None if topic is None else self._topic_write(topic)
+            has_writes = has_writes or write is not None
+            yield write
+        if has_writes:
             return
         examined = {**self._to_examine, **dict.fromkeys(self._proposed)}
         proposed, self._to_examine, self._proposed = self._proposed, {}, {}
@@ -452,24 +477,20 @@ class Cluster:
             else:
                 yield StateWrite(name, index, state, partition.version)
 
-    def _topic_write(self, name: str) -> Write | None:
-        topic = self.topics.get(name)
-        if topic is None:
-            return None
+    def _topic_write(self, topic: Topic) -> Write | None:
         if topic.is_deleting:
-            return TopicRemoval(name) if self._deletion_is_done(topic) else None
-        return AssignmentWrite(name, topic.assignment(), topic.version) if topic.unwritten else None
+            return None if topic.undeleted else TopicRemoval(topic.name)
+        return AssignmentWrite(topic.name, topic.assignment(), topic.version) if topic.unwritten else None
 
-    def _deletion_is_done(self, topic: Topic) -> bool:
-        if topic.undeleted is None:
-            topic.undeleted = {
-                (index, broker)
-                for index, partition in topic.partitions.items()
-                for broker in partition.assignment.replicas
-            }
-            self._messages.delete_topic(topic)
-            self._delete_replicas(topic, self.brokers)
-        return not topic.undeleted
+    def _begin_deletion(self, topic: Topic) -> Iterator[None]:
+        """Tell the brokers to forget and delete a topic, one partition after another."""
+        topic.undeleted = set()
+        for index, partition in topic.partitions.items():
+            self._messages.delete_partition(topic, index, partition)
+            for broker in partition.assignment.replicas:
+                topic.undeleted.add((index, broker))
+                self._messages.stop(broker, topic.name, index, is_deletion=True)
+            yield None
 
     def _wanted_state(self, topic: str, index: int, partition: Partition) -> PartitionState | None:
         assignment, state = partition.assignment, partition.state
@@ -492,7 +513,7 @@ class Cluster:
         for broker in partition.assignment.removing:
             self._messages.stop(broker, topic.name, index, is_deletion=True)
         partition.assignment = PartitionAssignment(partition.assignment.target)
-        topic.unwritten = True
+        topic.unwritten, topic.known_bytes = True, 0
         self._topics_to_examine[topic.name] = None
         self._announce_assignment(topic, index, partition)
 
@@ -550,6 +571,6 @@ class Cluster:
         self._messages.lead_or_follow(running, topic, index, partition)
         self._messages.tell_all(topic, index, partition)
 
-    def take_messages(self) -> list[Delivery]:
-        """Messages for the brokers, in the order in which each broker must get them."""
+    def take_messages(self) -> Iterator[Delivery]:
+        """Messages for the brokers, in the order in which each broker must get them. Each is made when it is taken."""
         return self._messages.take()

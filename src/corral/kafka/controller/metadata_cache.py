@@ -48,6 +48,11 @@ def deleted_topics(request: UpdateMetadataRequest) -> set[str]:
     }
 
 
+def _metric_name(topic: str) -> str:
+    """Kafka's metrics write a dot as an underscore."""
+    return topic.replace(".", "_")
+
+
 class MetadataCache:
     """Live brokers, and every topic that has been announced by UpdateMetadata."""
 
@@ -58,7 +63,10 @@ class MetadataCache:
         self.topics: dict[str, TopicMetadata] = {}
         self.deleted: dict[str, None] = {}
         """The last topics that were deleted and have not come back, the newest at the end."""
+        self.partition_total = self.replica_total = 0
+        """Partitions and replicas of all topics."""
         self._names: dict[bytes, str] = {}
+        self._by_metric_name: dict[str, list[str]] = {}
         self._listeners: list[Callable[[], object]] = []
 
     def update(self, request: UpdateMetadataRequest) -> list[tuple[str, int]]:
@@ -78,6 +86,8 @@ class MetadataCache:
                     deleted.append((topic.topic_name, state.partition_index))
                 else:
                     changed = self._topic(topic.topic_name, topic.topic_id)
+                    self._count(changed.partitions.get(state.partition_index), -1)
+                    self._count(state, 1)
                     changed.partitions[state.partition_index] = state
                     changed.answers.clear()
         for listener in tuple(self._listeners):
@@ -106,8 +116,12 @@ class MetadataCache:
     def _topic(self, name: str, topic_id: bytes) -> TopicMetadata:
         topic = self.topics.get(name)
         if topic is None or topic.topic_id != topic_id:
-            if topic is not None:
+            if topic is None:
+                self._by_metric_name.setdefault(_metric_name(name), []).append(name)
+            else:
                 self._names.pop(topic.topic_id, None)
+                for state in topic.partitions.values():
+                    self._count(state, -1)
             topic = self.topics[name] = TopicMetadata(name, topic_id)
             self.deleted.pop(name, None)
             if topic_id != NO_UUID:
@@ -118,14 +132,27 @@ class MetadataCache:
         topic = self.topics.get(name)
         if topic is None:
             return
-        topic.partitions.pop(partition, None)
+        self._count(topic.partitions.pop(partition, None), -1)
         topic.answers.clear()
         if not topic.partitions:
             del self.topics[name]
+            if others := self.colliding_topics(name):
+                self._by_metric_name[_metric_name(name)] = others
+            else:
+                del self._by_metric_name[_metric_name(name)]
             self._names.pop(topic.topic_id, None)
             self.deleted[name] = None
             if len(self.deleted) > _DELETED_KEPT:
                 del self.deleted[next(iter(self.deleted))]
+
+    def _count(self, state: UpdateMetadataPartitionState | None, change: int) -> None:
+        if state is not None:
+            self.partition_total += change
+            self.replica_total += change * len(state.replicas)
+
+    def colliding_topics(self, name: str) -> list[str]:
+        """The other topics whose names differ from ``name`` only in dots and underscores."""
+        return [other for other in self._by_metric_name.get(_metric_name(name), ()) if other != name]
 
     def topic_id(self, name: str) -> bytes:
         """The id of a topic; NO_UUID if the topic is unknown."""

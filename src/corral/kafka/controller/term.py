@@ -8,8 +8,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import repeat
 from typing import Any, Final, TypeVar
 
 from corral.client import Client, ConnectionLoss, NodeExistsError, NoNodeError, Znode
@@ -39,11 +41,14 @@ from corral.kafka.controller.znodes import (
     topic_path,
 )
 from corral.kafka.protocol.schema import Message
+from corral.system.turns import Turn, in_turns, slices
 
 log: Final = logging.getLogger(__name__)
 
-_EXAMINED_AT_ONCE: Final = 500
-"""Partitions that are looked at before clients have their turn."""
+_PARTITION_US: Final = 10
+"""Estimated time to examine a partition, or to load its state."""
+_EVENT_US: Final = 50
+_READS_AT_ONCE: Final = 250
 
 T = TypeVar("T")
 
@@ -127,7 +132,7 @@ class Term:
             events.append(self._queue.get_nowait())
         finished: list[tuple[asyncio.Future[Any], object]] = []
         try:
-            for work, waiting in events:
+            async for work, waiting in in_turns(events, _EVENT_US):
                 try:
                     result = work()
                     if inspect.isawaitable(result):
@@ -151,12 +156,7 @@ class Term:
         """Write and send until nothing is left to do."""
         while True:
             # The writes come first, so that a new controller does not announce what it is about to change.
-            writes = []
-            for number, write in enumerate(self.cluster.examine(), 1):
-                if write is not None:
-                    writes.append(write)
-                if not number % _EXAMINED_AT_ONCE:
-                    await asyncio.sleep(0)
+            writes = [write async for write in in_turns(self.cluster.examine(), _PARTITION_US) if write is not None]
             if writes:
                 await self._store.perform(writes, self.cluster)
             for broker, message in self.cluster.take_messages():
@@ -250,25 +250,43 @@ class Term:
 
     async def _read_topics(self) -> None:
         names = set(await self._zookeeper.get_children(TOPICS, watch=self._later(self._read_topics)))
-        for gone in sorted(self.cluster.topics.keys() - names):
+        async for gone in in_turns(sorted(self.cluster.topics.keys() - names), _EVENT_US):
             self.cluster.forget_topic(gone)
-        await asyncio.gather(*[self._read_topic(name) for name in sorted(names - self.cluster.topics.keys())])
+        for some in slices(sorted(names - self.cluster.topics.keys()), _READS_AT_ONCE):
+            await self._read_assignments(some)
 
-    async def _read_topic(self, name: str) -> None:
-        found = await self._get(topic_path(name), self._later(lambda: self._read_topic(name)))
-        if found is None:
-            return
-        try:
-            assignment = TopicAssignment.decode(name, found.data)
-        except ZnodeDataError as error:
-            log.warning("topic ignored: %s", error)
-            return
-        known = self.cluster.topics.get(name)
-        is_new = known is None or assignment.topic_id not in (None, known.topic_id)
-        states = await self._read_states(name, assignment) if is_new else {}
-        self.cluster.replace_topic(name, assignment, found.stat.version)
-        for partition, znode in states.items():
-            path = state_path(name, partition)
+    async def _read_assignments(self, names: Sequence[str]) -> None:
+        """Read the znodes of topics, and for new topics the states of their partitions."""
+        watches = [self._later(partial(self._read_assignments, [name])) for name in names]
+        znodes = await asyncio.gather(*map(self._get, map(topic_path, names), watches))
+        new: list[TopicPartition] = []
+        turn = Turn()
+        for name, found in zip(names, znodes, strict=True):
+            if found is None:
+                continue
+            try:
+                assignment = TopicAssignment.decode(name, found.data)
+            except ZnodeDataError as error:
+                log.warning("topic ignored: %s", error)
+                continue
+            await turn.spend(_PARTITION_US * len(assignment.partitions))
+            known = self.cluster.topics.get(name)
+            if known is None or assignment.topic_id not in (None, known.topic_id):
+                new += zip(repeat(name), assignment.partitions)
+            self.cluster.replace_topic(name, assignment, found.stat.version)
+        for some in slices(new, _READS_AT_ONCE):
+            await self._read_states(some)
+
+    async def _read_states(self, partitions: Sequence[TopicPartition]) -> None:
+        """Load the states of those partitions that have one."""
+        paths = [state_path(*each) for each in partitions]
+        # There may be hundreds of thousands in all: without a task for each.
+        found = await asyncio.gather(*map(self._zookeeper.get, paths), return_exceptions=True)
+        for (name, partition), path, znode in zip(partitions, paths, found, strict=True):
+            if isinstance(znode, NoNodeError):
+                continue
+            if not isinstance(znode, Znode):
+                raise znode
             try:
                 state = PartitionState.decode(path, znode.data)
             except ZnodeDataError as error:
@@ -276,19 +294,6 @@ class Term:
                 self.cluster.leave_alone(name, partition)
             else:
                 self.cluster.load_state(name, partition, state, znode.stat.version, znode.stat.mzxid)
-
-    async def _read_states(self, topic: str, assignment: TopicAssignment) -> dict[int, Znode]:
-        """The states of the partitions that have one."""
-        paths = {partition: state_path(topic, partition) for partition in assignment.partitions}
-        # There may be hundreds of thousands: without a task for each.
-        found = await asyncio.gather(*[self._zookeeper.get(path) for path in paths.values()], return_exceptions=True)
-        states = {}
-        for partition, znode in zip(paths, found, strict=True):
-            if isinstance(znode, Znode):
-                states[partition] = znode
-            elif not isinstance(znode, NoNodeError):
-                raise znode
-        return states
 
     async def _get(self, path: str, watch: Callable[[object], None] | None = None) -> Znode | None:
         try:
@@ -300,9 +305,9 @@ class Term:
 
     async def _read_deletions(self) -> None:
         names = await self._zookeeper.get_children(TOPIC_DELETIONS, watch=self._later(self._read_deletions))
-        for name in names:
+        async for name in in_turns(names, _PARTITION_US):
             if name not in self.cluster.topics:
-                await self._read_topic(name)
+                await self._read_assignments([name])
             if self._allows_deletion() and name in self.cluster.topics:
                 self.cluster.delete_topic(name)
             else:

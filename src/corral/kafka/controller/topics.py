@@ -11,9 +11,10 @@ from random import Random
 from typing import Final, NamedTuple
 
 from corral.client import BadVersionError, Client, ConnectionLoss, KeeperError, NodeExistsError, NoNodeError
+from corral.kafka.controller.capacity import Capacity, CapacityError
 from corral.kafka.controller.controller import Controller
 from corral.kafka.controller.entity_configs import EntityConfigs
-from corral.kafka.controller.internal_topics import InternalTopicSettings, internal_topic
+from corral.kafka.controller.internal_topics import INTERNAL_TOPICS, InternalTopicSettings, internal_topic
 from corral.kafka.controller.metadata_cache import MetadataCache
 from corral.kafka.controller.placement import PlacementError, place_more_replicas, place_replicas
 from corral.kafka.controller.registration import random_id
@@ -22,11 +23,15 @@ from corral.kafka.controller.znodes import (
     TOPIC_DELETIONS,
     PartitionAssignment,
     TopicAssignment,
+    encode_config,
     topic_path,
 )
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.limits import TOPIC_PARTITIONS_MAX, ZNODE_BYTES_MAX
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreatePartitionsTopic
+from corral.system.memory import memory_limit_bytes
 from corral.system.settings.errors import ConfigError
+from corral.system.turns import Turn
 
 log: Final = logging.getLogger(__name__)
 
@@ -51,8 +56,8 @@ class NewTopic(NamedTuple):
     replicas: int
 
 
-def check_name(name: str, existing: Collection[str] = ()) -> None:
-    """Raises TopicError if a name is not allowed, or differs from an existing one only in dots and underscores."""
+def check_name(name: str) -> None:
+    """Raises TopicError if a topic cannot have this name."""
     problem = None
     if not name:
         problem = "the empty string is not allowed"
@@ -64,15 +69,10 @@ def check_name(name: str, existing: Collection[str] = ()) -> None:
         problem = f"'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
     if problem:
         raise TopicError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Topic name is invalid: {problem}")
-    if "." in name or "_" in name:
-        # Metrics write a dot as an underscore.
-        similar = [each for each in existing if each != name and each.replace(".", "_") == name.replace(".", "_")]
-        if similar:
-            message = f"Topic '{name}' collides with existing topics: {', '.join(similar)}"
-            raise TopicError(ErrorCode.INVALID_TOPIC_EXCEPTION, message)
 
 
 _ZNODE_POLL_S: Final = 0.005
+_PARTITION_US: Final = 2
 
 
 class Topics:
@@ -94,6 +94,9 @@ class Topics:
         self._entity_configs = entity_configs
         self._topic_configs = topic_configs
         self._random = random
+        self._capacity = Capacity(metadata, memory_limit_bytes())
+        self._planning = asyncio.Lock()
+        """Held while partitions are counted and placed, so that concurrent requests cannot exceed a limit together."""
         self._creating: dict[str, asyncio.Future[None]] = {}
 
     # Creation
@@ -105,6 +108,7 @@ class Topics:
 
     async def _create(self, topic: CreatableTopic, *, validate_only: bool) -> NewTopic:
         name = topic.name
+        check_name(name)
         if name in self._metadata.topics or await self._zookeeper.exists(topic_path(name)):
             raise TopicError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
         if topic.assignments and (topic.num_partitions != -1 or topic.replication_factor != -1):
@@ -113,21 +117,61 @@ class Topics:
                 "Both numPartitions or replicationFactor and replicasAssignments were set. "
                 "Both cannot be used at the same time.",
             )
-        placed = None if topic.assignments else self._place(topic)
-        check_name(name, self._metadata.topics)
-        partitions = placed or _check_assignment(
-            {each.partition_index: tuple(each.broker_ids) for each in topic.assignments}
-        )
-        config = self._check_config(topic)
-        topic_id = random_id(self._random)
+        if colliding := self._metadata.colliding_topics(name):
+            message = f"Topic '{name}' collides with existing topics: {', '.join(colliding)}"
+            raise TopicError(ErrorCode.INVALID_TOPIC_EXCEPTION, message)
+        async with self._planning:
+            placed = self._check_chosen(topic) if topic.assignments else self._place(topic)
+            config = self._check_config(topic)
+            topic_id = random_id(self._random)
+            data = await self._grow(name, TopicAssignment(topic_id, {}), placed, validate_only=validate_only)
         if not validate_only:
-            # The settings come first, because brokers need them when they open the logs.
-            if config or self._entity_configs[f"topics/{name}"]:
-                await self._entity_configs.write(f"topics/{name}", config)
-            assignment = TopicAssignment(topic_id, {index: PartitionAssignment(each) for index, each in partitions})
-            if not await self._write_new(topic_path(name), assignment.encode()):
-                raise TopicError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
-        return NewTopic(topic_id, len(partitions), len(partitions[0][1]))
+            with self._released_on_error(name):
+                # The settings come first, because brokers need them when they open the logs.
+                if config or self._entity_configs[f"topics/{name}"]:
+                    await self._entity_configs.write(f"topics/{name}", config)
+                if not await self._write_new(topic_path(name), data):
+                    raise TopicError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
+        return NewTopic(topic_id, len(placed), len(placed[0]))
+
+    def _check_size(self, name: str, count: int, added: int) -> None:
+        """Raise TopicError or CapacityError unless a topic may get ``added`` partitions, to have ``count`` in all."""
+        if count > TOPIC_PARTITIONS_MAX:
+            message = f"Topic '{name}' would have {count} partitions, and the limit is {TOPIC_PARTITIONS_MAX}."
+            raise TopicError(ErrorCode.INVALID_PARTITIONS, message)
+        if name not in INTERNAL_TOPICS:
+            self._capacity.check(added, added)
+
+    async def _grow(
+        self, name: str, assignment: TopicAssignment, added: Sequence[tuple[int, ...]], *, validate_only: bool
+    ) -> bytes:
+        """The data of a topic's znode with more partitions, for which room is reserved. The caller holds the lock."""
+        replicas = sum(map(len, added))
+        if name not in INTERNAL_TOPICS:  # groups and transactions must work in a full cluster, too
+            self._capacity.check(len(added), replicas)
+        turn = Turn()
+        partitions = dict(assignment.partitions)
+        for index, brokers in enumerate(added, len(partitions)):
+            partitions[index] = PartitionAssignment(brokers)
+            await turn.spend(_PARTITION_US)
+        data = assignment._replace(partitions=partitions).encode()
+        await turn.spend(_PARTITION_US * len(partitions))
+        _check_znode(f"The replica assignment of topic '{name}'", data, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
+        if not validate_only:
+            self._capacity.reserve(name, len(partitions), len(added), replicas)
+        return data
+
+    @contextmanager
+    def _released_on_error(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self._capacity.release(name)
+            raise
+
+    def _check_chosen(self, topic: CreatableTopic) -> list[tuple[int, ...]]:
+        self._check_size(topic.name, len(topic.assignments), len(topic.assignments))
+        return _check_assignment({each.partition_index: each.broker_ids for each in topic.assignments})
 
     async def _write_new(self, path: str, data: bytes) -> bool:
         """Create a znode. False if another one is there already; not if only the answer was lost."""
@@ -142,7 +186,7 @@ class Topics:
             else:
                 return True
 
-    def _place(self, topic: CreatableTopic) -> list[tuple[int, tuple[int, ...]]]:
+    def _place(self, topic: CreatableTopic) -> list[tuple[int, ...]]:
         settings = self._controller.settings
         partitions = settings.num_partitions if topic.num_partitions == -1 else topic.num_partitions
         replicas = settings.default_replication_factor if topic.replication_factor == -1 else topic.replication_factor
@@ -150,8 +194,9 @@ class Topics:
             raise TopicError(ErrorCode.INVALID_PARTITIONS, "Number of partitions must be larger than 0.")
         if replicas <= 0:
             raise TopicError(ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0.")
+        self._check_size(topic.name, partitions, partitions)
         try:
-            return list(enumerate(place_replicas(self._racks(), partitions, replicas, self._random)))
+            return place_replicas(self._racks(), partitions, replicas, self._random)
         except PlacementError as error:
             raise TopicError(ErrorCode.INVALID_REPLICATION_FACTOR, str(error)) from None
 
@@ -165,6 +210,7 @@ class Topics:
                 ErrorCode.INVALID_REQUEST, f"Null value not supported for topic configs: {', '.join(missing)}"
             )
         config = {each.name: each.value or "" for each in topic.configs}
+        _check_znode(f"The configuration of topic '{topic.name}'", encode_config(config), ErrorCode.INVALID_CONFIG)
         try:
             self._topic_configs.check(config)
         except ConfigError as error:
@@ -207,8 +253,9 @@ class Topics:
         name = request.name
         while True:
             try:
+                check_name(name)
                 found = await self._zookeeper.get(topic_path(name))
-            except NoNodeError:
+            except (NoNodeError, TopicError):
                 message = f"The topic '{name}' does not exist."
                 raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message) from None
             assignment = TopicAssignment.decode(name, found.data)
@@ -217,17 +264,17 @@ class Topics:
                     ErrorCode.REASSIGNMENT_IN_PROGRESS,
                     f"A partition reassignment is in progress for the topic '{name}'.",
                 )
-            added = self._place_more(request, assignment)
-            old_count = len(assignment.partitions)
-            if validate_only:
-                return old_count
-            partitions = {**assignment.partitions, **dict(enumerate(map(PartitionAssignment, added), old_count))}
+            async with self._planning:
+                data = await self._grow(
+                    name, assignment, self._place_more(request, assignment), validate_only=validate_only
+                )
             try:
-                grown = assignment._replace(partitions=partitions)
-                await self._zookeeper.set(topic_path(name), grown.encode(), version=found.stat.version)
+                if not validate_only:
+                    with self._released_on_error(name):
+                        await self._zookeeper.set(topic_path(name), data, version=found.stat.version)
             except BadVersionError:
                 continue
-            return old_count
+            return len(assignment.partitions)
 
     def _place_more(self, request: CreatePartitionsTopic, assignment: TopicAssignment) -> list[tuple[int, ...]]:
         old_count = len(assignment.partitions)
@@ -239,6 +286,7 @@ class Topics:
             )
         if added == 0:
             raise TopicError(ErrorCode.INVALID_PARTITIONS, f"Topic already has {old_count} partitions.")
+        self._check_size(request.name, request.count, added)
         first = assignment.partitions[0].replicas
         if request.assignments is None:
             try:
@@ -264,11 +312,16 @@ class Topics:
 
     async def delete(self, name: str) -> None:
         """Mark a topic for deletion, but do not wait for its end. Raises TopicError."""
+        try:
+            check_name(name)
+        except TopicError:
+            raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) from None
         with _reported_to_client():
             if name not in self._metadata.topics and await self._zookeeper.exists(topic_path(name)) is None:
                 raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
             # If the znode is there, the deletion is already under way.
             await self._write_new(f"{TOPIC_DELETIONS}/{name}", b"")
+        self._capacity.release(name)
 
     # Waiting
 
@@ -306,15 +359,22 @@ class Topics:
 
 @contextmanager
 def _reported_to_client() -> Iterator[None]:
-    """Turn errors of ZooKeeper into errors for the client."""
+    """Turn errors of ZooKeeper and exceeded limits into errors for the client."""
     try:
         yield
+    except CapacityError as error:
+        raise TopicError(ErrorCode.POLICY_VIOLATION, str(error)) from None
     except KeeperError as error:
         log.warning("a topic could not be changed in ZooKeeper: %s", error)
         raise TopicError(ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}") from error
 
 
-def _check_assignment(assignment: Mapping[int, Sequence[int]]) -> list[tuple[int, tuple[int, ...]]]:
+def _check_znode(what: str, data: bytes, code: ErrorCode) -> None:
+    if len(data) > ZNODE_BYTES_MAX:
+        raise TopicError(code, f"{what} takes {len(data)} bytes in ZooKeeper, and the limit is {ZNODE_BYTES_MAX}.")
+
+
+def _check_assignment(assignment: Mapping[int, Sequence[int]]) -> list[tuple[int, ...]]:
     """Replicas that a person has chosen. Raises TopicError."""
 
     def refuse(message: str) -> TopicError:
@@ -330,4 +390,4 @@ def _check_assignment(assignment: Mapping[int, Sequence[int]]) -> list[tuple[int
         raise refuse("All partitions should have the same number of replicas.")
     if sorted(assignment) != list(range(len(assignment))):
         raise refuse("Partitions should be a consecutive 0-based integer sequence.")
-    return [(index, tuple(assignment[index])) for index in sorted(assignment)]
+    return [tuple(assignment[index]) for index in sorted(assignment)]

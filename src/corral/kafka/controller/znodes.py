@@ -209,6 +209,11 @@ class PartitionAssignment(NamedTuple):
     def is_reassigning(self) -> bool:
         return bool(self.adding or self.removing)
 
+    def znode_bytes(self, index: int) -> int:
+        """What the partition with this index adds to the znode of its topic."""
+        lists = (self.replicas, self.adding, self.removing)
+        return sum(len(f'"{index}":[{",".join(map(str, brokers))}],') for brokers in lists if brokers)
+
 
 class TopicAssignment(NamedTuple):
     """Id and replicas of a topic, in ``/brokers/topics/NAME``."""
@@ -331,6 +336,9 @@ def config_path(entity: str) -> str:
 
 def sanitize(name: str) -> str:
     """A user or client id as it stands in a path. ``<default>`` stays as it is."""
+    if name in (".", ".."):
+        # ZooKeeper refuses these names, and URL encoding leaves dots as they are.
+        return name.replace(".", "%2E")
     return name if name == DEFAULT_ENTITY else quote_plus(name, safe="*").replace("+", "%20").replace("*", "%2A")
 
 

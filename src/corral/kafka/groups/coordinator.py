@@ -110,11 +110,7 @@ class GroupCoordinator:
 
     def topics_deleted(self, names: Iterable[str]) -> None:
         """Delete the committed offsets of deleted topics, and groups that are not used otherwise."""
-        deleted = sorted(names)
-        for group in list(self._registry.all_groups()):
-            keys = [(topic, one) for topic in deleted for one in group.offsets.by_topic.get(topic, ())]
-            if keys:
-                self._expiry.forget(group, keys)
+        self._expiry.topics_deleted(names)
 
     # Classic groups
 
@@ -289,23 +285,25 @@ class GroupCoordinator:
         """All groups that this broker coordinates, apart from those that are being loaded."""
         return self._registry.all_groups()
 
-    def list_groups(self, message: groups.ListGroupsRequest) -> groups.ListGroupsResponse:
-        """All groups of this coordinator. The filters ignore case."""
-        if any(shard.is_loading for shard in self._registry.shards.values()):
-            return groups.ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+    @property
+    def is_loading(self) -> bool:
+        """Whether some groups are not known yet."""
+        return any(shard.is_loading for shard in self._registry.shards.values())
+
+    def list_groups(self, message: groups.ListGroupsRequest) -> Iterator[groups.ListedGroup | None]:
+        """An entry for each group that exists now; None for a group that the filters exclude. They ignore case."""
         states = {state.lower() for state in message.states_filter}
         types = {kind.lower() for kind in message.types_filter}
-        return groups.ListGroupsResponse(
-            groups=[
-                groups.ListedGroup(
-                    group_id=group.group_id,
-                    protocol_type=group.protocol_type,
-                    group_state=group.state_name,
-                    group_type=group.TYPE,
-                )
-                for group in self._registry.all_groups()
-                if (not states or group.state_name.lower() in states) and (not types or group.TYPE in types)
-            ]
+        return (
+            groups.ListedGroup(
+                group_id=group.group_id,
+                protocol_type=group.protocol_type,
+                group_state=group.state_name,
+                group_type=group.TYPE,
+            )
+            if (not states or group.state_name.lower() in states) and (not types or group.TYPE in types)
+            else None
+            for group in tuple(self._registry.all_groups())
         )
 
     def delete_groups(

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from corral.kafka.protocol.limits import ATOMIC_ELEMENTS_MAX
 from corral.kafka.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from corral.kafka.protocol.primitives import ProtocolError
 
@@ -23,17 +24,17 @@ def read_subscription(metadata: bytes) -> ConsumerProtocolSubscription:
         return ConsumerProtocolSubscription()
     version = _version(metadata)
     try:
-        return ConsumerProtocolSubscription.decode(metadata, version, _VERSION_BYTES)
+        return ConsumerProtocolSubscription.decode(metadata, version, _VERSION_BYTES, ATOMIC_ELEMENTS_MAX)
     except ProtocolError:
         # kafka-go sends version 1 without its last field. Kafka reads only the fields of version 0, too.
-        return ConsumerProtocolSubscription.decode(metadata, 0, _VERSION_BYTES)
+        return ConsumerProtocolSubscription.decode(metadata, 0, _VERSION_BYTES, ATOMIC_ELEMENTS_MAX)
 
 
 def read_assignment(assignment: bytes) -> ConsumerProtocolAssignment:
     """The assignment of a member. Raises ProtocolError if it is damaged; no bytes are an empty assignment."""
     if not assignment:
         return ConsumerProtocolAssignment()
-    return ConsumerProtocolAssignment.decode(assignment, _version(assignment), _VERSION_BYTES)
+    return ConsumerProtocolAssignment.decode(assignment, _version(assignment), _VERSION_BYTES, ATOMIC_ELEMENTS_MAX)
 
 
 def write_assignment(assignment: ConsumerProtocolAssignment, version: int) -> bytes:

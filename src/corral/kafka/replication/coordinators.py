@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import struct
 from functools import lru_cache
+from typing import Final
+
+_CACHED_CHARACTERS_MAX: Final = 500
 
 
 def coordinator_partition(key: str, partition_count: int) -> int:
     """The partition that keeps the state of ``key``; its leader is the coordinator."""
-    return java_hash(key) % partition_count
+    return (_cached_hash if len(key) <= _CACHED_CHARACTERS_MAX else _cached_long_hash)(key) % partition_count
 
 
-@lru_cache(maxsize=10_000)
 def java_hash(text: str) -> int:
     """The absolute value of Java's ``String.hashCode``, which is over UTF-16; 0 for its smallest number."""
     data = text.encode("utf-16-be", "surrogatepass")
@@ -21,3 +23,8 @@ def java_hash(text: str) -> int:
     if value >= 2**31:
         value = 2**32 - value
     return value if value < 2**31 else 0
+
+
+_cached_hash: Final = lru_cache(maxsize=10_000)(java_hash)
+_cached_long_hash: Final = lru_cache(maxsize=100)(java_hash)
+"""A key can have 32 KB, so fewer of the long ones are kept."""

@@ -1,4 +1,4 @@
-"""From the bytes of a request to its handler, and from a response to bytes."""
+"""From the bytes of a request to its handler."""
 
 from __future__ import annotations
 
@@ -9,10 +9,13 @@ import pkgutil
 import struct
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any, Final, cast
 
+from corral.kafka.controller.acls import Operation, ResourceType
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.limits import CLIENT_ID_BYTES_MAX, CONTROL_ELEMENTS_MAX
 from corral.kafka.protocol.messages.brokers import (
     AllocateProducerIdsRequest,
     AlterPartitionRequest,
@@ -26,14 +29,18 @@ from corral.kafka.protocol.messages.cluster import (
     ApiVersionsResponse,
 )
 from corral.kafka.protocol.messages.transactions import WriteTxnMarkersRequest
-from corral.kafka.protocol.primitives import ProtocolError, Reader, skip_tags
+from corral.kafka.protocol.primitives import LimitError, ProtocolError, Reader, skip_tags
 from corral.kafka.server import handlers
 from corral.kafka.server.fetch import fetch
 from corral.kafka.server.metrics.requests import FOLLOWER
 from corral.kafka.server.produce import produce
 from corral.kafka.server.request import Request
+from corral.kafka.server.request_limits import CONTROL_REQUESTS, check_request, elements_max
+from corral.kafka.server.responding import Responder
 from corral.kafka.server.rights import admit
+from corral.kafka.server.splitting import find_split, handle_in_pieces
 from corral.kafka.server.throttling import HANDLING_TIME
+from corral.system.turns import Turn
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
@@ -63,6 +70,11 @@ _OF_BROKERS: Final = {
     )
 }
 """Only brokers send these."""
+_DECODED_AT_ONCE_BYTES: Final = 8192
+"""A larger request is decoded in turns."""
+_HUGE_BYTES: Final = 128 << 10
+_HUGE_AT_ONCE: Final = 2
+"""Decoded requests need up to a hundred times their size in memory. So only this many huge ones are in progress."""
 
 
 def load_handlers() -> dict[int, Handler]:
@@ -81,6 +93,7 @@ class Dispatcher:
         self._broker = broker
         self._table = table
         self._tasks: set[asyncio.Task[None]] = set()
+        self._huge = asyncio.Semaphore(_HUGE_AT_ONCE)
         self.versions: dict[int, range] = {
             key: APIS[key].request.VERSIONS for key in sorted({_PRODUCE, _FETCH, _API_VERSIONS, *table})
         }
@@ -128,6 +141,8 @@ class Dispatcher:
             raw = bytes(data[position : position + length])
             position += length
             if raw != connection.raw_client_id:
+                if length > CLIENT_ID_BYTES_MAX:
+                    raise LimitError(f"The client id has {length} bytes, and the limit is {CLIENT_ID_BYTES_MAX}.")
                 connection.raw_client_id = raw
                 connection.client_id = raw.decode("utf-8", "replace")
         elif connection.raw_client_id:
@@ -153,63 +168,73 @@ class Dispatcher:
             # Clients then turn to another broker. With any answer, some would ask this one again and again.
             connection.close()
             return
-        message = api.request.decode(data, version, position)
+        responder = Responder(answer, key, version, head, self._start)
+        if len(data) > _DECODED_AT_ONCE_BYTES:
+            self._start(responder, self._handle_large(responder, bytes(data[position:])))
+            return
+        try:
+            handling = self._call(responder, api.request.decode(data, version, position))
+        except Exception as error:
+            responder.fail(error)
+            return
+        if handling is not None:
+            self._start(responder, handling)
 
-        def send(response: Message | bytes) -> None:
-            out = bytearray(4)
-            out += head
-            if isinstance(response, bytes):
-                out += response
-            else:
-                response.write(out, version)
-                if code := getattr(response, "error_code", 0):
-                    times.failed(code)
-            _INT32.pack_into(out, 0, len(out) - 4)
-            answer.send((out,))
+    async def _handle_large(self, responder: Responder, body: bytes) -> None:
+        kind = APIS[responder.key].request
+        is_control = kind in CONTROL_REQUESTS and self._is_broker(_request(responder, kind(), responder.send))
+        async with self._huge if len(body) > _HUGE_BYTES and not is_control else nullcontext():
+            reader = Reader(body, 0, CONTROL_ELEMENTS_MAX if is_control else elements_max(kind))
+            message = await Turn().run(kind.decode_in_steps(reader, responder.version))
+            # The broker may have stopped meanwhile.
+            handling = None if responder.connection.is_closed else self._call(responder, message)
+            if handling is not None:
+                await handling
 
-        request = Request(
-            message,
-            version,
-            send,
-            client_id=connection.client_id,
-            client_host=connection.client_host,
-            listener=connection.listener,
-            principal=connection.principal,
-            connection=connection,
-        )
-        self._call(key, request, answer)
-
-    def _call(self, key: int, request: Request, answer: Answer) -> None:
+    def _is_broker(self, request: Request) -> bool:
         authorizer = self._broker.authorizer
-        try:
-            if authorizer is not None and not admit(self._broker, authorizer, request):
-                return
-            result = self._table[key](self._broker, request)
-        except Exception:
-            self._failed(key, request, answer)
-            return
-        if result is not None:
-            task = asyncio.ensure_future(self._await(result, key, request, answer))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+        return authorizer is None or authorizer.allows(request, Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
 
-    async def _await(self, result: Awaitable[None], key: int, request: Request, answer: Answer) -> None:
-        try:
-            await result
-        except Exception:
-            self._failed(key, request, answer)
+    def _call(self, responder: Responder, message: Message) -> Awaitable[None] | None:
+        """Handle a decoded request. Returns what is left to await."""
+        check_request(message)
+        split = find_split(message)
+        if split is None:
+            return self._call_handler(_request(responder, message, responder.send))
 
-    def _failed(self, key: int, request: Request, answer: Answer) -> None:
-        """A handler has raised an exception: that is a bug, which must not leave the client without an answer."""
-        log.exception("cannot answer a %s request of version %d", APIS[key].name, request.version)
-        if answer.parts is not None:
-            return
-        response = APIS[key].response
-        field = response._fields.get("error_code")
-        if field is not None and request.version in field.versions:
-            request.reply(response(error_code=ErrorCode.UNKNOWN_SERVER_ERROR))
-        else:
-            answer.connection.close()
+        async def handle_piece(piece: Message) -> Message:
+            if responder.connection.is_closed:
+                raise asyncio.CancelledError
+            response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+            handling = self._call_handler(_request(responder, piece, response.set_result))
+            if handling is not None:
+                await handling
+            return cast("Message", await response)
+
+        async def handle() -> None:
+            now_ms = self._broker.clock.monotonic_ms
+            responder.send(await handle_in_pieces(message, responder.version, split, handle_piece, now_ms))
+
+        return handle()
+
+    def _call_handler(self, request: Request) -> Awaitable[None] | None:
+        authorizer = self._broker.authorizer
+        if authorizer is not None and not admit(self._broker, authorizer, request):
+            return None
+        return self._table[request.api_key](self._broker, request)
+
+    def _start(self, responder: Responder, work: Awaitable[None]) -> None:
+        """Go on with a request in a task."""
+
+        async def run() -> None:
+            try:
+                await work
+            except Exception as error:
+                responder.fail(error)
+
+        task = asyncio.ensure_future(run())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def _refuse_version(self, answer: Answer, correlation_id: int) -> None:
         """Answer an unknown version of ApiVersions in version 0, so that the client can choose another one."""
@@ -222,3 +247,17 @@ class Dispatcher:
         response.write(out, 0)
         struct.pack_into(">ii", out, 0, len(out) - 4, correlation_id)
         answer.send((out,))
+
+
+def _request(responder: Responder, message: Message, send: Callable[[Message | bytes], None]) -> Request:
+    connection = responder.connection
+    return Request(
+        message,
+        responder.version,
+        send,
+        client_id=connection.client_id,
+        client_host=connection.client_host,
+        listener=connection.listener,
+        principal=connection.principal,
+        connection=connection,
+    )

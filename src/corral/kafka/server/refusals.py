@@ -104,15 +104,26 @@ def refuse_all(message: Message, version: int, code: ErrorCode) -> Message:
         return DescribeLogDirsResponse(error_code=code)
     if isinstance(message, InitProducerIdRequest):
         return InitProducerIdResponse(error_code=code, producer_id=-1, producer_epoch=-1)
-    response = APIS[message.API_KEY].response()
-    fields = response._fields
-    if "error_code" in fields and version in fields["error_code"].versions:
-        _fill(response, version, code)
+    response = refuse_undecoded(message.API_KEY, version, code, TEXTS.get(code))
+    if response is not None:
         return response
-    for name, field in fields.items():
+    response = APIS[message.API_KEY].response()
+    for name, field in response._fields.items():
         if version in field.versions and field.is_array and isinstance(field.element, type):
             setattr(response, name, refuse_items(field.element, _first_list(message, version), version, code))
             break
+    return response
+
+
+def refuse_undecoded(key: int, version: int, code: ErrorCode, text: str | None) -> Message | None:
+    """A response with an error for the whole request; None if this version has no field for one."""
+    response = APIS[key].response()
+    fields = response._fields
+    if "error_code" not in fields or version not in fields["error_code"].versions:
+        return None
+    _fill(response, version, code)
+    if "error_message" in fields and version in fields["error_message"].versions:
+        response.error_message = text  # type: ignore[attr-defined]
     return response
 
 

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.system.turns import in_turns, slices
+
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from corral.kafka.protocol.schema import Message
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a client that has not authenticated."""
+
+_LISTED_AT_ONCE: Final = 200
+_LISTED_US: Final = 10
+"""Estimated time to make an entry of a list and to authorize it."""
 
 
 class Request:
@@ -20,7 +26,17 @@ class Request:
     connection, and ``principal`` the authenticated user, as in ``User:alice``.
     """
 
-    __slots__ = ("_send", "client_host", "client_id", "connection", "listener", "message", "principal", "version")
+    __slots__ = (
+        "_amendments",
+        "_send",
+        "client_host",
+        "client_id",
+        "connection",
+        "listener",
+        "message",
+        "principal",
+        "version",
+    )
 
     def __init__(
         self,
@@ -43,6 +59,7 @@ class Request:
         self.connection = connection
         """What :meth:`Broker.disconnected` is called with when the client goes away."""
         self._send = send
+        self._amendments: tuple[Callable[[Any], object], ...] = ()
 
     @property
     def api_key(self) -> int:
@@ -50,17 +67,24 @@ class Request:
 
     def amend(self, change: Callable[[Any], object]) -> None:
         """Let ``change`` complete the response before the client gets it. What was added last comes first."""
-        send = self._send
-
-        def amended(response: Message | bytes) -> None:
-            change(response)
-            send(response)
-
-        self._send = amended
+        self._amendments = (change, *self._amendments)
 
     def reply(self, response: Message | bytes) -> None:
         """Answer the client, with a response or its encoded bytes.
 
         To be called once, at once or later; an answer to a closed connection is dropped.
         """
+        for change in self._amendments:
+            change(response)
+        self._send(response)
+
+    async def reply_with_list(self, response: Message, field: str, entries: Iterable[object]) -> None:
+        """Reply with a long list in ``field``. Entries are taken and filtered in turns; None stands for no entry."""
+        kept = []
+        async for some in in_turns(slices(entries, _LISTED_AT_ONCE), _LISTED_AT_ONCE * _LISTED_US):
+            setattr(response, field, [entry for entry in some if entry is not None])
+            for change in self._amendments:
+                change(response)
+            kept += getattr(response, field)
+        setattr(response, field, kept)
         self._send(response)

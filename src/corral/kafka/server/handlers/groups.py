@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
 from corral.kafka.groups.group import RequestError
@@ -17,8 +16,10 @@ from corral.kafka.protocol.messages.groups import (
     JoinGroupRequest,
     LeaveGroupRequest,
     ListGroupsRequest,
+    ListGroupsResponse,
     SyncGroupRequest,
 )
+from corral.system.turns import gather_in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
@@ -65,10 +66,13 @@ def describe_groups(broker: Broker, request: Request) -> None:
     request.reply(response)
 
 
-def list_groups(broker: Broker, request: Request) -> None:
+async def list_groups(broker: Broker, request: Request) -> None:
     """All groups that this broker coordinates."""
     assert isinstance(request.message, ListGroupsRequest)
-    request.reply(broker.groups.list_groups(request.message))
+    if broker.groups.is_loading:
+        request.reply(ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
+    else:
+        await request.reply_with_list(ListGroupsResponse(), "groups", broker.groups.list_groups(request.message))
 
 
 async def delete_groups(broker: Broker, request: Request) -> None:
@@ -81,7 +85,7 @@ async def delete_groups(broker: Broker, request: Request) -> None:
             group = broker.groups.find_share_group(group_id, must_be_empty=True)
         except RequestError:
             continue  # the coordinator says why, or it is a group of another kind
-        codes = await asyncio.gather(*(broker.share_groups.store.delete(key) for key in group.states()))
+        codes = await gather_in_turns(broker.share_groups.store.delete, tuple(group.states()), cost_us=50)
         error = next(filter(None, codes), ErrorCode.NONE)
         if error:
             message.groups_names.remove(group_id)

@@ -6,8 +6,8 @@ answer would need eligible leader replicas, which exist in KRaft only.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.controller.acls import Operation, ResourceType
@@ -15,6 +15,7 @@ from corral.kafka.controller.internal_topics import INTERNAL_TOPICS
 from corral.kafka.controller.metadata_cache import MetadataCache, TopicMetadata
 from corral.kafka.controller.topics import TopicError, check_name
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.limits import AUTO_CREATED_TOPICS_MAX
 from corral.kafka.protocol.messages.cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
@@ -29,6 +30,7 @@ from corral.kafka.protocol.messages.cluster import (
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.protocol.schema import Encoded
 from corral.kafka.server.rights import cluster_operations
+from corral.system.turns import Steps, Turn, gather_in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.messages.brokers import UpdateMetadataEndpoint, UpdateMetadataPartitionState
@@ -45,10 +47,12 @@ CLUSTER_OPERATIONS: Final = sum(1 << each for each in (5, 7, 8, 9, 10, 11, 12))
 CREATION_WAIT_MS: Final = 1000
 """How long an answer waits for the leaders of a topic that it has created. After that the client asks again."""
 
-_TOPICS_AT_ONCE: Final = 50
-"""Topics that are described between two turns of the event loop."""
+_TOPIC_US: Final = 10
+_PARTITION_US: Final = 8
+_CREATION_US: Final = 100
 
 _LISTENER_ERRORS_SINCE: Final = 6
+_NULL_NAME_SINCE: Final = 12
 _BROKERS_ONLY: Final = 1
 _CONTROLLERS_ONLY: Final = 2
 
@@ -59,25 +63,32 @@ async def metadata(broker: Broker, request: Request) -> None:
     assert isinstance(message, MetadataRequest)
     cache = broker.metadata
     authorizer = broker.authorizer
+    turn = Turn()
+    topics: list[Any] = []
     if message.topics is None or (request.version == 0 and not message.topics):
-        topics = []
-        for number, topic in enumerate(tuple(cache.topics.values()), 1):
+        for topic in tuple(cache.topics.values()):
             if authorizer is None or authorizer.allows(request, Operation.DESCRIBE, ResourceType.TOPIC, topic.name):
-                topics.append(_describe(broker, topic, request))
-            if number % _TOPICS_AT_ONCE == 0:
-                await asyncio.sleep(0)
+                topics.append(await _describe(broker, topic, request, turn))
+            await turn.spend(_TOPIC_US)
     else:
-        unique = {(wanted.name, wanted.topic_id): wanted for wanted in message.topics}
-        refused = [] if authorizer is None else _refused(broker, authorizer, request, unique)
-        coming_back = set()
-        if message.allow_auto_topic_creation:
-            coming_back = await _create_missing(broker, list(unique.values()))
-        topics = [
-            MetadataResponseTopic(error_code=ErrorCode.LEADER_NOT_AVAILABLE, name=wanted.name)
-            if wanted.name in coming_back
-            else _describe_requested(broker, wanted, request)
-            for wanted in unique.values()
-        ] + refused
+        allowed, refused = [], []
+        seen = set()
+        for wanted in message.topics:
+            if (wanted.name, wanted.topic_id) not in seen:
+                seen.add((wanted.name, wanted.topic_id))
+                if authorizer is None or _is_allowed(broker, authorizer, request, wanted):
+                    allowed.append(wanted)
+                else:
+                    refused.append(_refusal(wanted, request, ErrorCode.TOPIC_AUTHORIZATION_FAILED))
+            await turn.spend(_TOPIC_US)
+        coming_back = await _create_missing(broker, allowed) if message.allow_auto_topic_creation else set()
+        for wanted in allowed:
+            if wanted.name in coming_back:
+                topics.append(MetadataResponseTopic(error_code=ErrorCode.LEADER_NOT_AVAILABLE, name=wanted.name))
+            else:
+                topics.append(await _describe_requested(broker, wanted, request, turn))
+            await turn.spend(_TOPIC_US)
+        topics += refused
     operations = NOT_REQUESTED
     if message.include_cluster_authorized_operations:
         operations = CLUSTER_OPERATIONS if authorizer is None else cluster_operations(authorizer, request)
@@ -95,36 +106,28 @@ async def metadata(broker: Broker, request: Request) -> None:
     )
 
 
-def _refused(
-    broker: Broker, authorizer: Authorizer, request: Request, wanted: dict[Any, MetadataRequestTopic]
-) -> list[MetadataResponseTopic]:
-    """Take out of ``wanted`` the topics that a client may not see or create. Returns the answers for them.
-
-    They do not tell whether a topic exists.
-    """
+def _is_allowed(broker: Broker, authorizer: Authorizer, request: Request, topic: MetadataRequestTopic) -> bool:
+    """Whether a client may describe a topic, and create it if the request would do that."""
     message = request.message
     assert isinstance(message, MetadataRequest)
+    name = topic.name or broker.metadata.topic_name(topic.topic_id)
+    if not name:
+        return True
+    if not authorizer.demand(request, Operation.DESCRIBE, ResourceType.TOPIC, name, api="Metadata"):
+        return False
     creates = message.allow_auto_topic_creation and broker.member.topics.are_created_automatically
-    refused = []
-    for key, topic in tuple(wanted.items()):
-        name = topic.name or broker.metadata.topic_name(topic.topic_id)
-        if not name:
-            continue
-        is_allowed = authorizer.demand(request, Operation.DESCRIBE, ResourceType.TOPIC, name, api="Metadata")
-        if is_allowed and creates and name not in broker.metadata.topics:
-            is_allowed = authorizer.allows(request, Operation.CREATE, ResourceType.CLUSTER) or authorizer.demand(
-                request, Operation.CREATE, ResourceType.TOPIC, name, api="Metadata"
-            )
-        if not is_allowed:
-            del wanted[key]
-            refused.append(
-                MetadataResponseTopic(
-                    error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-                    name=topic.name or None,
-                    topic_id=topic.topic_id,
-                )
-            )
-    return refused
+    return (
+        not creates
+        or name in broker.metadata.topics
+        or authorizer.allows(request, Operation.CREATE, ResourceType.CLUSTER)
+        or authorizer.demand(request, Operation.CREATE, ResourceType.TOPIC, name, api="Metadata")
+    )
+
+
+def _refusal(topic: MetadataRequestTopic, request: Request, code: ErrorCode) -> MetadataResponseTopic:
+    """A result that tells nothing about the topic but what the request said."""
+    no_name = None if request.version >= _NULL_NAME_SINCE else ""
+    return MetadataResponseTopic(error_code=code, name=topic.name or no_name, topic_id=topic.topic_id)
 
 
 def _topic_operations(broker: Broker, request: Request, name: str) -> int:
@@ -154,28 +157,38 @@ async def _create_missing(broker: Broker, wanted: Sequence[MetadataRequestTopic]
     has to say that. If the client wants to use the topic, it asks again.
     """
     cache, creation = broker.metadata, broker.member.topics
-    names = [each.name for each in wanted if each.name and each.name not in cache.topics]
+    missing = (each.name for each in wanted if each.name and each.name not in cache.topics)
+    names = list(islice(missing, AUTO_CREATED_TOPICS_MAX))
     if not names or not creation.are_created_automatically:
         return set()
     coming_back = cache.deleted.keys() & names
-    results = await asyncio.gather(*[creation.create_automatically(name) for name in names], return_exceptions=True)
-    created = [name for name, result in zip(names, results, strict=True) if result is None]
+
+    async def create(name: str) -> str | None:
+        try:
+            await creation.create_automatically(name)
+        except TopicError as error:
+            if error.code in (ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_PARTITIONS):
+                broker.complaints.warn("auto-creation", "cannot create the topic %s: %s", name, error)
+            return None
+        return name
+
+    created = [name for name in await gather_in_turns(create, names, _CREATION_US) if name]
     awaited = set(created) - coming_back
     await creation.wait_until(lambda: awaited <= cache.topics.keys(), CREATION_WAIT_MS)
     return coming_back.intersection(created)
 
 
-def _describe_requested(broker: Broker, wanted: MetadataRequestTopic, request: Request) -> Any:
+async def _describe_requested(broker: Broker, wanted: MetadataRequestTopic, request: Request, turn: Turn) -> Any:
     cache = broker.metadata
     name = wanted.name
     if not name and wanted.topic_id != NO_UUID:
         # Java clients send an empty name with the id.
         name = cache.topic_name(wanted.topic_id)
         if name is None:
-            return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None, topic_id=wanted.topic_id)
+            return _refusal(wanted, request, ErrorCode.UNKNOWN_TOPIC_ID)
     topic = cache.topics.get(name or "")
     if topic is not None:
-        return _describe(broker, topic, request)
+        return await _describe(broker, topic, request, turn)
     error = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     try:
         check_name(name or "")
@@ -189,33 +202,42 @@ def _describe_requested(broker: Broker, wanted: MetadataRequestTopic, request: R
     )
 
 
-def _describe(broker: Broker, topic: TopicMetadata, request: Request) -> Any:
-    """The answer for a topic. It is encoded once for all clients that ask in the same way and have the same rights."""
-    cache = broker.metadata
+async def _describe(broker: Broker, topic: TopicMetadata, request: Request, turn: Turn) -> Encoded:
+    """The result for a topic. It is encoded once for all clients that ask in the same way and have the same ACLs."""
     operations = _topic_operations(broker, request, topic.name)
     key = request.version, request.listener, operations
-    answer = topic.answers.get(key)
-    if answer is None:
-        described = MetadataResponseTopic(
-            name=topic.name,
-            topic_id=topic.topic_id,
-            is_internal=topic.name in INTERNAL_TOPICS,
-            partitions=[
-                MetadataResponsePartition(
-                    error_code=_leader_error(cache, state, request),
-                    partition_index=index,
-                    leader_id=state.leader if cache.endpoint(state.leader, request.listener) else -1,
-                    leader_epoch=state.leader_epoch,
-                    replica_nodes=state.replicas,
-                    isr_nodes=state.isr,
-                    offline_replicas=_offline_replicas(cache, state, request.listener),
-                )
-                for index, state in sorted(topic.partitions.items())
-            ],
-            topic_authorized_operations=operations,
+    encoded: Encoded | None = topic.answers.get(key)
+    if encoded is None:
+        # A change of the topic between two turns removes the key. Then the result must not be cached.
+        topic.answers[key, turn] = None
+        encoded = await turn.run(_encode(broker.metadata, topic, request, operations))
+        if (key, turn) in topic.answers:
+            del topic.answers[key, turn]
+            topic.answers[key] = encoded
+    return encoded
+
+
+def _encode(cache: MetadataCache, topic: TopicMetadata, request: Request, operations: int) -> Steps[Encoded]:
+    described = MetadataResponseTopic(
+        name=topic.name,
+        topic_id=topic.topic_id,
+        is_internal=topic.name in INTERNAL_TOPICS,
+        topic_authorized_operations=operations,
+    )
+    for index, state in sorted(topic.partitions.items()):
+        described.partitions.append(
+            MetadataResponsePartition(
+                error_code=_leader_error(cache, state, request),
+                partition_index=index,
+                leader_id=state.leader if cache.endpoint(state.leader, request.listener) else -1,
+                leader_epoch=state.leader_epoch,
+                replica_nodes=state.replicas,
+                isr_nodes=state.isr,
+                offline_replicas=_offline_replicas(cache, state, request.listener),
+            )
         )
-        answer = topic.answers[key] = Encoded(described, MetadataResponse, request.version)
-    return answer
+        yield _PARTITION_US
+    return (yield from Encoded.in_steps(described, MetadataResponse, request.version))
 
 
 def _leader_error(cache: MetadataCache, state: UpdateMetadataPartitionState, request: Request) -> ErrorCode:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.controller.internal_topics import SHARE_GROUPS
 from corral.kafka.groups.group import RequestError, unattended
@@ -32,10 +33,13 @@ from corral.kafka.server.handlers.find_coordinator import create_internal_topic
 from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
 from corral.kafka.server.handlers.log_offsets import Time
 from corral.kafka.server.offset_search import find_offset
+from corral.system.turns import gather_in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.request import Request
+
+_PARTITION_US: Final = 50
 
 
 async def heartbeat(broker: Broker, request: Request) -> None:
@@ -96,12 +100,8 @@ async def _describe_group(
         wanted = {topic.topic_name: topic.partitions for topic in asked.topics}
     for name, partitions in wanted.items():
         topic_id = broker.metadata.topic_id(name)
-        described = await asyncio.gather(
-            *(
-                _describe_partition(broker, name, ShareKey(asked.group_id, topic_id, index))
-                for index in sorted(partitions)
-            )
-        )
+        keys = (ShareKey(asked.group_id, topic_id, index) for index in sorted(partitions))
+        described = await gather_in_turns(partial(_describe_partition, broker, name), keys, _PARTITION_US)
         # Where the group has not begun, only those have a result who ask for it.
         results = [each for each in described if asked.topics is not None or each.error_code or each.start_offset >= 0]
         if results or asked.topics is not None:
@@ -180,7 +180,7 @@ async def delete_offsets(broker: Broker, request: Request) -> None:
             result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             continue
         states = [key for key in group.states() if key.topic_id == topic_id]
-        codes = await asyncio.gather(*(broker.share_groups.store.delete(key) for key in states))
+        codes = await gather_in_turns(broker.share_groups.store.delete, states, _PARTITION_US)
         result.error_code = next(filter(None, codes), ErrorCode.NONE)
         if not result.error_code:
             group.forget_topic(topic_id, unattended)

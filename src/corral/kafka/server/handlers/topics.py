@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from corral.kafka.controller.topics import NewTopic, TopicError
+from corral.kafka.controller.topics import TopicError
 from corral.kafka.log.config import LogConfig
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import (
@@ -26,8 +25,10 @@ from corral.kafka.protocol.messages.topics import (
     DeleteTopicState,
 )
 from corral.kafka.protocol.primitives import NO_UUID
+from corral.kafka.protocol.schema import SharedList
 from corral.kafka.server.config_entries import describe_topic
 from corral.kafka.server.mutation_quota import MutationQuota
+from corral.system.turns import gather_in_turns, in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
@@ -41,6 +42,9 @@ _DELETION_ERROR_SINCE: Final = 3
 _CREATION_REFUSED_SINCE: Final = 6
 _GROWTH_REFUSED_SINCE: Final = 3
 _DELETION_REFUSED_SINCE: Final = 5
+_TOPIC_US: Final = 100
+"""Estimated time to check a topic and to send its znodes."""
+_RESULT_US: Final = 2
 
 
 async def create_topics(broker: Broker, request: Request) -> None:
@@ -48,12 +52,14 @@ async def create_topics(broker: Broker, request: Request) -> None:
     message = request.message
     assert isinstance(message, CreateTopicsRequest)
     counts = Counter(topic.name for topic in message.topics)
-    results = {name: CreatableTopicResult(name=name, error_message=None) for name in counts}
-    created: dict[str, NewTopic] = {}
+    results: dict[str, CreatableTopicResult] = {}
+    created: dict[str, range] = {}
+    configs: dict[tuple[tuple[str, str | None], ...], list[CreatableTopicConfigs]] = {}
+    """By overrides: most topics of a request have the same."""
     quota = MutationQuota(broker.throttling, request, _CREATION_REFUSED_SINCE)
 
     async def create(topic: CreatableTopic) -> None:
-        result = results[topic.name]
+        result = results[topic.name] = CreatableTopicResult(name=topic.name, error_message=None)
         try:
             _check(broker, counts[topic.name], "Found multiple entries for this topic.")
             new = await _with_quota(
@@ -64,22 +70,18 @@ async def create_topics(broker: Broker, request: Request) -> None:
         except TopicError as error:
             result.error_code, result.error_message = error.code, error.message
             return
-        created[topic.name] = new
+        created[topic.name] = range(new.partitions)
         result.num_partitions, result.replication_factor = new.partitions, new.replicas
         result.topic_id = NO_UUID if message.validate_only else new.topic_id
-        result.configs = _configs(broker, topic)
+        overrides = tuple((each.name, each.value) for each in topic.configs)
+        if overrides not in configs:
+            configs[overrides] = SharedList(_configs(broker, topic))
+        result.configs = configs[overrides]
 
-    await asyncio.gather(*[create(topic) for topic in {each.name: each for each in message.topics}.values()])
+    await gather_in_turns(create, {each.name: each for each in message.topics}.values(), _TOPIC_US)
     if not message.validate_only:
-        cache = broker.metadata
-
-        def has_leaders(name: str) -> bool:
-            return cache.has_leaders(name, range(created[name].partitions))
-
-        if not await broker.member.topics.wait_until(lambda: all(map(has_leaders, created)), message.timeout_ms):
-            for name in created:
-                if message.timeout_ms <= 0 or not has_leaders(name):
-                    results[name].error_code, results[name].error_message = ErrorCode.REQUEST_TIMED_OUT, _TIMED_OUT
+        for name in await _without_leaders(broker, created, message.timeout_ms):
+            results[name].error_code, results[name].error_message = ErrorCode.REQUEST_TIMED_OUT, _TIMED_OUT
     request.reply(CreateTopicsResponse(topics=[results[topic.name] for topic in message.topics]))
 
 
@@ -98,11 +100,12 @@ async def create_partitions(broker: Broker, request: Request) -> None:
     message = request.message
     assert isinstance(message, CreatePartitionsRequest)
     counts = Counter(topic.name for topic in message.topics)
-    results = {name: CreatePartitionsTopicResult(name=name) for name in counts}
+    results: dict[str, CreatePartitionsTopicResult] = {}
     grown: dict[str, range] = {}
     quota = MutationQuota(broker.throttling, request, _GROWTH_REFUSED_SINCE)
 
     async def grow(topic: CreatePartitionsTopic) -> None:
+        results[topic.name] = CreatePartitionsTopicResult(name=topic.name)
         try:
             _check(broker, counts[topic.name])
             old = await _with_quota(
@@ -115,17 +118,10 @@ async def create_partitions(broker: Broker, request: Request) -> None:
         else:
             grown[topic.name] = range(old, topic.count)
 
-    await asyncio.gather(*[grow(topic) for topic in {each.name: each for each in message.topics}.values()])
+    await gather_in_turns(grow, {each.name: each for each in message.topics}.values(), _TOPIC_US)
     if not message.validate_only:
-        cache = broker.metadata
-
-        def has_leaders(name: str) -> bool:
-            return cache.has_leaders(name, grown[name])
-
-        if not await broker.member.topics.wait_until(lambda: all(map(has_leaders, grown)), message.timeout_ms):
-            for name in grown:
-                if message.timeout_ms <= 0 or not has_leaders(name):
-                    results[name].error_code, results[name].error_message = ErrorCode.REQUEST_TIMED_OUT, _TIMED_OUT
+        for name in await _without_leaders(broker, grown, message.timeout_ms):
+            results[name].error_code, results[name].error_message = ErrorCode.REQUEST_TIMED_OUT, _TIMED_OUT
     request.reply(CreatePartitionsResponse(results=list(results.values())))
 
 
@@ -133,14 +129,14 @@ async def delete_topics(broker: Broker, request: Request) -> None:
     """Delete topics, and answer when the brokers have forgotten them."""
     message = request.message
     assert isinstance(message, DeleteTopicsRequest)
-    wanted = message.topics or [DeleteTopicState(name=name) for name in message.topic_names]
+    wanted = message.topics or [DeleteTopicState(name=name) async for name in in_turns(message.topic_names, _RESULT_US)]
     cache = broker.metadata
     names = [each.name or cache.topic_name(each.topic_id) for each in wanted]
     counts = Counter(names)
     results = []
     deleted: dict[str, DeletableTopicResult] = {}
     quota = MutationQuota(broker.throttling, request, _DELETION_REFUSED_SINCE)
-    for each, name in zip(wanted, names, strict=True):
+    async for each, name in in_turns(zip(wanted, names, strict=True), _TOPIC_US):
         topic_id = each.topic_id if each.name is None else cache.topic_id(name or "")
         result = DeletableTopicResult(name=name if name is not None else each.name, topic_id=topic_id)
         results.append(result)
@@ -157,6 +153,22 @@ async def delete_topics(broker: Broker, request: Request) -> None:
             if message.timeout_ms <= 0 or name in cache.topics:
                 result.error_code, result.error_message = ErrorCode.REQUEST_TIMED_OUT, _TIMED_OUT
     request.reply(DeleteTopicsResponse(responses=results))
+
+
+async def _without_leaders(broker: Broker, partitions: Mapping[str, range], timeout_ms: int) -> list[str]:
+    """Wait until partitions have leaders. Returns the topics for which the time was over before."""
+    cache = broker.metadata
+    waiting = list(partitions)
+
+    def is_done() -> bool:
+        # Called after every update of the metadata, so it does not look at finished topics again.
+        while waiting and cache.has_leaders(waiting[-1], partitions[waiting[-1]]):
+            waiting.pop()
+        return not waiting
+
+    if await broker.member.topics.wait_until(is_done, timeout_ms):
+        return []
+    return [name for name, indexes in partitions.items() if timeout_ms <= 0 or not cache.has_leaders(name, indexes)]
 
 
 async def _with_quota(quota: MutationQuota, partitions: int, change: Coroutine[Any, Any, Result]) -> Result:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import starmap
 from typing import TYPE_CHECKING, Final, cast
 
 from corral.kafka.controller.internal_topics import OFFSETS
+from corral.kafka.groups.topic_patterns import InvalidPatternError, matching_topics
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import (
     AddOffsetsToTxnRequest,
@@ -36,7 +37,7 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.kafka.server.handlers.groups import caller
 from corral.kafka.server.transaction_admission import Refused
-from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, TopicPartition
+from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, TopicPartition, Transaction
 
 if TYPE_CHECKING:
     from corral.kafka.controller.peer_features import Connection
@@ -300,41 +301,41 @@ def _describe(broker: Broker, transactional_id: str) -> DescribeTransactionsTran
     )
 
 
-def list_transactions(broker: Broker, request: Request) -> None:
+async def list_transactions(broker: Broker, request: Request) -> None:
     """The transactional ids that this broker coordinates, filtered."""
     message = request.message
     assert isinstance(message, ListTransactionsRequest)
     if broker.transactions.is_loading:
         request.reply(ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
         return
-    pattern = None
-    if message.transactional_id_pattern:
-        try:
-            pattern = re.compile(message.transactional_id_pattern)
-        except re.error:
-            request.reply(ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION))
-            return
+    pattern = message.transactional_id_pattern
+    try:
+        matching_topics(pattern or "", ())
+    except InvalidPatternError:
+        request.reply(ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION))
+        return
     names = {state.title for state in State}
+    states, producers = set(message.state_filters), set(message.producer_id_filters)
     started_before = broker.now_ms() - message.duration_filter
+
+    def entry(transactional_id: str, found: Transaction) -> ListTransactionsTransactionState | None:
+        is_wanted = (
+            (not states or found.state.title in states)
+            and (not producers or found.producer_id in producers)
+            and (message.duration_filter < 0 or (found.started_ms >= 0 and found.started_ms < started_before))
+            and (not pattern or matching_topics(pattern, (transactional_id,)))
+        )
+        if not is_wanted:
+            return None
+        return ListTransactionsTransactionState(
+            transactional_id=transactional_id, producer_id=found.producer_id, transaction_state=found.state.title
+        )
+
     response = ListTransactionsResponse(
         unknown_state_filters=[each for each in message.state_filters if each not in names]
     )
-    for transactional_id, found in broker.transactions.all_transactions():
-        is_wanted = (
-            (not message.state_filters or found.state.title in message.state_filters)
-            and (not message.producer_id_filters or found.producer_id in message.producer_id_filters)
-            and (message.duration_filter < 0 or (found.started_ms >= 0 and found.started_ms < started_before))
-            and (pattern is None or pattern.fullmatch(transactional_id))
-        )
-        if is_wanted:
-            response.transaction_states.append(
-                ListTransactionsTransactionState(
-                    transactional_id=transactional_id,
-                    producer_id=found.producer_id,
-                    transaction_state=found.state.title,
-                )
-            )
-    request.reply(response)
+    entries = starmap(entry, tuple(broker.transactions.all_transactions()))
+    await request.reply_with_list(response, "transaction_states", entries)
 
 
 HANDLERS: Final = {

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from corral.client import State
 from corral.kafka.protocol.errors import ErrorCode
-from corral.system.exposition import COUNTER, GAUGE, SUMMARY, Metric, Sample
+from corral.system.exposition import COUNTER, GAUGE, SUMMARY, LazySamples, Metric, Sample
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
@@ -52,6 +52,12 @@ _OF_PARTITIONS: Final[Mapping[str, Callable[[Partition], float]]] = {
     "underminisr": lambda each: _spare_replicas(each) < 0,
     "laststableoffsetlag": lambda each: each.high_watermark - each.last_stable_offset,
 }
+_OF_LOGS: Final[Mapping[str, Callable[[Partition], float]]] = {
+    "size": lambda each: each.log.size,
+    "logstartoffset": lambda each: each.start_offset,
+    "logendoffset": lambda each: each.log.end_offset,
+    "numlogsegments": lambda each: len(each.log.segments),
+}
 _PHASES: Final[Mapping[str, Callable[[RequestTimes], Durations | None]]] = {
     "totaltimems": lambda times: times.total,
     "localtimems": lambda times: times.local,
@@ -69,7 +75,7 @@ _RUNNING: Final = 3
 
 
 def broker_metrics(broker: Broker, idle_share: float) -> Iterator[Metric]:
-    """All metrics of a running broker."""
+    """All metrics of a running broker. Each may take one pass over partitions or groups, so take them in turns."""
     yield from _traffic(broker)
     yield from _partitions(broker)
     yield from _logs(broker)
@@ -102,11 +108,22 @@ def _gauge(name: str, value: float) -> Metric:
 def _traffic(broker: Broker) -> Iterator[Metric]:
     total, topics = broker.traffic.by_topic()
     for name, value_of in _TRAFFIC.items():
-        samples = [Sample(value_of(total))]
-        samples += (Sample(value_of(each), {"topic": topic}) for topic, each in topics)
+        samples = LazySamples(_of_topics, total, topics, value_of)
         yield Metric(f"kafka_server_brokertopicmetrics_{name}_total", COUNTER, samples)
     for name, value_of in _BROKER_TRAFFIC.items():
         yield Metric(f"kafka_server_brokertopicmetrics_{name}_total", COUNTER, [Sample(value_of(total))])
+
+
+def _of_topics(
+    total: TopicTraffic, topics: Iterable[tuple[str, TopicTraffic]], value_of: Callable[[TopicTraffic], int]
+) -> Iterator[Sample]:
+    yield Sample(value_of(total))
+    for topic, traffic in topics:
+        yield Sample(value_of(traffic), {"topic": topic})
+
+
+def _of_partitions(partitions: Iterable[Partition], value_of: Callable[[Partition], float]) -> Iterator[Sample]:
+    return (Sample(value_of(each), _labels(each)) for each in partitions if not each.is_closed)
 
 
 def _partitions(broker: Broker) -> Iterator[Metric]:
@@ -118,14 +135,17 @@ def _partitions(broker: Broker) -> Iterator[Metric]:
         for state in topic.partitions.values()
     )
     for name, value in {
-        "partitioncount": sum(1 for _ in broker.replicas),
+        "partitioncount": sum(map(len, broker.replicas.topics.values())),
         "leadercount": len(led),
-        "underreplicatedpartitions": sum(len(each.isr) < len(each.replicas) for each in led),
-        "atminisrpartitioncount": sum(_spare_replicas(each) == 0 for each in led),
-        "underminisrpartitioncount": sum(_spare_replicas(each) < 0 for each in led),
         "offlinereplicacount": offline_replicas,
     }.items():
         yield _gauge(f"kafka_server_replicamanager_{name}", value)
+    for name, of_partition in {
+        "underreplicatedpartitions": "underreplicated",
+        "atminisrpartitioncount": "atminisr",
+        "underminisrpartitioncount": "underminisr",
+    }.items():
+        yield _gauge(f"kafka_server_replicamanager_{name}", sum(map(_OF_PARTITIONS[of_partition], led)))
     for name, count in {
         "isrexpands": broker.isr_requests.expansions,
         "isrshrinks": broker.isr_requests.reductions,
@@ -140,8 +160,7 @@ def _partitions(broker: Broker) -> Iterator[Metric]:
     ]
     yield Metric("kafka_log_logmanager_logdirectoryoffline", GAUGE, directories)
     for name, value_of in _OF_PARTITIONS.items():
-        samples = [Sample(value_of(each), _labels(each)) for each in led]
-        yield Metric(f"kafka_cluster_partition_{name}", GAUGE, samples)
+        yield Metric(f"kafka_cluster_partition_{name}", GAUGE, LazySamples(_of_partitions, led, value_of))
 
 
 def _spare_replicas(partition: Partition) -> int:
@@ -154,12 +173,9 @@ def _labels(partition: Partition) -> dict[str, str]:
 
 
 def _logs(broker: Broker) -> Iterator[Metric]:
-    logs = [(partition.log, _labels(partition)) for partition in broker.replicas]
-    yield Metric("kafka_log_log_size", GAUGE, [Sample(log.size, labels) for log, labels in logs])
-    starts = [Sample(partition.start_offset, _labels(partition)) for partition in broker.replicas]
-    yield Metric("kafka_log_log_logstartoffset", GAUGE, starts)
-    yield Metric("kafka_log_log_logendoffset", GAUGE, [Sample(log.end_offset, labels) for log, labels in logs])
-    yield Metric("kafka_log_log_numlogsegments", GAUGE, [Sample(len(log.segments), labels) for log, labels in logs])
+    partitions = list(broker.replicas)
+    for name, value_of in _OF_LOGS.items():
+        yield Metric(f"kafka_log_log_{name}", GAUGE, LazySamples(_of_partitions, partitions, value_of))
 
 
 def _tiers(tiers: Tiers) -> Iterator[Metric]:
@@ -247,7 +263,7 @@ def _groups(broker: Broker) -> Iterator[Metric]:
     groups = list(broker.groups.all_groups())
     prefix = "kafka_coordinator_group_groupmetadatamanager_num"
     yield _gauge(f"{prefix}groups", len(groups))
-    yield _gauge(f"{prefix}offsets", sum(1 for group in groups for _ in group.offsets))
+    yield _gauge(f"{prefix}offsets", sum(len(each) for group in groups for each in group.offsets.by_topic.values()))
     states = Counter(group.state_name for group in groups)
     for state in _GROUP_STATES:
         yield _gauge(f"{prefix}groups{state.lower()}", states[state])

@@ -7,7 +7,7 @@ all brokers together report everything once.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from corral.kafka.protocol.messages.data import (
     ListOffsetsPartition,
@@ -15,10 +15,11 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from corral.system.exposition import GAUGE, Metric, Sample
+from corral.system.exposition import GAUGE, LazySamples, Metric, Sample
+from corral.system.turns import Turn, in_turns
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from corral.kafka.groups.group import Group
     from corral.kafka.replication.partition import Partition
@@ -30,7 +31,12 @@ _CONSUMER: Final = -1
 _ANSWER_S: Final = 2.0
 """Prometheus waits 10 seconds by default."""
 
+_GROUP_US: Final = 2
+_PARTITION_US: Final = 2
+
 _Ends = dict[tuple[str, int], int]
+_OfOffset: TypeAlias = "Callable[[str, int, int], int | None]"
+"""A value for a topic, a partition and the committed offset; None if it is unknown."""
 
 _OF_PARTITIONS: Final[Mapping[str, tuple[str, Callable[[Partition], float]]]] = {
     "current_offset": ("The offset up to which consumers can read.", lambda each: each.high_watermark),
@@ -49,7 +55,13 @@ _OF_PARTITIONS: Final[Mapping[str, tuple[str, Callable[[Partition], float]]]] = 
 async def cluster_metrics(broker: Broker) -> list[Metric]:
     """All of them. May ask other brokers for the ends of partitions."""
     groups = list(broker.groups.all_groups())
-    ends = await _find_ends(broker, {(topic, index) for group in groups for topic, index, _ in group.offsets})
+    turn = Turn()
+    wanted: set[tuple[str, int]] = set()
+    for group in groups:
+        committed = [(topic, index) for topic, index, _ in group.offsets]
+        wanted.update(committed)
+        await turn.spend(_GROUP_US + len(committed))
+    ends = await _find_ends(broker, wanted)
     return [*_brokers(broker), *_partitions(broker), *_groups(groups, ends)]
 
 
@@ -69,52 +81,66 @@ def _brokers(broker: Broker) -> Iterator[Metric]:
 
 def _partitions(broker: Broker) -> Iterator[Metric]:
     led = [partition for partition in broker.replicas if partition.is_leader]
-    counts = [
-        Sample(len(topic.partitions), {"topic": topic.name})
-        # One broker reports the number of partitions: the leader of the first.
-        for topic in (broker.metadata.topics.get(each.topic) for each in led if each.index == 0)
-        if topic is not None
-    ]
+    counts = LazySamples(_partition_counts, broker, led)
     yield Metric("kafka_topic_partitions", GAUGE, counts, "Number of partitions of a topic.")
-    labels = [{"topic": each.topic, "partition": str(each.index)} for each in led]
     for name, (text, value_of) in _OF_PARTITIONS.items():
-        samples = [Sample(value_of(each), label) for each, label in zip(led, labels, strict=True)]
-        yield Metric(f"kafka_topic_partition_{name}", GAUGE, samples, text)
+        yield Metric(f"kafka_topic_partition_{name}", GAUGE, LazySamples(_of_partitions, led, value_of), text)
 
 
-def _groups(groups: Iterable[Group], ends: _Ends) -> Iterator[Metric]:
-    members, current, lags, current_sums, lag_sums = [], [], [], [], []
-    for group in groups:
-        name = {"consumergroup": group.group_id}
-        members.append(Sample(group.member_count, name))
-        for topic, partitions in group.offsets.by_topic.items():
-            of_topic = {**name, "topic": topic}
-            current_sums.append(Sample(sum(each.offset for each in partitions.values()), of_topic))
-            lag_sum = 0
-            for index, committed in partitions.items():
-                of_partition = {**of_topic, "partition": str(index)}
-                current.append(Sample(committed.offset, of_partition))
-                end = ends.get((topic, index))
-                if end is not None:
-                    lag = max(end - committed.offset, 0)
-                    lag_sum += lag
-                    lags.append(Sample(lag, of_partition))
-            lag_sums.append(Sample(lag_sum, of_topic))
+def _partition_counts(broker: Broker, led: Iterable[Partition]) -> Iterator[Sample]:
+    # One broker reports the number of partitions: the leader of the first.
+    for partition in led:
+        if partition.index == 0 and (count := broker.metadata.partition_count(partition.topic)):
+            yield Sample(count, {"topic": partition.topic})
+
+
+def _of_partitions(led: Iterable[Partition], value_of: Callable[[Partition], float]) -> Iterator[Sample]:
+    for each in led:
+        if not each.is_closed:
+            yield Sample(value_of(each), {"topic": each.topic, "partition": str(each.index)})
+
+
+def _groups(groups: Sequence[Group], ends: _Ends) -> Iterator[Metric]:
+    def offset(_: str, __: int, committed: int) -> int:
+        return committed
+
+    def lag(topic: str, index: int, committed: int) -> int | None:
+        end = ends.get((topic, index))
+        return None if end is None else max(end - committed, 0)
+
     for what, samples, text in (
-        ("members", members, "Number of members."),
-        ("current_offset", current, "The committed offset."),
-        ("current_offset_sum", current_sums, "Sum of the committed offsets of a topic."),
-        ("lag", lags, "Number of records after the committed offset."),
-        ("lag_sum", lag_sums, "Number of records after the committed offsets of a topic."),
+        ("members", LazySamples(_members, groups), "Number of members."),
+        ("current_offset", LazySamples(_by_partition, groups, offset), "The committed offset."),
+        ("current_offset_sum", LazySamples(_by_topic, groups, offset), "Sum of the committed offsets of a topic."),
+        ("lag", LazySamples(_by_partition, groups, lag), "Number of records after the committed offset."),
+        ("lag_sum", LazySamples(_by_topic, groups, lag), "Number of records after the committed offsets of a topic."),
     ):
         yield Metric(f"kafka_consumergroup_{what}", GAUGE, samples, text)
+
+
+def _members(groups: Iterable[Group]) -> Iterator[Sample]:
+    return (Sample(group.member_count, {"consumergroup": group.group_id}) for group in groups)
+
+
+def _by_partition(groups: Iterable[Group], value_of: _OfOffset) -> Iterator[Sample]:
+    for group in groups:
+        for topic, index, committed in tuple(group.offsets):
+            if (value := value_of(topic, index, committed.offset)) is not None:
+                yield Sample(value, {"consumergroup": group.group_id, "topic": topic, "partition": str(index)})
+
+
+def _by_topic(groups: Iterable[Group], value_of: _OfOffset) -> Iterator[Sample]:
+    for group in groups:
+        for topic, partitions in tuple(group.offsets.by_topic.items()):
+            total = sum(value_of(topic, index, committed.offset) or 0 for index, committed in partitions.items())
+            yield Sample(total, {"consumergroup": group.group_id, "topic": topic})
 
 
 async def _find_ends(broker: Broker, wanted: Iterable[tuple[str, int]]) -> _Ends:
     """The high watermarks of partitions. Those that other brokers lead are asked of them."""
     ends: _Ends = {}
     elsewhere: dict[int, dict[str, list[int]]] = {}
-    for topic, index in wanted:
+    async for topic, index in in_turns(wanted, _PARTITION_US):
         partition = broker.replicas.find(topic, index)
         if partition is not None and partition.is_leader:
             ends[topic, index] = partition.high_watermark

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.errors import ErrorCode
@@ -105,11 +106,11 @@ class Traffic:
     def by_topic(self) -> tuple[TopicTraffic, Sequence[tuple[str, TopicTraffic]]]:
         """The sum, and the traffic of each topic that has seen some."""
         for partition in self._replicas:
-            self._settle(partition)
-        total = TopicTraffic()
-        total.add(self._gone)
-        for topic in self._topics.values():
-            total.add(topic)
+            mark = self._marks.get(partition)
+            if mark is None or mark.end_offset != partition.log.end_offset:
+                self._settle(partition)
+        topics = [self._gone, *self._topics.values()]
+        total = TopicTraffic(*(sum(map(attrgetter(each.name), topics)) for each in fields(TopicTraffic)))
         return total, sorted(self._topics.items())
 
     def _topic(self, name: str) -> TopicTraffic:

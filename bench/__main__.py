@@ -31,6 +31,7 @@ from bench import (
     restart,
     resync,
     snapshot,
+    stalls,
     startup,
     throughput,
     tls,
@@ -65,6 +66,7 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "messaging-size": lambda bench, _: messaging_size.measure(bench),
     "compaction": lambda bench, _: compaction.measure(bench),
     "moving": lambda bench, _: moving.measure(bench),
+    "stalls": lambda bench, _: stalls.measure(bench),
     "controller": lambda bench, _: controller.measure(bench),
     "failures": lambda bench, _: failures.measure(bench),
 }
@@ -99,6 +101,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--kills", type=_positive, default=20, help="for failover: how often each side's leader is killed")
     add("--missed-writes", type=_positive, default=100_000, help="for resync")
     add("--log-gb", type=_positive, default=20, help="for messaging-size: gigabytes of log")
+    add("--partitions", type=_positive, default=10_000, help="for stalls; there are three times as many groups")
     add("--failure-seconds", type=_positive, default=120, help="for failures")
     add(
         "--plot", type=Path, default=REPOSITORY / "bench" / "failures.svg", help="for failures: data goes to a .csv too"
@@ -157,6 +160,7 @@ def _run(arguments: argparse.Namespace) -> int:
             kills=arguments.kills,
             missed_writes=arguments.missed_writes,
             log_gb=arguments.log_gb,
+            partitions=arguments.partitions,
             failure_s=arguments.failure_seconds,
             plot=arguments.plot,
             placement=arguments.placement,

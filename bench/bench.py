@@ -46,6 +46,7 @@ class Bench:
     """How much is written while a follower is away."""
     log_gb: int
     """How much log the broker gets that is measured at ten times the usual size."""
+    partitions: int
     failure_s: int
     """How long the run with failing servers takes."""
     plot: Path

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from corral.console.beside import ConsoleBeside
@@ -11,6 +12,7 @@ from corral.services import Services
 from corral.system.listeners import ANY_ADDRESSES
 from corral.system.program import Program
 from corral.zookeeper.server.admin import own_commands
+from corral.zookeeper.server.admin.callers import anonymous_caller
 
 if TYPE_CHECKING:
     import asyncio
@@ -28,8 +30,6 @@ log = logging.getLogger(__name__)
 _PLAINTEXT = "PLAINTEXT"
 _NAME = "corral"
 """The name of the cluster on the page."""
-_OWN_IDENTITIES = (("ip", "127.0.0.1"),)
-"""The console connects from this machine, and has no other identity."""
 
 P = TypeVar("P", bound=Program)
 
@@ -55,7 +55,7 @@ class WithConsole(Generic[P]):
         await self.service.start()
         place, coordination = _place_of(self.service)
         self._warn_of_missing_settings()
-        self._console = ConsoleBeside(self._settings, place, _answers(coordination))
+        self._console = ConsoleBeside(self._settings, place, _answers(coordination, self._settings))
         self._console.start(self._ready)
 
     def _warn_of_missing_settings(self) -> None:
@@ -107,13 +107,19 @@ def _address(host: str | None, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _answers(coordination: Server | Peer | None) -> Callable[[str, dict[str, str]], Any] | None:
+def _answers(
+    coordination: Server | Peer | None, settings: ConsoleSettings
+) -> Callable[[str, dict[str, str]], Any] | None:
     """What answers the console's questions; None if there is no coordination service in this process."""
     if coordination is None:
         return None
     subject = coordination.subject
+    caller = anonymous_caller(coordination.config, "127.0.0.1")
+    if settings.users is not None:
+        # Every visitor has logged in, and the console checks the role. ACLs still decide which data is shown.
+        caller = replace(caller, can_connect=True, has_session=True, is_operator=True)
 
     async def answer(command: str, query: dict[str, str]) -> dict[str, Any]:
-        return await own_commands.run(subject, command, query, _OWN_IDENTITIES, may_change=True)
+        return await own_commands.run(subject, command, query, caller, may_change=True)
 
     return answer

@@ -16,6 +16,7 @@ from tests.console_visitor import Visitor
 from corral import sync
 from corral.client import Acl
 from corral.console.clusters import Place
+from corral.console.users import Role, make_user
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -59,7 +60,7 @@ def test_server_and_console(tmp_path: Path) -> None:
             # Another console learns the same from the admin port.
             with running_console(Place("corral", service.address, admin_port=admin_port)) as url:
                 other = Visitor(url)
-                other.look()
+                other.log_in("ada", "correct")
                 assert history_of(other, "/open") == expected
                 assert other.ask("POST", "corral/session/end", {"id": hex(zk.session.id)})[0] == 503
 
@@ -77,20 +78,23 @@ def test_beside_a_server_that_takes_only_tls(tmp_path: Path) -> None:
     trust = write_trust(tmp_path / "trust.pem")
     own = write_pem(tmp_path / "console.pem", "CN=console")
     settings.write_text(f"client.secure=true\nssl.trustStore.location={trust}\nssl.keyStore.location={own}\n")
+    users = tmp_path / "users"
+    users.write_text(make_user("ada", Role.VIEWER, "correct").line)
     lines = (
         "4lw.commands.whitelist=*",
         f"ssl.keyStore.location={write_pem(tmp_path / 'server.pem', 'CN=server')}",
         f"ssl.trustStore.location={trust}",
         f"console.clientConfiguration={settings}",
+        f"console.users={users}",
     )
     with server_with_console(tmp_path, *lines, port="secureClientPort") as service:
         visitor = Visitor(service.url)
-        visitor.look()
+        visitor.log_in("ada", "correct")
         assert visitor.ask("GET", "corral/znode?path=/")[0] == 200
         # Another console has only the admin commands, which also need TLS.
-        with running_console(Place("corral", service.address, client_settings=settings)) as url:
+        with running_console(Place("corral", service.address, client_settings=settings), users=users) as url:
             other = Visitor(url)
-            other.look()
+            other.log_in("ada", "correct")
             status, sessions = other.ask("GET", "corral/sessions")
             assert status == 200
             assert len(sessions["sessions"]) >= 2, sessions

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 @click.option("--port", type=click.IntRange(0, 65535), default=DEFAULT_PORT, show_default=True)
 @click.option("--address", default="127.0.0.1", show_default=True, help="Where to listen; 0.0.0.0 for all addresses.")
 @click.option("--admin-port", type=click.IntRange(1, 65535), help="The admin port of the coordination servers.")
+@click.option("--admin-https", is_flag=True, help="Ask the admin port over TLS, as --client-configuration sets it up.")
 @click.option("--users", type=click.Path(path_type=Path, dir_okay=False), help="The file of those who may log in.")
 @click.option("--host", "hosts", multiple=True, help="A further name under which browsers reach the console.")
 @click.option("--hide-contents", is_flag=True, help="Viewers see no data of znodes and no messages.")
@@ -65,6 +66,7 @@ def console(
     port: int,
     address: str,
     admin_port: int | None,
+    admin_https: bool,
     users: Path | None,
     hosts: tuple[str, ...],
     hide_contents: bool,
@@ -118,6 +120,7 @@ def console(
         Place(
             name,
             admin_port=admin_port,
+            admin_uses_https=admin_https,
             unknown=tuple(found),
             client_settings=of_services.get(name, of_services.get(None)),
             security=of_brokers.get(name, of_brokers.get(None, UNSECURED)),

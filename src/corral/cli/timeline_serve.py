@@ -31,6 +31,7 @@ class Place(NamedTuple):
     users: Path | None
     certificate: Path | None
     key: Path | None
+    hosts: tuple[str, ...] = ()
 
 
 def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -38,12 +39,20 @@ def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
     file = click.Path(path_type=Path, dir_okay=False, exists=True)
 
     @click.option("--address", default="127.0.0.1", show_default=True, help="The address on which to answer queries.")
+    @click.option("--host", "hosts", multiple=True, help="A further name under which clients reach the server.")
     @click.option("--users", type=file, help="Ask for names and passwords; the file is that of the console.")
     @click.option("--certificate", type=file, help="PEM file; serves https.")
     @click.option("--key", type=file, help="The key of the certificate, in PEM.")
     @functools.wraps(command)
-    def with_place(address: str, users: Path | None, certificate: Path | None, key: Path | None, **more: Any) -> None:
-        command(place=Place(address, 0, users, certificate, key), **more)
+    def with_place(
+        address: str,
+        users: Path | None,
+        certificate: Path | None,
+        key: Path | None,
+        hosts: tuple[str, ...],
+        **more: Any,
+    ) -> None:
+        command(place=Place(address, 0, users, certificate, key, hosts), **more)
 
     return with_place
 
@@ -61,6 +70,7 @@ def serving(
             place.address,
             place.port,
             users=place.users,
+            hosts=place.hosts,
             certificate=place.certificate,
             key=place.key,
             tasks=tasks,

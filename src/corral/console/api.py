@@ -146,7 +146,7 @@ def api(path: str, handler: Handler, *, method: str = "GET", role: Role | None =
                 is_unknown = state.sessions.can_log_in and not call.session.name
                 status = HTTPStatus.UNAUTHORIZED if is_unknown else HTTPStatus.FORBIDDEN
                 return _refuse(f"this needs the role {role.name.lower()}", status)
-            return _respond(await handler(call), state.stopping)
+            return _respond(await handler(call), state.stopping, lambda: state.sessions.is_valid(call.session))
         except _EXPLAINED as error:
             return _refuse(str(error), _status_of(error))
         except ValueError as error:
@@ -170,11 +170,11 @@ def _refuse(message: str, status: int) -> Response:
     return JSONResponse({"error": message}, status)
 
 
-def _respond(answer: object, stopping: asyncio.Event) -> Response:
+def _respond(answer: object, stopping: asyncio.Event, is_logged_in: Callable[[], bool]) -> Response:
     if isinstance(answer, Response):
         return answer
     if isinstance(answer, Events):
-        return StreamingResponse(_stream(answer.items, stopping), media_type="text/event-stream")
+        return StreamingResponse(_stream(answer.items, stopping, is_logged_in), media_type="text/event-stream")
     if isinstance(answer, Download):
         name = "".join(each if each.isalnum() or each in "-_." else "_" for each in answer.name)
         headers = {"content-disposition": f'attachment; filename="{name}"'}
@@ -184,7 +184,9 @@ def _respond(answer: object, stopping: asyncio.Event) -> Response:
     return Response(_encode(answer), media_type="application/json")
 
 
-async def _stream(items: AsyncIterator[object], stopping: asyncio.Event) -> AsyncIterator[bytes]:
+async def _stream(
+    items: AsyncIterator[object], stopping: asyncio.Event, is_logged_in: Callable[[], bool]
+) -> AsyncIterator[bytes]:
     """The items as server-sent events. An error is the last one, with the name ``failed``."""
     waiting: asyncio.Future[object] | None = None
     over = asyncio.ensure_future(stopping.wait())
@@ -193,7 +195,7 @@ async def _stream(items: AsyncIterator[object], stopping: asyncio.Event) -> Asyn
             waiting = waiting or asyncio.ensure_future(anext(items))
             both: set[asyncio.Future[Any]] = {waiting, over}
             await asyncio.wait(both, timeout=_STILL_THERE_S, return_when=asyncio.FIRST_COMPLETED)
-            if over.done():
+            if over.done() or not is_logged_in():
                 return
             if not waiting.done():
                 yield b": still there\n\n"

@@ -8,10 +8,9 @@ import pkgutil
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import urlsplit
 
 from starlette.applications import Starlette
-from starlette.datastructures import Headers, MutableHeaders
+from starlette.datastructures import MutableHeaders
 from starlette.requests import Request
 from starlette.responses import FileResponse, JSONResponse
 from starlette.routing import Mount, Route
@@ -22,17 +21,18 @@ from corral.console.api import api
 from corral.console.errors import ConsoleError
 from corral.console.screens.timeline_source import has_timeline
 from corral.console.sessions import Sessions
-from corral.console.users import Role, read_users
 from corral.system.clock import Clock
-from corral.system.other_sites import host_of, is_from_other_site
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from starlette.responses import Response
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
     from corral.console.api import Call
     from corral.console.clusters import Cluster, Clusters
     from corral.console.settings import ConsoleSettings
+    from corral.console.users import User
 
 _STATIC: Final = Path(__file__).parent / "static"
 _COOKIE: Final = "corral-console"
@@ -48,12 +48,11 @@ _HEADERS: Final = {
 }
 
 
-class Guard:
-    """Finds the session of a request, and refuses requests that do not come from the console's own pages."""
+class SessionMiddleware:
+    """Finds the session of a request, and refuses changes that lack the session's CSRF token."""
 
-    def __init__(self, app: ASGIApp, settings: ConsoleSettings, sessions: Sessions) -> None:
+    def __init__(self, app: ASGIApp, sessions: Sessions) -> None:
         self._app = app
-        self._hosts = settings.allowed_hosts
         self._sessions = sessions
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -69,31 +68,13 @@ class Guard:
             await send(message)
 
         request = Request(scope)
-        session = self._sessions.find(request.cookies.get(_COOKIE))
-        reason = self._find_fault(request.method, request.headers, session.token)
-        if reason is not None:
-            response = JSONResponse({"error": reason}, HTTPStatus.FORBIDDEN)
+        session = self._sessions.find(request.cookies.get(_COOKIE), is_local=request.state.is_local)
+        if request.method not in _READING and request.headers.get(_TOKEN_HEADER) != session.token:
+            response = JSONResponse({"error": "the page is too old: load it again"}, HTTPStatus.FORBIDDEN)
             await response(scope, receive, send_guarded)
             return
-        scope.setdefault("state", {})["session"] = session
+        request.state.session = session
         await self._app(scope, receive, send_guarded)
-
-    def _find_fault(self, method: str, headers: Headers, token: str) -> str | None:
-        host = headers.get("host", "")
-        name = urlsplit(f"//{host}").hostname or ""
-        if self._hosts is not None and name not in self._hosts:
-            return f"the console is not meant to be reached as {name}; console.hosts can allow that name"
-        if method in _READING:
-            return None
-        if is_from_other_site(headers):
-            # Without its port in Host, the page looks like that of another site.
-            return (
-                f"requests of other sites are refused: this page is of {headers.get('origin')}, and the console was"
-                f" asked as {host_of(headers)}. A proxy has to pass on Host with the port"
-            )
-        if headers.get(_TOKEN_HEADER) != token:
-            return "the page is too old: load it again"
-        return None
 
 
 async def _describe(cluster: Cluster, settings: ConsoleSettings) -> dict[str, Any]:
@@ -157,16 +138,17 @@ def find_routes() -> list[Route]:
 
 
 def make_app(
-    settings: ConsoleSettings, clusters: Clusters, clock: Clock | None = None, stopping: asyncio.Event | None = None
+    settings: ConsoleSettings,
+    clusters: Clusters,
+    users: Mapping[str, User] | None,
+    clock: Clock | None = None,
+    stopping: asyncio.Event | None = None,
 ) -> ASGIApp:
-    """The whole application. Live updates end when ``stopping`` is set.
+    """The whole application, for a :class:`~corral.system.web_server.WebServer`.
 
-    Raises ConfigError if the file of users cannot be read.
+    With ``users`` every visitor must log in, even if there are none. Live updates end when ``stopping`` is set.
     """
-    users = read_users(settings.users) if settings.users is not None else {}
-    # A user of this machine can also use the services' own ports. Others may only look.
-    anonymous = Role.ADMIN if settings.is_local else Role.VIEWER
-    sessions = Sessions(users, None if users else anonymous, clock or Clock())
+    sessions = Sessions(users, clock or Clock())
     app = Starlette(
         routes=[
             Route("/", _show_page),
@@ -181,4 +163,4 @@ def make_app(
     app.state.clusters = clusters
     app.state.sessions = sessions
     app.state.stopping = stopping or asyncio.Event()
-    return Guard(app, settings, sessions)
+    return SessionMiddleware(app, sessions)

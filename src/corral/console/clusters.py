@@ -17,6 +17,7 @@ from corral.console.messaging.addresses import find_registered, parse_addresses
 from corral.console.messaging.brokers import Brokers
 from corral.console.messaging.client_security import UNSECURED, ClientSecurity
 from corral.schemas.collection import Schemas
+from corral.system.tls import client_context
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -56,6 +57,19 @@ class Place:
     """The address of a schema registry, such as ``http://registry:8081``."""
     schemas: Path | None = None
     """A folder with schemas of messages: ``TOPIC.avsc``, ``TOPIC-key.avsc``, ``TOPIC.proto``."""
+    admin_uses_https: bool = False
+    """The admin port is asked over TLS, with the certificates of ``client_settings``."""
+
+    @property
+    def has_credentials(self) -> bool:
+        """Whether the console logs in, or shows a certificate, at one of the services. Raises ConfigError."""
+        logins: list[object] = [self.security.login]
+        contexts = [self.security.tls]
+        if self.client_settings is not None:
+            coordination = read_security(self.client_settings)
+            logins.append(coordination.login)
+            contexts.append(coordination.contexts)
+        return any(login is not None for login in logins) or any(tls is not None and tls.has_key for tls in contexts)
 
 
 class Cluster:
@@ -154,7 +168,11 @@ class Cluster:
         if self.place.client_settings is not None:
             contexts = read_security(self.place.client_settings).contexts
         tls = None if contexts is None else contexts.current()
-        return await find_members(address, connected, self.place.admin_port, self._own, tls)
+        members = await find_members(address, connected, self.place.admin_port, self._own, tls)
+        if not self.place.admin_uses_https:
+            return members
+        admin_tls = tls or client_context()
+        return [replace(member, admin_tls=admin_tls) for member in members]
 
     async def _connect(self, address: str) -> client.Client:
         new = client.connect(

@@ -7,7 +7,6 @@ port, and all of them answer some admin commands at the port for clients.
 from __future__ import annotations
 
 import asyncio
-import http.client
 import json
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
@@ -16,6 +15,7 @@ from urllib.parse import urlencode
 from corral.client.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import WORDS, ask_word
+from corral.system.http_client import fetch
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from corral.console.channel import Channel
 
 _ANSWER_S: Final = 5.0
+_RESPONSE_BYTES_MAX: Final = 256 << 20
 _ANY: Final = ("0.0.0.0", "::", "[::]", "")
 _ONLY_CORRAL: Final = (
     "This server cannot tell. A Corral server tells it to the console that runs beside it (console.port in its "
@@ -45,6 +46,8 @@ class Member:
     """For the port; None: plain text."""
     own: Channel | None = None
     """Leads to the server if the console runs beside it."""
+    admin_tls: SSLContext | None = None
+    """For the admin port; None: plain HTTP."""
 
     @property
     def name(self) -> str:
@@ -71,16 +74,18 @@ class Member:
         raise UnavailableError(_ONLY_CORRAL)
 
     def _ask_admin_port(self, port: int, command: str, query: dict[str, str]) -> dict[str, Any]:
-        connection = http.client.HTTPConnection(self.host, port, timeout=_ANSWER_S)
+        scheme = "http" if self.admin_tls is None else "https"
+        url = f"{scheme}://{replace(self, port=port).name}/commands/{command}?{urlencode(query)}"
         try:
-            connection.request("GET", f"/commands/{command}?{urlencode(query)}")
-            answer: dict[str, Any] = json.loads(connection.getresponse().read())
-        except (OSError, http.client.HTTPException, ValueError) as error:
+            response = fetch(
+                url, timeout_s=_ANSWER_S, max_bytes=_RESPONSE_BYTES_MAX, context=self.admin_tls, uses_proxy=False
+            )
+            answer = json.loads(response.body)
+        except (OSError, ValueError) as error:
             raise UnavailableError(f"the admin port {port} of {self.host} does not answer: {error}") from None
-        else:
-            return answer
-        finally:
-            connection.close()
+        if not isinstance(answer, dict):
+            raise UnavailableError(f"port {port} of {self.host} is not an admin port")
+        return answer
 
 
 async def find_members(

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
+import sys
 from typing import TYPE_CHECKING
 
 from corral.console.app import make_app
+from corral.system.http_guard import HostPolicy
+from corral.system.redaction import redact_url
 from corral.system.settings.errors import ConfigError
+from corral.system.users import Role, User, UsersFile, make_user
 from corral.system.web_server import WebServer
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from corral.console.clusters import Clusters
     from corral.console.settings import ConsoleSettings
 
@@ -28,8 +35,9 @@ class Console:
         self.port = 0
         self._clusters = clusters
         self._stopping = asyncio.Event()
-        app = make_app(settings, clusters, stopping=self._stopping)
-        self._server = WebServer(app, settings.certificate, settings.key)
+        app = make_app(settings, clusters, _find_users(settings, clusters), stopping=self._stopping)
+        policy = HostPolicy(settings.hosts, "--host or console.hosts", probe_paths=frozenset())
+        self._server = WebServer(app, settings.certificate, settings.key, policy)
 
     @property
     def url(self) -> str:
@@ -53,3 +61,22 @@ class Console:
         await self._server.stop()
         await self._clusters.close()
         self.stopped.set()
+
+
+def _find_users(settings: ConsoleSettings, clusters: Clusters) -> Mapping[str, User] | None:
+    """The users that can log in; None if visitors need no login. Raises ConfigError."""
+    if settings.users is not None:
+        return UsersFile(settings.users)
+    timeline = settings.timeline or ""
+    has_timeline_login = "://" in timeline and redact_url(timeline) != timeline
+    if not has_timeline_login and not any(cluster.place.has_credentials for cluster in clusters):
+        return None
+    # Anonymous visitors, even those on this machine, must not act with the console's credentials.
+    if not sys.stderr.isatty():
+        log.warning(
+            "the console lets nobody in: it has credentials for a service, so it needs --users or console.users"
+        )
+        return {}
+    password = secrets.token_urlsafe(12)
+    sys.stderr.write(f"The console has credentials for a service. Log in as admin, with the password {password}\n")
+    return {"admin": make_user("admin", Role.ADMIN, password)}

@@ -31,40 +31,55 @@ class Session:
 
     role: Role | None
     """None: not even looking is allowed."""
-    name: str = ""
-    """Empty without a login."""
+    user: User | None = None
+    """None without a login."""
     token: str = field(default_factory=lambda: secrets.token_urlsafe(24))
     """Goes with each request that changes something. Pages of other sites cannot read it."""
     used_ms: int = 0
+
+    @property
+    def name(self) -> str:
+        """Empty without a login."""
+        return "" if self.user is None else self.user.name
 
 
 class Sessions:
     """All sessions of a console."""
 
-    def __init__(self, users: Mapping[str, User], anonymous_role: Role | None, clock: Clock) -> None:
-        self.anonymous = Session(anonymous_role)
-        self.can_log_in = bool(users)
-        self._users = users
+    def __init__(self, users: Mapping[str, User] | None, clock: Clock) -> None:
+        """``users`` may change at any time. None: there are no logins, and anonymous visitors are let in."""
+        self.can_log_in = users is not None
+        # A user of this machine can also use the services' own ports. Others may only look.
+        self._local = Session(None if self.can_log_in else Role.ADMIN)
+        self._remote = Session(None if self.can_log_in else Role.VIEWER, token=self._local.token)
+        self._users = {} if users is None else users
         self._clock = clock
         self._by_id: dict[str, Session] = {}
         self._logins = asyncio.Semaphore(_LOGINS_AT_ONCE)
         # An unknown name takes as long as a wrong password.
         self._nobody = make_user("nobody", Role.VIEWER, secrets.token_hex())
 
-    def find(self, session_id: str | None) -> Session:
+    def find(self, session_id: str | None, *, is_local: bool) -> Session:
         """The session of a cookie; the anonymous one if there is none."""
+        anonymous = self._local if is_local else self._remote
         session = self._by_id.get(session_id) if session_id else None
-        if session is None:
-            return self.anonymous
+        if session is None or not self.is_valid(session):
+            return anonymous
         now_ms = self._clock.monotonic_ms()
         if now_ms - session.used_ms > IDLE_MAX_MS:
             self.end(session_id)
-            return self.anonymous
+            return anonymous
         session.used_ms = now_ms
         return session
 
+    def is_valid(self, session: Session) -> bool:
+        """False once the session's user was removed from the file, or given another role or password."""
+        return session.user is None or self._users.get(session.name) == session.user
+
     async def log_in(self, name: str, password: str) -> tuple[str, Session]:
         """The id and the session of a user. Raises ConsoleError."""
+        if not self._users:
+            raise ConsoleError("the console has no users: see --users and console.users", HTTPStatus.FORBIDDEN)
         user = self._users.get(name, self._nobody)
         async with self._logins:
             is_right = await asyncio.to_thread(user.has_password, password)
@@ -74,7 +89,7 @@ class Sessions:
         while len(self._by_id) >= _SESSIONS_MAX:
             del self._by_id[next(iter(self._by_id))]
         session_id = secrets.token_urlsafe(32)
-        session = self._by_id[session_id] = Session(user.role, name, used_ms=self._clock.monotonic_ms())
+        session = self._by_id[session_id] = Session(user.role, user, used_ms=self._clock.monotonic_ms())
         return session_id, session
 
     def end(self, session_id: str | None) -> None:

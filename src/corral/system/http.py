@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import h11
 
+from corral.system.http_guard import HostPolicy, HttpGuard
 from corral.system.listeners import close_listeners, listen
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ class HttpRequest:
     """The address of the client."""
     certificate: bytes | None = None
     """That of the client (DER), if TLS has checked one."""
+    is_encrypted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +75,7 @@ class HttpServer:
         self,
         handler: Handler,
         *,
+        policy: HostPolicy | None = None,
         idle_s: float = 30.0,
         handshakes: Handshakes | None = None,
         body_limit: Callable[[HttpRequest], int] = lambda _: BODY_BYTES_MAX,
@@ -82,6 +85,8 @@ class HttpServer:
         ``body_limit`` is asked for the longest body that a request may have, before the body is read. If that is 0,
         the handler gets the request without its body, to refuse it.
         """
+        self._policy = policy or HostPolicy()
+        self._guard: HttpGuard
         self._handshakes = handshakes
         self._body_limit = body_limit
         self.port = 0
@@ -92,6 +97,7 @@ class HttpServer:
 
     async def start(self, machine: Machine, host: str | None, port: int) -> None:
         """Listen. Raises OSError."""
+        self._guard = HttpGuard(host, self._policy)
         self._listener = listener = await listen(machine, host, port)
         self.port = listener.port
         loop = asyncio.get_running_loop()
@@ -111,7 +117,19 @@ class HttpServer:
         task.add_done_callback(self._connections.discard)
 
     def _make(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> _Connection:
-        return _Connection(self._handler, reader, writer, self._idle_s, self._body_limit)
+        return _Connection(self._guarded, reader, writer, self._idle_s, self._guarded_body_limit)
+
+    def _refusal(self, request: HttpRequest) -> str | None:
+        return self._guard.refusal(request.method, request.path, request.headers, request.peer)
+
+    def _guarded_body_limit(self, request: HttpRequest) -> int:
+        return self._body_limit(request) if self._refusal(request) is None else 0
+
+    async def _guarded(self, request: HttpRequest) -> HttpResponse:
+        reason = self._refusal(request)
+        if reason is not None:
+            return HttpResponse.of_json({"error": reason}, HTTPStatus.FORBIDDEN)
+        return await self._handler(request)
 
     async def stop(self) -> None:
         """Close the port and all connections."""
@@ -170,13 +188,23 @@ class _Connection:
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in head.headers}
         if self._http.they_are_waiting_for_100_continue:
             await self._send(h11.InformationalResponse(status_code=HTTPStatus.CONTINUE, headers=[]))
-        target = urlsplit(head.target.decode("latin-1"))
+        try:
+            target = urlsplit(head.target.decode("latin-1"))
+        except ValueError:
+            raise h11.RemoteProtocolError("the target is not a URL") from None
         query = dict(parse_qsl(target.query, keep_blank_values=True))
         peer = str((self._writer.get_extra_info("peername") or ("",))[0]).removeprefix("::ffff:")
         secured = self._writer.get_extra_info("ssl_object")
         certificate = secured.getpeercert(binary_form=True) if secured is not None else None
         request = HttpRequest(
-            head.method.decode("latin-1"), unquote(target.path), query, headers, b"", peer, certificate
+            head.method.decode("latin-1"),
+            unquote(target.path),
+            query,
+            headers,
+            b"",
+            peer,
+            certificate,
+            secured is not None,
         )
         limit = self._body_limit(request)
         body = bytearray()

@@ -3,11 +3,23 @@
 from __future__ import annotations
 
 import codecs
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-__all__ = ["ASK_FOR_UTF_8", "text_bytes", "text_of"]
+if TYPE_CHECKING:
+    from pathlib import Path
+
+__all__ = ["ASK_FOR_UTF_8", "file_state", "text_bytes", "text_of"]
 
 ASK_FOR_UTF_8: Final = "it is in UTF-16 or not a text file; save it as UTF-8"
+
+
+def file_state(path: Path) -> tuple[int, int, int] | None:
+    """A value that changes when a file is written or replaced; None if there is no such file."""
+    try:
+        found = path.stat()
+    except OSError:
+        return None
+    return found.st_mtime_ns, found.st_size, found.st_ino
 
 
 def text_bytes(content: bytes) -> bytes:

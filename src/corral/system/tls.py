@@ -17,10 +17,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.system.key_stores import KeyAndChain, StoreFile, der_elements, read_key, read_trusted
 from corral.system.settings.errors import ConfigError
+from corral.system.text_files import file_state
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
-    from pathlib import Path
+
+    from cryptography.x509 import Certificate
 
     from corral.system.revocation import Revocation
 
@@ -75,7 +77,7 @@ class Contexts:
         """Use other settings for new connections. Raises ConfigError, and the old ones stay in force."""
         stores = (settings.key_store, settings.trust_store)
         files = [path for store in stores if store is not None for path in store.files]
-        read_from = [_state(path) for path in files]
+        read_from = [file_state(path) for path in files]
         self._context = make_context(settings, is_server=self._is_server)
         self._settings, self._files, self._read_from = settings, files, read_from
         if settings.checks_lists or settings.asks_authorities:
@@ -86,9 +88,14 @@ class Contexts:
         else:
             self.revocation = None
 
+    @property
+    def has_key(self) -> bool:
+        """Whether this side shows a certificate."""
+        return self._settings.key_store is not None
+
     def current(self) -> ssl.SSLContext:
         """The context with the certificates that are on the disk now, or with the last ones that could be used."""
-        state = [_state(path) for path in self._files]
+        state = [file_state(path) for path in self._files]
         if state != self._read_from:
             self._read_from = state
             try:
@@ -98,14 +105,6 @@ class Contexts:
             else:
                 log.info("new connections use the changed certificates of %s", ", ".join(map(str, self._files)))
         return self._context
-
-
-def _state(path: Path) -> tuple[int, int, int] | None:
-    try:
-        found = path.stat()
-    except OSError:
-        return None
-    return found.st_mtime_ns, found.st_size, found.st_ino
 
 
 def make_context(settings: TlsSettings, *, is_server: bool) -> ssl.SSLContext:
@@ -231,6 +230,17 @@ def subject_name(certificate: bytes) -> str:
                 texts.append(f"{attribute.oid.dotted_string}=#{value.whole.hex()}")
         parts.append("+".join(texts))
     return ",".join(parts)
+
+
+def has_signed(issuer: Certificate, certificate: Certificate) -> bool:
+    """Whether ``issuer`` has issued the certificate directly."""
+    from cryptography.exceptions import InvalidSignature
+
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
 
 
 def has_name(certificate: Mapping[str, Any], name: str) -> bool:

@@ -9,15 +9,19 @@ from __future__ import annotations
 import enum
 import hashlib
 import hmac
+import logging
 import secrets
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.system.settings.errors import ConfigError
-from corral.system.text_files import text_of
+from corral.system.text_files import file_state, text_of
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+log = logging.getLogger(__name__)
 
 _COST: Final = {"n": 1 << 14, "r": 8, "p": 1}
 """A guess takes 50 ms and 16 MiB."""
@@ -85,3 +89,39 @@ def read_users(path: Path) -> dict[str, User]:
                 "`corral console --new-user NAME` makes such a line"
             ) from None
     return users
+
+
+class UsersFile(Mapping[str, User]):
+    """The users that a file has now. While it is empty, damaged or missing, there are none, so nobody gets in."""
+
+    def __init__(self, path: Path) -> None:
+        """Raises ConfigError if the file cannot be read or has no users."""
+        self._path = path
+        self._read_from = file_state(path)
+        self._users = self._read()
+
+    def _read(self) -> dict[str, User]:
+        users = read_users(self._path)
+        if not users:
+            raise ConfigError(f"{self._path} has no users: add one with `corral console --new-user NAME`")
+        return users
+
+    def _current(self) -> dict[str, User]:
+        state = file_state(self._path)
+        if state != self._read_from:
+            self._read_from = state
+            try:
+                self._users = self._read()
+            except ConfigError as error:
+                log.warning("nobody can log in: %s", error)
+                self._users = {}
+        return self._users
+
+    def __getitem__(self, name: str) -> User:
+        return self._current()[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._current())
+
+    def __len__(self) -> int:
+        return len(self._current())

@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
 import uvicorn
+from starlette.datastructures import Headers
+from starlette.responses import JSONResponse
 
 from corral.system.host import Machine
+from corral.system.http_guard import HostPolicy, HttpGuard
 from corral.system.listeners import listen
 from corral.system.settings.errors import ConfigError
 
@@ -17,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from starlette.types import ASGIApp
+    from starlette.types import ASGIApp, Receive, Scope, Send
 
 
 _ABORT_TURNS: Final = 100
@@ -32,13 +36,24 @@ class _Server(uvicorn.Server):
 
 
 class WebServer:
-    """HTTP, or HTTPS with a certificate and its key in PEM files."""
+    """HTTP, or HTTPS with a certificate and its key in PEM files.
 
-    def __init__(self, app: ASGIApp, certificate: Path | None = None, key: Path | None = None) -> None:
+    The application gets only requests that :class:`HttpGuard` lets pass, with ``request.state.is_local`` set.
+    """
+
+    def __init__(
+        self, app: ASGIApp, certificate: Path | None = None, key: Path | None = None, policy: HostPolicy | None = None
+    ) -> None:
+        self._app = app
+        self._policy = policy or HostPolicy()
+        self._guard: HttpGuard
         self.port = 0
         self._server = _Server(
             uvicorn.Config(
-                app,
+                self._guarded,
+                interface="asgi3",
+                # The guard needs the address of the real peer, which a header must not replace.
+                proxy_headers=False,
                 loop="none",
                 lifespan="off",
                 ws="none",
@@ -52,12 +67,24 @@ class WebServer:
         )
         self._serving: asyncio.Task[None] | None = None
 
+    async def _guarded(self, scope: Scope, receive: Receive, send: Send) -> None:
+        # There are no other types of scope: WebSockets and the lifespan protocol are switched off.
+        headers, peer = Headers(scope=scope), (scope["client"] or ("",))[0]
+        reason = self._guard.refusal(scope["method"], scope["path"], headers, peer)
+        if reason is not None:
+            # Druid's clients show errorMessage.
+            await JSONResponse({"error": reason, "errorMessage": reason}, HTTPStatus.FORBIDDEN)(scope, receive, send)
+            return
+        scope.setdefault("state", {})["is_local"] = self._guard.is_local(headers, peer, scope["http_version"])
+        await self._app(scope, receive, send)
+
     async def start(self, address: str, port: int) -> None:
         """Return once clients can connect. Port 0 is any free one. Raises OSError, ConfigError."""
         try:
             self._server.config.load()
         except (ssl.SSLError, OSError) as error:
             raise ConfigError(f"the certificate or its key cannot be used: {error}") from None
+        self._guard = HttpGuard(address, self._policy)
         listener = await listen(Machine(), address, port)
         self.port = listener.port
         self._serving = asyncio.create_task(self._server.serve(listener.hand_over()))

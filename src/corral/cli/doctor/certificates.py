@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from corral.cli.doctor.findings import Finding, error, warning
 from corral.system.key_stores import read_key, read_trusted
 from corral.system.settings.errors import ConfigError
+from corral.system.tls import has_signed
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -87,17 +88,7 @@ def _check_names(certificate: Certificate, hosts: Iterable[str], place: str) -> 
 
 def _reaches(chain: list[Certificate], trusted: list[Certificate]) -> bool:
     """Whether a certificate of the chain is trusted, or was signed by one that is."""
-    return any(each in trusted or any(_has_signed(authority, each) for authority in trusted) for each in chain)
-
-
-def _has_signed(authority: Certificate, certificate: Certificate) -> bool:
-    from cryptography.exceptions import InvalidSignature
-
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
-        return False
-    return True
+    return any(each in trusted or any(has_signed(authority, each) for authority in trusted) for each in chain)
 
 
 def certificate_of(host: str, port: int, timeout_s: float) -> Certificate | None:

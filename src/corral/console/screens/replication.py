@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from corral.client import NoNodeError
 from corral.console.api import api
+from corral.console.audit import audit
 from corral.console.errors import ConsoleError
 from corral.console.users import Role
 from corral.mysql.monitor.alarms import Alarms
@@ -102,6 +103,8 @@ async def _act(call: Call) -> object:
         raise ConsoleError(str(error), HTTPStatus.NOT_FOUND) from None
     except ConfigError as error:
         raise ConsoleError(str(error), HTTPStatus.CONFLICT) from None
+    position = f" to {given.get('position')!r}" if given["action"] == "rewind" else ""
+    audit(call, f"asks for {given['action']}{position} of the replication task", name)
     return {}
 
 

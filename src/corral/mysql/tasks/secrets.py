@@ -18,7 +18,7 @@ __all__ = ["HIDDEN", "Vault", "hide", "keep_secrets"]
 HIDDEN: Final = "********"
 _URL: Final = "url"
 _SECRET_NAMES: Final = frozenset({"password", "ssl_key", _URL})
-_SECRET_TABLES: Final = frozenset({"headers"})
+_SECRET_TABLES: Final = frozenset({"headers", "properties"})
 """Tables of which all values are secret: one may be a token."""
 _MARK: Final = "encrypted:"
 """Begins an encrypted value. That of a URL ends with a space and the redacted URL, for readers without the key."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
-import socket
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -11,9 +9,9 @@ from typing import Final
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import File, Host, Names, Switch, Text, Whole
+from corral.system.urls import is_loopback
 
 DEFAULT_PORT: Final = 8090
-_LOOPBACK_NAMES: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _PORT_MAX: Final = 65_535
 
 
@@ -70,19 +68,4 @@ class ConsoleSettings:
     @property
     def is_local(self) -> bool:
         """Whether only programs of this machine can connect."""
-        if self.address in _LOOPBACK_NAMES:
-            return True
-        try:
-            return ipaddress.ip_address(self.address).is_loopback
-        except ValueError:
-            return False
-
-    @property
-    def allowed_hosts(self) -> frozenset[str] | None:
-        """What browsers may give as the host; None if anything is right.
-
-        A page of another site can make its own name lead to this machine. Its requests then come with that name.
-        """
-        if self.is_local or self.hosts:
-            return _LOOPBACK_NAMES | self.hosts | {self.address, socket.gethostname()}
-        return None
+        return is_loopback(self.address)

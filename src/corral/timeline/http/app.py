@@ -44,10 +44,11 @@ def make_app(
     tasks: Sequence[RunningTask] = (),
     supervisors: Supervisors | None = None,
     clock: Clock | None = None,
+    is_private: bool = False,
 ) -> ASGIApp:
     """``tasks`` are those that fill data sets in this process; ``supervisors`` runs those that clients submit.
 
-    Without users, everybody may do everything.
+    See :class:`Authorization` for ``users`` and ``is_private``.
     """
     clock = clock or Clock()
     app = Starlette(
@@ -64,7 +65,7 @@ def make_app(
             Exception: _refuse,
         },
     )
-    return _SamePath(Authorization(app, users or {}))
+    return _SamePath(Authorization(app, users, is_private=is_private))
 
 
 async def _refuse(_request: Request, error: Exception) -> JSONResponse:

@@ -20,7 +20,7 @@ from corral.timeline.http.errors import ApiError, describe
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
 
-_OPEN_PATHS: Final = frozenset(["/status/health"])
+OPEN_PATHS: Final = frozenset(["/status/health"])
 """Load balancers ask there, without a password."""
 _MANAGED: Final = "/druid/indexer/"
 _READING: Final = frozenset(["GET", "HEAD"])
@@ -30,9 +30,14 @@ _KNOWN_MAX: Final = 10_000
 
 
 class Authorization:
-    """Lets only users in. Without users everybody may do everything."""
+    """Lets only users in. Without a file of users, everybody who can connect may do everything.
 
-    def __init__(self, app: ASGIApp, users: Mapping[str, User]) -> None:
+    A server on loopback is the exception: a client that comes through a proxy may only read.
+    """
+
+    def __init__(self, app: ASGIApp, users: Mapping[str, User] | None, *, is_private: bool) -> None:
+        """``is_private`` says that the server listens on loopback."""
+        self._is_private = is_private
         self._app = app
         self._users = users
         # Clients send the password with each request, and its check is slow on purpose.
@@ -44,15 +49,21 @@ class Authorization:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """See the ASGI specification."""
-        if scope["type"] != "http" or scope["path"] in _OPEN_PATHS or not self._users:
+        if scope["type"] != "http" or scope["path"] in OPEN_PATHS:
             await self._app(scope, receive, send)
             return
         request = Request(scope)
-        user = await self._find(request.headers.get("authorization", ""))
-        if user is None:
+        is_change = scope["path"].startswith(_MANAGED) and request.method not in _READING
+        if self._users is None:
+            if not (is_change and self._is_private and not request.state.is_local):
+                await self._app(scope, receive, send)
+                return
+            error = ApiError(HTTPStatus.FORBIDDEN, "clients behind a proxy may only read; changes need --users")
+            headers = {}
+        elif (user := await self._find(self._users, request.headers.get("authorization", ""))) is None:
             error = ApiError(HTTPStatus.UNAUTHORIZED, "a name and a password are needed, or they are wrong")
             headers = {"www-authenticate": 'Basic realm="druid"'}
-        elif scope["path"].startswith(_MANAGED) and request.method not in _READING and user.role < Role.OPERATOR:
+        elif is_change and user.role < Role.OPERATOR:
             error = ApiError(HTTPStatus.FORBIDDEN, f"{user.name} may only read; changes need the role operator")
             headers = {}
         else:
@@ -61,18 +72,19 @@ class Authorization:
         status, body = describe(error)
         await JSONResponse(body, status, headers)(scope, receive, send)
 
-    async def _find(self, header: str) -> User | None:
+    async def _find(self, users: Mapping[str, User], header: str) -> User | None:
         kind, _, encoded = header.partition(" ")
         if kind.lower() != "basic":
             return None
         digest = hmac.digest(self._key, encoded.encode(), hashlib.sha256)
-        if digest in self._known:
-            return self._known[digest]
+        known = self._known.get(digest)
+        if known is not None and users.get(known.name) == known:
+            return known
         try:
             name, _, password = base64.b64decode(encoded, validate=True).decode().partition(":")
         except ValueError:
             return None
-        user = self._users.get(name)
+        user = users.get(name)
         async with self._checks:
             is_right = await asyncio.to_thread((user or self._nobody).has_password, password)
         if user is None or not is_right:

@@ -8,11 +8,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from corral.system.http_guard import HostPolicy
 from corral.system.program import run_on_fast_loop
-from corral.system.users import read_users
+from corral.system.urls import is_loopback
+from corral.system.users import UsersFile
 from corral.system.web_server import WebServer
 from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S, Database
 from corral.timeline.http.app import make_app
+from corral.timeline.http.authorization import OPEN_PATHS
 from corral.timeline.http.execution import Execution
 
 if TYPE_CHECKING:
@@ -30,6 +33,7 @@ class TimelineServer:
         port: int = 8082,
         *,
         users: Path | None = None,
+        hosts: Sequence[str] = (),
         certificate: Path | None = None,
         key: Path | None = None,
         tasks: Sequence[RunningTask] = (),
@@ -39,16 +43,24 @@ class TimelineServer:
     ) -> None:
         """Port 0 is any free one. ``users`` is a file of :mod:`corral.system.users`. Raises ConfigError.
 
+        ``hosts`` are further names under which clients reach the server, such as that of a proxy.
         ``supervisors`` runs the tasks that clients submit. Start it before, and close it afterwards.
         """
         self.port = port
         self._address = address
         self._is_secure = certificate is not None
-        known = read_users(users) if users is not None else {}
+        known = UsersFile(users) if users is not None else None
         self.database = Database(home, memory_limit=memory_limit, time_limit_s=time_limit_s)
         self._execution = Execution()
-        app = make_app(self.database, self._execution, users=known, tasks=tasks, supervisors=supervisors)
-        self._server = WebServer(app, certificate, key)
+        app = make_app(
+            self.database,
+            self._execution,
+            users=known,
+            tasks=tasks,
+            supervisors=supervisors,
+            is_private=is_loopback(address),
+        )
+        self._server = WebServer(app, certificate, key, HostPolicy(frozenset(hosts), "--host", OPEN_PATHS))
         self._thread = threading.Thread(target=self._run, name="timeline-server", daemon=True)
         self._listening = threading.Event()
         self._failure: Exception | None = None

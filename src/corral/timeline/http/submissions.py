@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Final
 from starlette.responses import JSONResponse
 from starlette.routing import Route
 
-from corral.system.other_sites import is_from_other_site
 from corral.system.redaction import redact_tree
 from corral.timeline.errors import SpecificationError
 from corral.timeline.http.errors import ApiError
@@ -72,7 +71,6 @@ class SubmissionRoutes:
         assert tasks is not None
 
         async def answer(request: Request) -> JSONResponse:
-            _refuse_other_sites(request)
             given = await asyncio.to_thread(tasks.suspend, request.path_params["id"], suspended=suspended)
             return JSONResponse(redact_tree(given))
 
@@ -87,7 +85,6 @@ class SubmissionRoutes:
 
 def _change(change: Callable[[str], None]) -> Callable[[Request], Any]:
     async def answer(request: Request) -> JSONResponse:
-        _refuse_other_sites(request)
         await asyncio.to_thread(change, request.path_params["id"])
         return JSONResponse({"id": request.path_params["id"]})
 
@@ -95,8 +92,7 @@ def _change(change: Callable[[str], None]) -> Callable[[Request], Any]:
 
 
 def _change_all(change: Callable[[], None]) -> Callable[[Request], Any]:
-    async def answer(request: Request) -> JSONResponse:
-        _refuse_other_sites(request)
+    async def answer(_: Request) -> JSONResponse:
         await asyncio.to_thread(change)
         return JSONResponse({"status": "success"})
 
@@ -108,14 +104,7 @@ async def _refuse(_request: Request) -> JSONResponse:
     raise ApiError(HTTPStatus.NOT_IMPLEMENTED, message, "Unsupported operation")
 
 
-def _refuse_other_sites(request: Request) -> None:
-    """Without passwords, any page in a browser of this machine could change tasks."""
-    if is_from_other_site(request.headers):
-        raise ApiError(HTTPStatus.FORBIDDEN, "requests of other sites are refused")
-
-
 async def _read_change(request: Request) -> dict[str, Any]:
-    _refuse_other_sites(request)
     kind = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if kind != _JSON:
         message = f"the request needs the header Content-Type: {_JSON}"

@@ -27,6 +27,7 @@ from corral.zookeeper.quorum.learner_link import Learner
 from corral.zookeeper.quorum.liveness import Liveness
 from corral.zookeeper.quorum.member_server import MemberContext
 from corral.zookeeper.quorum.monitoring import LearnerCounts
+from corral.zookeeper.quorum.observer_stats import ObserverStats
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import (
     ACK,
@@ -392,6 +393,8 @@ class Leader:
             raise JuteError(f"the first packet of a learner is {first!r}")
         info = decode_learner_info(first.data)
         learner = Learner(stream, info, is_observer=first.type == PacketType.OBSERVER_INFO)
+        if learner.is_observer and self.config.admin.is_enabled:
+            learner.stats = ObserverStats(self.history.database.machine.clock.wall_ms())
         # An observer that does not know yet that it is to vote can promise; it then comes back as a follower.
         votes = any(info.server_id in each.voters for each in self._ensembles())
         if info.protocol_version < PROTOCOL_VERSION:
@@ -506,6 +509,8 @@ class Leader:
 
     def _take(self, server: LeaderServer, broadcast: Broadcast, learner: Learner, packets: list[RawPacket]) -> None:
         learner.heard_at_tick = self._liveness.tick
+        if learner.stats is not None:
+            learner.stats.count_received(packets)
         acknowledged = -1
         index = 0
         while index < len(packets):

@@ -7,6 +7,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from corral.zookeeper.quorum.observer_stats import ObserverStats
     from corral.zookeeper.quorum.packet_stream import PacketStream
     from corral.zookeeper.quorum.packets import LearnerInfo
 
@@ -35,6 +36,8 @@ class Learner:
         self._held: list[bytes] | None = []
         """Packets held back while the learner synchronises; None afterwards."""
         self._held_bytes = 0
+        self.stats: ObserverStats | None = None
+        """Only for an observer, and only if an admin port can show them."""
 
     def __repr__(self) -> str:
         return f"<{'observer' if self.is_observer else 'follower'} {self.sid}>"
@@ -46,6 +49,8 @@ class Learner:
 
     def send(self, data: bytes) -> None:
         """Send packets, after those that synchronise the learner."""
+        if self.stats is not None:
+            self.stats.count_sent(data)
         if self._held is not None:
             self._held.append(data)
             self._held_bytes += len(data)

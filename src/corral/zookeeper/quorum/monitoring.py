@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import History
     from corral.zookeeper.quorum.learner_link import Learner
+    from corral.zookeeper.quorum.observer_stats import ObserverStats
     from corral.zookeeper.server.admin.facts import MemberFacts
     from corral.zookeeper.server.config import QuorumConfig
 
@@ -81,8 +82,23 @@ def member_facts(
         epoch=history.current_epoch,
         last_zxid=history.last_zxid,
         observers=[
-            ObserverFacts(each.sid, each.stream.peer, each.acknowledged)
+            ObserverFacts(_observer_figures(each, each.stats), each.stats.reset)
             for each in learners
-            if each.is_observer and each.is_synced
+            if each.stats is not None and each.is_synced
         ],
     )
+
+
+def _observer_figures(observer: Learner, stats: ObserverStats) -> dict[str, object]:
+    return {
+        "remote_socket_address": f"/{observer.stream.peer}",
+        "sid": observer.sid,
+        "established": stats.established_ms,
+        # The queue is one buffer of bytes, so the number of packets in it is an estimate.
+        "queued_packets": -(-observer.unsent_bytes // stats.last_packet_bytes),
+        "queued_packets_size": observer.unsent_bytes,
+        "packets_received": stats.packets_received,
+        "packets_sent": stats.packets_sent,
+        "requests": stats.requests,
+        "last_zxid": stats.last_zxid,
+    }

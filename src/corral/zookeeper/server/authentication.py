@@ -71,10 +71,11 @@ class Authentication:
         secured = connection.transport.get_extra_info("ssl_object") if connection.transport is not None else None
         certificate = secured.getpeercert(binary_form=True) if secured is not None else None
         if certificate:
-            connection.identities += self._owner_of(certificate)
+            connection.identities += self.owner_of(certificate)
             connection.authenticated.add("x509")
 
-    def _owner_of(self, certificate: bytes) -> list[Identity]:
+    def owner_of(self, certificate: bytes) -> list[Identity]:
+        """The identities that a verified certificate (DER) proves."""
         name = subject_name(certificate)
         identity = ("x509", name)
         return [identity, SUPER] if name == self.certificate_of_super else [identity]
@@ -114,25 +115,15 @@ class Authentication:
             raise AuthenticationError("user and password are missing")
         return self._provers[scheme](connection, auth or b"")
 
-    def prove_for_request(self, scheme: str, data: bytes, peer: str, certificate: bytes | None) -> list[Identity]:
-        """The identities that a request to the admin port proves. Raises AuthenticationError."""
-        own: list[Identity] = [("ip", peer)]
-        if scheme == "digest" and "digest" in self.config.schemes and b":" in data:
-            return [*own, *self._identify_digest(data)]
-        if scheme == "x509" and certificate is not None:
-            return [*own, *self._owner_of(certificate)]
-        if scheme == "ip":
-            return own
-        raise AuthenticationError(f"{scheme!r} proves nothing here")
-
     def user_name(self, scheme: str, name: str) -> str:
         """The name that whoAmI shows, without the hash of a password."""
         return name.split(":", 1)[0] if scheme == "digest" else name
 
     def _prove_digest(self, connection: Connection, auth: bytes) -> list[Identity]:
-        return self._identify_digest(auth)
+        return self.identify_digest(auth)
 
-    def _identify_digest(self, auth: bytes) -> list[Identity]:
+    def identify_digest(self, auth: bytes) -> list[Identity]:
+        """The identities that ``user:password`` proves."""
         own = digest_id(auth, self.config.digest_algorithm)
         identity = ("digest", own)
         return [SUPER, identity] if own == self.config.super_digest else [identity]

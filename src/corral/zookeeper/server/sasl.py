@@ -15,7 +15,7 @@ from corral.jute.records import GetSaslRequest, SetSaslResponse
 from corral.sasl.digest_md5 import DigestServer
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.kerberos import KerberosServer, short_name
-from corral.zookeeper.tree.acl import Scheme
+from corral.zookeeper.tree.acl import Identity, Scheme
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -38,6 +38,11 @@ def sasl_scheme(any_user: str | None) -> Scheme:
         lambda own, wanted: wanted in (own, any_user) or own == "super",
         lambda name: "@" not in name or _KERBEROS_NAME.fullmatch(name) is not None,
     )
+
+
+def sasl_identities(users: SaslConfig, user: str) -> list[Identity]:
+    """The identities of a user who has logged in."""
+    return [(SASL, user), ("super", "")] if user in users.super_users else [(SASL, user)]
 
 
 class SaslLogins:
@@ -69,7 +74,7 @@ class SaslLogins:
             connection.login = None
             if users.kerberos is not None:
                 user = short_name(user, without_host=users.removes_host, without_realm=users.removes_realm)
-            proved = [(SASL, user), ("super", "")] if user in users.super_users else [(SASL, user)]
+            proved = sasl_identities(users, user)
             connection.identities += [each for each in proved if each not in connection.identities]
             connection.authenticated.add(SASL)
         # Java's client waits for null at the end of a login with Kerberos.

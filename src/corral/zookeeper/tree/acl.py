@@ -119,6 +119,10 @@ class AclTable:
         """The ACL of that number. An unknown number (a damaged snapshot) grants nothing to anyone but super."""
         return self._entries.get(acl_id, ())
 
+    def uses(self, acl_id: int) -> int:
+        """How many znodes have this ACL. The open one is not counted."""
+        return self._uses.get(acl_id, 0)
+
     def knows(self, acl_id: int) -> bool:
         return acl_id in self._entries
 

@@ -8,12 +8,16 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
+from corral.jute.paths import ROOT
 from corral.system.exposition import CONTENT_TYPE, render
 from corral.system.http import BODY_BYTES_MAX, HTML, HttpRequest, HttpResponse, HttpServer
+from corral.system.http_guard import PROBE_PATHS, HostPolicy, is_cross_site
 from corral.system.process_metrics import LoopWatch, process_metrics
 from corral.zookeeper.server.admin import commands, own_commands
-from corral.zookeeper.server.admin.metrics import server_metrics
+from corral.zookeeper.server.admin.callers import Caller, identify
+from corral.zookeeper.server.admin.metrics import PER_NAMESPACE, server_metrics
 from corral.zookeeper.server.admin.transfers import BODY_MAX_BYTES, NAMES, Transfers
+from corral.zookeeper.server.authentication import AuthenticationError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -30,7 +34,7 @@ _READING: Final = ("GET", "HEAD")
 
 
 class AdminPorts:
-    """Up to two ports: one for everything, and one for metrics alone, where Apache's provider has them."""
+    """Up to two ports: one for everything, and one without commands, for metrics and probes."""
 
     def __init__(self, config: ServerConfig, subject: Subject) -> None:
         self._config = config
@@ -43,16 +47,18 @@ class AdminPorts:
     async def start(self, machine: Machine) -> None:
         """Listen. A port that is taken gives a warning, because clients can be served without it."""
         admin = self._config.admin
+        policy = HostPolicy(admin.hosts, "admin.hosts")
         if admin.is_enabled:
             server = HttpServer(
                 self._answer_securely if self._is_secured else self.answer,
+                policy=policy,
                 idle_s=admin.idle_timeout_ms / 1000,
                 handshakes=self._handshakes(machine),
                 body_limit=self._body_limit,
             )
             await self._listen(server, machine, admin.server_address, admin.port, "admin.serverPort")
         if admin.exports_metrics:
-            server = HttpServer(self.answer_metrics)
+            server = HttpServer(self.answer_probe, policy=policy)
             place = admin.metrics_http_host, admin.metrics_http_port
             await self._listen(server, machine, *place, "metricsProvider.httpPort")
         if self._servers:
@@ -67,11 +73,22 @@ class AdminPorts:
         from corral.system.repeated_warnings import Complaints
         from corral.system.tls import Contexts
 
-        admin = self._config.admin
+        admin, clients, tls = self._config.admin, self._config.secure, self._config.quorum_tls.tls
+        # A certificate is an identity, as at the client port. So it is checked as strictly, and probes need none.
+        optional = "want" if clients.is_enabled and tls.trust_store is not None else "none"
         tls = replace(
-            self._config.quorum_tls.tls, client_certificates="need" if admin.needs_client_certificate else "none"
+            tls,
+            client_certificates="need" if admin.needs_client_certificate else optional,
+            checks_lists=tls.checks_lists or clients.checks_lists,
+            asks_authorities=tls.asks_authorities or clients.asks_authorities,
         )
-        return Handshakes(Contexts(tls), Complaints(machine.clock), takes_plain_text=not admin.force_https)
+        return Handshakes(
+            Contexts(tls),
+            Complaints(machine.clock),
+            takes_plain_text=not admin.force_https,
+            checks_addresses=clients.checks_host_names and clients.checks_names_of_clients,
+            allows_reverse_lookup=clients.allows_reverse_lookup,
+        )
 
     def _body_limit(self, request: HttpRequest) -> int:
         if NAMES.get(self._command(request)) != "restore":
@@ -118,28 +135,54 @@ class AdminPorts:
             return await self._transfers.answer(transfer, request)
         if request.method not in _READING:
             return HttpResponse(b"", status=HTTPStatus.METHOD_NOT_ALLOWED, headers={"allow": "GET, HEAD"})
+        if path == prefix:
+            return HttpResponse("".join(self._links(prefix)).encode(), HTML)
+        if path in PROBE_PATHS or not (name := self._command(request)):
+            return await self.answer_probe(request)
+        if name in commands.CHANGING and is_cross_site(request.headers):
+            return _refuse(name, "a link on another site cannot run this command", HTTPStatus.FORBIDDEN)
+        try:
+            caller = self._identify(request)
+        except AuthenticationError:
+            return _refuse(name, "Not authenticated", HTTPStatus.UNAUTHORIZED)
+        result = await own_commands.run(self._subject, name, request.query, caller)
+        is_refused = str(result["error"]).startswith("Not authorized")
+        return HttpResponse.of_json(result, HTTPStatus.FORBIDDEN if is_refused else HTTPStatus.OK)
+
+    def _identify(self, request: HttpRequest) -> Caller:
+        """Raises AuthenticationError."""
+        words = self._subject.words()
+        try:
+            return identify(self._config, words.server if words.is_serving else None, request)
+        except AuthenticationError as error:
+            words.server.complaints.warn(
+                "admin", "%s failed to authenticate at the admin port: %s", request.peer, error
+            )
+            raise
+
+    async def answer_probe(self, request: HttpRequest) -> HttpResponse:
+        """Answer a request for metrics or health, which needs no credentials."""
+        path = request.path.rstrip("/")
         if path == "/livez":
             return HttpResponse(b"ok\n")
         if path == "/readyz":
             return self._readiness()
-        if path == METRICS_PATH:
-            return await self.answer_metrics(request)
-        if path == prefix:
-            return HttpResponse("".join(self._links(prefix)).encode(), HTML)
-        if path.startswith(f"{prefix}/"):
-            name = path[len(prefix) + 1 :]
-            if name in own_commands.READING:
-                # Without a login the asker sees what everybody may see.
-                return HttpResponse.of_json(await own_commands.run(self._subject, name, request.query, ()))
-            return HttpResponse.of_json(commands.run(self._subject, name, request.query))
-        return HttpResponse(b"not found\n", status=HTTPStatus.NOT_FOUND)
-
-    async def answer_metrics(self, request: HttpRequest) -> HttpResponse:
-        """Answer a request at the port for metrics."""
-        if request.path.rstrip("/") != METRICS_PATH:
+        if path != METRICS_PATH:
             return HttpResponse(b"not found\n", status=HTTPStatus.NOT_FOUND)
         found = [*server_metrics(self._subject.words()), *process_metrics(self._loop_watch)]
+        if not self._shows_names(request):
+            found = [metric for metric in found if not metric.name.endswith(PER_NAMESPACE)]
         return HttpResponse(render(found).encode(), CONTENT_TYPE)
+
+    def _shows_names(self, request: HttpRequest) -> bool:
+        """Whether metrics may be labelled with the names of top-level znodes."""
+        words = self._subject.words()
+        if self._config.admin.metrics_show_names or not words.is_serving:
+            return True
+        try:
+            return self._identify(request).can_find(words.server, ROOT)
+        except AuthenticationError:
+            return False
 
     def _readiness(self) -> HttpResponse:
         """Whether clients are served. A member without a quorum lives, but is not ready."""
@@ -153,3 +196,7 @@ class AdminPorts:
         yield "<!DOCTYPE html><title>Commands</title>\n"
         for name in commands.names():
             yield f'<a href="{html.escape(prefix)}/{name}">{name}</a><br/>\n'
+
+
+def _refuse(command: str, error: str, status: HTTPStatus) -> HttpResponse:
+    return HttpResponse.of_json({"command": command, "error": error}, status)

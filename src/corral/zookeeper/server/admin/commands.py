@@ -5,15 +5,19 @@ Session ids are decimal numbers here; the four letter words show them in hex.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
+from corral.jute.paths import ROOT
+from corral.system.redaction import redact_properties
 from corral.zookeeper.server.admin.facts import Call
+from corral.zookeeper.server.admin.metrics import PER_NAMESPACE
+from corral.zookeeper.server.config.model import ADMIN_WORDS
 from corral.zookeeper.server.words import OP_NAMES, session_of, version_line
 from corral.zookeeper.storage.files import list_snapshots
 
 if TYPE_CHECKING:
+    from corral.zookeeper.server.admin.callers import Caller
     from corral.zookeeper.server.admin.facts import Subject
     from corral.zookeeper.server.config.membership import Member
     from corral.zookeeper.server.connection import Connection
@@ -22,9 +26,10 @@ Figures: TypeAlias = dict[str, Any]
 
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"
 
-
-_SECRET: Final = re.compile(r"(?im)^([ \t]*[\w.]*(?:password|superDigest)[ \t]*[=: \t])(?:.*\\\r?\n)*.*$")
-"""A line of ``zoo.cfg`` with a password, or with the hash of one, and the lines that continue it."""
+NOT_AUTHORIZED: Final = (
+    "Not authorized: this server does not serve anonymous callers like this one. Authenticate as a super user, or"
+    " connect as a client would and allow the command in 4lw.commands.whitelist"
+)
 
 
 class CommandError(Exception):
@@ -47,7 +52,18 @@ def configuration(call: Call) -> Figures:
 
 
 def connections(call: Call) -> Figures:
-    return {"connections": [_long(each) for each in call.words.server.connections], "secure_connections": []}
+    return _by_port(call, _long)
+
+
+def _by_port(call: Call, describe: Callable[[Connection], Figures]) -> Figures:
+    """The connections of the client port, and apart from them those of ``secureClientPort``."""
+    server = call.words.server
+    found: Figures = {"connections": [], "secure_connections": []}
+    for connection in server.connections:
+        local = connection.transport.get_extra_info("sockname") if connection.transport is not None else None
+        is_secure = server.config.secure.is_only_port or (local is not None and local[1] == server.secure_port)
+        found["secure_connections" if is_secure else "connections"].append(describe(connection))
+    return found
 
 
 def _brief(connection: Connection) -> Figures:
@@ -96,16 +112,25 @@ def dirs(call: Call) -> Figures:
     return {"datadir_size": data, "logdir_size": logs}
 
 
+def _visible(call: Call, word: str) -> Callable[[bytes], bool]:
+    """Which paths a command may name. The four letter word names all, if it is on the whitelist."""
+    caller, server = call.caller, call.words.server
+    if caller.is_operator or caller.may_use_word(server.config, word):
+        return lambda _: True
+    return lambda path: caller.can_find(server, path)
+
+
 def dump(call: Call) -> Figures:
     server = call.words.server
     expiries = {}
     if server.owns_sessions:
         to_wall_ms = server.clock.wall_ms() - server.clock.monotonic_ms()
         expiries = {str(at_ms + to_wall_ms): list(ids) for at_ms, ids in server.tracker.buckets(local=False)}
+    is_visible = _visible(call, "dump")
     ephemerals = {
-        str(owner): [path.decode("utf-8", "replace") for path in paths]
+        str(owner): shown
         for owner, paths in server.tree.ephemerals.items()
-        if paths
+        if (shown := [path.decode("utf-8", "replace") for path in paths if is_visible(path)])
     }
     return {"expiry_time_to_session_ids": expiries, "session_id_to_ephemeral_paths": ephemerals}
 
@@ -138,7 +163,7 @@ def initial_configuration(call: Call) -> Figures:
     file = call.words.config.file
     if file is None or call.words.config.is_member:
         return {"initial_configuration": None}
-    return {"initial_configuration": _SECRET.sub(r"\1***", file.read_text("utf-8", "replace"))}
+    return {"initial_configuration": redact_properties(file.read_text("utf-8", "replace"))}
 
 
 def is_read_only(call: Call) -> Figures:
@@ -166,16 +191,21 @@ def leader(call: Call) -> Figures:
 
 
 def monitor(call: Call) -> Figures:
-    return dict(call.words.monitored())
+    caller, words = call.caller, call.words
+    if caller.is_operator or caller.may_use_word(words.config, "mntr") or caller.can_find(words.server, ROOT):
+        return dict(words.monitored())
+    return {name: value for name, value in words.monitored() if not name.endswith(PER_NAMESPACE)}
 
 
 def observers(call: Call) -> Figures:
     found = call.member.observers if call.member is not None else ()
-    shown = [
-        {"remote_socket_address": each.address, "sid": str(each.server_id), "last_zxid": str(each.last_zxid)}
-        for each in found
-    ]
-    return {"synced_observers": len(found), "observers": shown}
+    return {"synced_observers": len(found), "observers": [each.figures for each in found]}
+
+
+def observer_connection_stat_reset(call: Call) -> Figures:
+    for observer in call.member.observers if call.member is not None else ():
+        observer.reset_counters()
+    return {}
 
 
 def server_stats(call: Call) -> Figures:
@@ -223,8 +253,7 @@ def server_stats(call: Call) -> Figures:
 
 
 def stats(call: Call) -> Figures:
-    clients = [_brief(each) for each in call.words.server.connections]
-    return server_stats(call) | {"connections": clients, "secure_connections": []}
+    return server_stats(call) | _by_port(call, _brief)
 
 
 def system_properties(call: Call) -> Figures:
@@ -257,18 +286,39 @@ def watch_summary(call: Call) -> Figures:
 
 def watches(call: Call) -> Figures:
     by_session: dict[str, list[str]] = {}
+    is_visible = _visible(call, "wchc")
     for path, members in call.words.server.watches.data_watches():
-        for member in members:
+        for member in members if is_visible(path) else ():
             by_session.setdefault(str(session_of(member)), []).append(path.decode("utf-8", "replace"))
     return {"session_id_to_watched_paths": by_session}
 
 
 def watches_by_path(call: Call) -> Figures:
+    is_visible = _visible(call, "wchp")
     return {
         "path_to_session_ids": {
             path.decode("utf-8", "replace"): [session_of(member) for member in members]
             for path, members in call.words.server.watches.data_watches()
+            if is_visible(path)
         }
+    }
+
+
+def _multiple_addresses(addresses: list[tuple[str, int]]) -> Figures:
+    """Apache's class MultipleAddresses as JSON. They are this member's own, so all count as reachable."""
+    texts = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in addresses]
+    first = next(iter(texts), None)
+    return {
+        "empty": not texts,
+        "all_addresses": texts,
+        "wildcard_addresses": list(dict.fromkeys(f"0.0.0.0:{port}" for _, port in addresses)),
+        "all_ports": list(dict.fromkeys(port for _, port in addresses)),
+        "all_host_strings": list(dict.fromkeys(host for host, _ in addresses)),
+        "reachable_address": first,
+        "all_reachable_addresses": texts,
+        "all_reachable_addresses_or_all": texts,
+        "reachable_or_one": first,
+        "one": first,
     }
 
 
@@ -277,10 +327,13 @@ def zabstate(call: Call) -> Figures:
     if member is None:
         return {"voting": False, "zabstate": ""}
     own = member.members.get(member.server_id)
+    addresses = own.addresses if own is not None else ()
     phase = "broadcast" if call.words.is_serving else "discovery"
     return {
         "myid": member.server_id,
         "is_leader": member.leader == member.server_id,
+        "quorum_address": _multiple_addresses([(each.host, each.quorum_port) for each in addresses]),
+        "election_address": _multiple_addresses([(each.host, each.election_port) for each in addresses]),
         "client_address": _addresses(own)["client_address"] if own is not None else "",
         "voting": own is not None and own.is_participant,
         "last_zxid": f"{member.last_zxid:#x}",
@@ -298,6 +351,11 @@ class Command(NamedTuple):
     answer: Callable[[Call], Figures]
     needs_service: bool = True
 
+    @property
+    def word(self) -> str | None:
+        """The four letter word with which the client port tells or does the same; None if it has none."""
+        return next((name for name in self.names if name in ADMIN_WORDS), None)
+
 
 _ALL: Final = (
     Command(("configuration", "conf", "config"), configuration),
@@ -313,6 +371,7 @@ _ALL: Final = (
     Command(("last_snapshot", "lsnp"), last_snapshot),
     Command(("leader", "lead"), leader),
     Command(("monitor", "mntr"), monitor),
+    Command(("observer_connection_stat_reset", "orst"), observer_connection_stat_reset),
     Command(("observers", "obsr"), observers),
     Command(("ruok",), ruok),
     Command(("server_stats", "srvr"), server_stats),
@@ -328,9 +387,13 @@ _ALL: Final = (
 )
 COMMANDS: Final = {name: command for command in _ALL for name in command.names}
 """All commands, by each of their names."""
+CHANGING: Final = frozenset(
+    name for command in _ALL if command.names[0].endswith(("_reset", "set_trace_mask")) for name in command.names
+)
+"""The names of the commands that change something, although they are requested with GET."""
 
 
-def run(subject: Subject, name: str, query: Mapping[str, str]) -> Figures:
+def run(subject: Subject, name: str, query: Mapping[str, str], caller: Caller) -> Figures:
     """The answer to a command, with the two fields that every answer ends with."""
     words = subject.words()
     command = COMMANDS.get(name)
@@ -338,14 +401,17 @@ def run(subject: Subject, name: str, query: Mapping[str, str]) -> Figures:
         return {"command": name, "error": f"Unknown command: {name}"}
     figures: Figures = {}
     error = None
-    if command.needs_service and not words.is_serving:
+    # Probes use ruok, which tells no more than /readyz.
+    if command.answer is not ruok and not caller.may_run(words.config, command.word):
+        error = NOT_AUTHORIZED
+    elif command.needs_service and not words.is_serving:
         error = NOT_SERVING
     else:
         if words.is_serving:
             words.server.settle_figures()
         try:
             member = subject.member() if subject.member is not None else None
-            figures = command.answer(Call(words, member, query))
+            figures = command.answer(Call(words, member, query, caller))
         except CommandError as refusal:
             error = str(refusal)
     return {**figures, "command": command.names[0], "error": error}

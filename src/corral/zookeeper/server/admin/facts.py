@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
+    from corral.zookeeper.server.admin.callers import Caller
     from corral.zookeeper.server.config.membership import Member
     from corral.zookeeper.server.words import FourLetterWords
 
@@ -13,9 +14,8 @@ if TYPE_CHECKING:
 class ObserverFacts(NamedTuple):
     """An observer, as its leader knows it."""
 
-    server_id: int
-    address: str
-    last_zxid: int
+    figures: Mapping[str, object]
+    reset_counters: Callable[[], None]
 
 
 class MemberFacts(NamedTuple):
@@ -47,3 +47,4 @@ class Call(NamedTuple):
     words: FourLetterWords
     member: MemberFacts | None
     query: Mapping[str, str]
+    caller: Caller

@@ -25,7 +25,8 @@ from corral.zookeeper.server.details import LABELLED
 if TYPE_CHECKING:
     from corral.zookeeper.server.words import FourLetterWords
 
-_SUFFIX: Final = "_per_namespace"
+PER_NAMESPACE: Final = "_per_namespace"
+"""Ends the figures that are labelled with the name of a top-level znode."""
 _COUNTERS: Final = COUNTERS | STILL_COUNTERS
 _ONE: Final = (0.5,)
 _MANY: Final = (0.5, 0.9, 0.99)
@@ -65,7 +66,7 @@ def _figures(words: FourLetterWords) -> Iterator[Metric]:
     for name, value in words.monitored():
         if name in parts or name in _TEXTS or name.endswith(LABELLED):
             continue
-        if name.endswith(_SUFFIX):
+        if name.endswith(PER_NAMESPACE):
             key, _, what = name.rpartition("_quota_")
             labelled.setdefault(f"quota_{what}", []).append(Sample(_number(value), {"key": key}))
             continue

@@ -13,27 +13,32 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.jute.ops import OpCode, Permission
+from corral.jute.paths import ROOT
 from corral.jute.records import Acl, Id
 from corral.system.key_stores import read_key
 from corral.system.settings.errors import ConfigError
 from corral.zookeeper.server.admin import commands
 
 if TYPE_CHECKING:
+    from corral.zookeeper.server.admin.callers import Caller
     from corral.zookeeper.server.admin.facts import Subject
     from corral.zookeeper.server.server import Server
-    from corral.zookeeper.tree.acl import Identity
 
 _HISTORIES_MAX: Final = 4
 """Each of them is a process."""
 _histories: set[object] = set()
 _HISTORY_S: Final = 60.0
 _UNKNOWN: Final = "The log does not say who was allowed to read this."
+_CLOSED: Final = "Not authorized: the ACL of this znode does not allow reading it"
 _REFUSED: Final = "The ACL of that time does not let the console read this."
 
 
-async def history(server: Server, query: Mapping[str, str], identities: Sequence[Identity]) -> dict[str, Any]:
+async def history(server: Server, query: Mapping[str, str], caller: Caller) -> dict[str, Any]:
     """The changes of a znode, from the transaction log of this server."""
     path = query.get("path", "")
+    znode = path.encode("utf-8", "replace")
+    if not caller.permits(server, znode, Permission.READ):
+        raise commands.CommandError(_CLOSED)
     # Another process reads the logs, because that can take seconds.
     module = "corral.zookeeper.storage.history"
     arguments = [sys.executable, "-m", module, str(server.database.log_directory), path]
@@ -56,15 +61,23 @@ async def history(server: Server, query: Mapping[str, str], identities: Sequence
     if process.returncode != 0:
         raise commands.CommandError("the transaction log cannot be read; the log of the server says why")
     found: dict[str, Any] = json.loads(output)
-    _hide_unreadable(server, path, found["changes"], identities)
+    _hide_unreadable(server, znode, found["changes"], caller)
     return found
 
 
-def _hide_unreadable(server: Server, path: str, changes: list[dict[str, Any]], identities: Sequence[Identity]) -> None:
-    """Take out the data that the asker could not have read when it was there."""
-    node = server.tree.nodes.get(path.encode("utf-8", "replace"))
+def _hide_unreadable(server: Server, path: bytes, changes: list[dict[str, Any]], caller: Caller) -> None:
+    """Remove what the caller could not have read at the time. Raises CommandError if the last ACL denies reading."""
+    node = server.tree.nodes.get(path)
     # From the newest change backwards: until the ACL was changed, it was that of now.
     known: Sequence[Acl] | None = None if node is None else server.tree.acls.entries(node.acl)
+    last = _acl_before(changes) if known is None else known
+    may_read = (
+        caller.can_find(server, path)
+        if last is None
+        else server.access.permits(last, Permission.READ, caller.identities)
+    )
+    if not may_read:
+        raise commands.CommandError(_CLOSED)
     for at, change in enumerate(changes):
         if change["what"] in ("acl", "deleted"):
             known = _acl_before(changes[at + 1 :])
@@ -72,9 +85,17 @@ def _hide_unreadable(server: Server, path: str, changes: list[dict[str, Any]], i
             known = _acl_of(change)
         if change.get("data") is None:
             continue
-        if known is None or not server.access.permits(known, Permission.READ, identities):
+        if known is None or not server.access.permits(known, Permission.READ, caller.identities):
             change["data"] = None
             change["hidden"] = _UNKNOWN if known is None else _REFUSED
+    for change in changes:
+        if "acl" in change and not server.access.permits(_acl_of(change), Permission.ADMIN, caller.identities):
+            change["acl"] = [_without_hash(*entry) for entry in change["acl"]]
+
+
+def _without_hash(permissions: int, scheme: str, name: str) -> tuple[int, str, str]:
+    """An ACL entry as getAcl shows it to a client that may not change the ACL."""
+    return permissions, scheme, f"{name.partition(':')[0]}:x" if scheme == "digest" else name
 
 
 def _acl_before(older: Sequence[dict[str, Any]]) -> Sequence[Acl] | None:
@@ -86,7 +107,7 @@ def _acl_of(change: dict[str, Any]) -> Sequence[Acl]:
     return [Acl(perms, Id(scheme, name)) for perms, scheme, name in change["acl"]]
 
 
-async def disks(server: Server, query: Mapping[str, str], identities: Sequence[Identity]) -> dict[str, Any]:
+async def disks(server: Server, query: Mapping[str, str], caller: Caller) -> dict[str, Any]:
     """How much space the server uses and has."""
     data, logs = server.directory_sizes()
     found = []
@@ -99,7 +120,7 @@ async def disks(server: Server, query: Mapping[str, str], identities: Sequence[I
     return {"disks": found}
 
 
-async def certificates(server: Server, query: Mapping[str, str], identities: Sequence[Identity]) -> dict[str, Any]:
+async def certificates(server: Server, query: Mapping[str, str], caller: Caller) -> dict[str, Any]:
     """When the certificates of the server end."""
     store = server.config.secure.tls.key_store if server.config.secure.is_enabled else None
     if store is None:
@@ -123,9 +144,7 @@ async def certificates(server: Server, query: Mapping[str, str], identities: Seq
     }
 
 
-async def identities_of_sessions(
-    server: Server, query: Mapping[str, str], identities: Sequence[Identity]
-) -> dict[str, Any]:
+async def identities_of_sessions(server: Server, query: Mapping[str, str], caller: Caller) -> dict[str, Any]:
     """As whom the clients of this server have authenticated, without the hashes of their passwords."""
     found = {
         str(each.session_id): [
@@ -136,13 +155,16 @@ async def identities_of_sessions(
     return {"session_id_to_identities": found}
 
 
-async def end_session(server: Server, query: Mapping[str, str], identities: Sequence[Identity]) -> dict[str, Any]:
+async def end_session(server: Server, query: Mapping[str, str], caller: Caller) -> dict[str, Any]:
     """End a session, as if its client had been silent for too long."""
     try:
         session_id = int(query.get("id", ""), 16)
     except ValueError:
         raise commands.CommandError("the id of a session is a hexadecimal number") from None
     session_id -= (session_id >> 63) << 64
+    parents = {path.rpartition(b"/")[0] or ROOT for path in server.tree.ephemerals.get(session_id, ())}
+    if not caller.is_operator and not all(caller.permits(server, path, Permission.DELETE) for path in parents):
+        raise commands.CommandError("ACLs protect the ephemeral znodes of this session: ending it needs console.users")
     if server.expire(session_id):
         return {}
     if session_id not in server.tree.sessions or session_id in server.pipeline.closing:
@@ -152,7 +174,7 @@ async def end_session(server: Server, query: Mapping[str, str], identities: Sequ
     return {}
 
 
-Command = Callable[["Server", Mapping[str, str], "Sequence[Identity]"], Awaitable[dict[str, Any]]]
+Command = Callable[["Server", Mapping[str, str], "Caller"], Awaitable[dict[str, Any]]]
 
 READING: Final[Mapping[str, Command]] = {
     "history": history,
@@ -165,17 +187,19 @@ CHANGING: Final[Mapping[str, Command]] = {"end_session": end_session}
 
 
 async def run(
-    subject: Subject, name: str, query: Mapping[str, str], identities: Sequence[Identity], *, may_change: bool = False
+    subject: Subject, name: str, query: Mapping[str, str], caller: Caller, *, may_change: bool = False
 ) -> dict[str, Any]:
     """The answer to a command, Apache's commands included. It ends as theirs do, with the command and its error."""
     command = READING.get(name) or (CHANGING.get(name) if may_change else None)
     if command is None:
-        return commands.run(subject, name, query)
+        return commands.run(subject, name, query, caller)
     words = subject.words()
+    if not (caller.has_session if command is history else caller.may_run(words.config, None)):
+        return {"command": name, "error": commands.NOT_AUTHORIZED}
     if not words.is_serving:
         return {"command": name, "error": commands.NOT_SERVING}
     try:
-        return {**await command(words.server, query, identities), "command": name, "error": None}
+        return {**await command(words.server, query, caller), "command": name, "error": None}
     except (commands.CommandError, OSError) as error:
         return {"command": name, "error": str(error)}
     except TimeoutError:

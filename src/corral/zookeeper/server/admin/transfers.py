@@ -1,6 +1,7 @@
 """Snapshots over HTTP: ``snapshot`` sends one, ``restore`` replaces all data by one (source: ``Commands``).
 
-Both need ``Authorization: SCHEME DATA``, with what an auth packet would have, and all permissions on the znode ``/``.
+Both need ``Authorization: SCHEME DATA``, with what an auth packet would have. Apache's server asks only for all
+permissions on ``/``. But a snapshot has every znode, so here the caller needs the permissions on every znode.
 Apache's ``restore`` changes only the memory of the server that is asked. Here the data are on the disk before the
 answer. A member of an ensemble refuses it, because the other members would keep their data.
 """
@@ -13,9 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.ops import Permission
-from corral.jute.paths import ROOT
 from corral.system.errors import StorageError
 from corral.system.http import BINARY, HttpResponse
+from corral.zookeeper.server.admin.callers import identify
 from corral.zookeeper.server.authentication import AuthenticationError
 from corral.zookeeper.storage.files import list_snapshots
 from corral.zookeeper.storage.snapshot import SnapshotReader, load_tree
@@ -28,13 +29,15 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.server import Server
     from corral.zookeeper.server.snapshots import Snapshotter
-    from corral.zookeeper.tree.acl import Identity
 
 NAMES: Final = {"snapshot": "snapshot", "snap": "snapshot", "restore": "restore", "rest": "restore"}
 BODY_MAX_BYTES: Final = 8 << 30
 _PIECE_BYTES: Final = 256 << 10
 _POLL_S: Final = 0.02
 _ALL: Final = (Permission.CREATE, Permission.DELETE, Permission.READ, Permission.WRITE, Permission.ADMIN)
+_READ_ALL: Final = (Permission.READ, Permission.ADMIN)
+"""A snapshot has the password hashes in ACLs, which getAcl shows only with ADMIN."""
+_SCHEMES: Final = ("digest", "sasl", "x509", "ip")
 _MEMBER: Final = (
     "this server is a member of an ensemble, and the others would keep their data. Stop all members, run corral"
     " initialize --force --snapshot FILE for each with the same file, and start them"
@@ -71,7 +74,7 @@ class Transfers:
             from corral.zookeeper.server.audit import write_line
 
             given = request.headers.get("authorization", "").partition(" ")
-            user = given[2].partition(":")[0] if given[0] == "digest" else None
+            user = given[2].partition(":")[0] if given[0] in ("digest", "sasl") else None
             result = "success" if response.status == HTTPStatus.OK else "failure"
             write_line(result, user=user, ip=request.peer, operation=name)
         return response
@@ -98,16 +101,20 @@ class Transfers:
         if not words.is_serving:
             raise _RefusedError(HTTPStatus.SERVICE_UNAVAILABLE, "this server serves no clients now")
         server = words.server
-        scheme, _, data = given.partition(" ")
         try:
-            identities = server.authentication.prove_for_request(
-                scheme, data.strip().encode("latin-1"), request.peer, request.certificate
-            )
+            if given.partition(" ")[0] not in _SCHEMES:
+                raise AuthenticationError("unknown scheme")  # noqa: TRY301
+            caller = identify(self._config, server, request)
         except AuthenticationError:
             server.complaints.warn("admin", "%s failed to authenticate for the command %s", request.peer, name)
             raise _RefusedError(HTTPStatus.UNAUTHORIZED, "Not authenticated") from None
-        if not _has_all_rights(server, identities):
-            server.complaints.warn("admin", "%s may not use the command %s", request.peer, name)
+        if not caller.permits_everywhere(server, _ALL if name == "restore" else _READ_ALL):
+            server.complaints.warn(
+                "admin",
+                "%s may not use the command %s: it needs a super user, or permissions on every znode",
+                request.peer,
+                name,
+            )
             raise _RefusedError(HTTPStatus.FORBIDDEN, "Not authorized")
         if not (admin.restore_enabled if name == "restore" else admin.snapshot_enabled):
             raise _RefusedError(HTTPStatus.SERVICE_UNAVAILABLE, f"admin.{name}.enabled=false")
@@ -158,11 +165,6 @@ class Transfers:
 async def _wait_until_done(snapshotter: Snapshotter) -> None:
     while snapshotter.running:
         await asyncio.sleep(_POLL_S)
-
-
-def _has_all_rights(server: Server, identities: list[Identity]) -> bool:
-    acl = server.tree.acls.entries(server.tree.nodes[ROOT].acl)
-    return all(server.access.permits(acl, each, identities) for each in _ALL)
 
 
 async def _read(path: Path) -> AsyncIterator[bytes]:

@@ -447,6 +447,10 @@ class AdminConfig:
     """Let a snapshot replace all data."""
     rate_limit_ms: int = setting("admin.rateLimiterIntervalInMS", Whole(minimum=0, below=0), 300_000)
     """The time between two snapshots, and between two restorations."""
+    hosts: frozenset[str] = setting("admin.hosts", Names(), frozenset())
+    """Further host names under which clients reach the admin port and the port for metrics."""
+    metrics_show_names: bool = setting("admin.metricsShowNames", Switch(), default=False)
+    """Metrics have the names of top-level znodes even for a caller who may not list them."""
     metrics_provider: str | None = setting("metricsProvider.className", Text("the name of a class"), None, Source.FILE)
     """Apache's provider for Prometheus opens the port for metrics; others have no effect."""
     metrics_http_host: str | None = setting("metricsProvider.httpHost", Host(), None, Source.FILE)
@@ -458,6 +462,8 @@ class AdminConfig:
         admit(self)
         if not self.command_url.startswith("/"):
             raise ConfigError(f"admin.commandURL={self.command_url} does not begin with a slash", "admin.commandURL")
+        if self.is_enabled and self.needs_client_certificate and not (self.force_https or self.port_unification):
+            raise ConfigError("admin.needClientAuth=true needs admin.forceHttps=true", "admin.needClientAuth")
 
     @property
     def is_enabled(self) -> bool:
@@ -596,6 +602,16 @@ class ServerConfig:
     def is_member(self) -> bool:
         """Whether the server belongs to an ensemble. Otherwise it is a standalone server."""
         return bool(self.quorum.members)
+
+    @property
+    def requires_certificate(self) -> bool:
+        """Whether a client can connect only with a certificate."""
+        return self.secure.is_only_port and self.secure.tls.client_certificates == "need"
+
+    @property
+    def requires_authentication(self) -> bool:
+        """Whether an anonymous client is not served."""
+        return self.auth.enforce_auth_enabled or self.requires_certificate
 
     def answers_word(self, word: str) -> bool:
         """Whether the server may answer an admin command."""

@@ -6,7 +6,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 from tests.certificates import client_context, stranger, write_pem, write_trust
-from tests.e2e.test_admin_port import settings
+from tests.e2e.test_admin_port import get, settings
+from tests.running_broker import KafkaConnection, running_broker
 
 import corral
 from corral.console.errors import ConsoleError
@@ -166,3 +167,24 @@ def test_a_client_port_on_loopback_keeps_data_from_other_machines(tmp_path):
 def test_client_certificates_need_https(tmp_path):
     with pytest.raises(ConfigError, match=r"needs admin\.forceHttps"):
         from_properties(settings(tmp_path, **{"admin.needClientAuth": "true"}))
+
+
+@pytest.mark.parametrize("shows_names", [False, True])
+def test_metrics_of_a_broker_with_an_authorizer(tmp_path, shows_names):
+    given = {
+        "authorizer_class_name": "kafka.security.authorizer.AclAuthorizer",
+        "super_users": "User:ANONYMOUS",
+        "admin_server_port": 0,
+        "admin_server_metrics_show_names": str(shows_names).lower(),
+    }
+
+    async def main():
+        async with running_broker(tmp_path, **given) as services, await KafkaConnection.open(services) as connection:
+            await connection.create_topic("payroll")
+            await connection.produce("payroll", b"1")
+            return await get(services.admin_port.port, "/metrics")
+
+    status, text = asyncio.run(main())
+    assert (status, "payroll" in text) == (200, shows_names)
+    assert "\nkafka_server_brokertopicmetrics_bytesin_total " in text
+    assert "\nkafka_server_replicamanager_underreplicatedpartitions " in text

@@ -4,6 +4,7 @@ import asyncio
 import base64
 import hashlib
 import json
+import logging
 import socket
 import socketserver
 import ssl
@@ -15,6 +16,7 @@ from types import SimpleNamespace
 
 import pymysql
 import pytest
+from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from tests.certificates import HOSTS, authority, stranger, write_trust
 from tests.token_server import public_key, token
 
@@ -36,7 +38,10 @@ from corral.schemas.registry import check_registry, load_schema
 from corral.system import revocation
 from corral.system.host import Machine
 from corral.system.http_client import HttpError, fetch
+from corral.system.otlp import MetricsPush
 from corral.system.settings.errors import ConfigError
+from corral.system.urls import parse_url
+from corral.timeline.specification.druid import read_druid
 
 NOTICE = Notice(**dict.fromkeys(Notice._fields, "x") | {"occasion": Occasion.BEGUN, "since_ms": 0})
 LIMITS = {"timeout_s": 60, "max_bytes": 10_000}
@@ -324,3 +329,47 @@ def test_the_url_of_a_webhook_is_stored_encrypted(tmp_path):
         assert vault.decrypt(vault.encrypt(keep_secrets(hide(form), form))) == settings
     with pytest.raises(ConfigError, match="write the whole URL"):
         vault.encrypt(hide(stored))
+
+
+def test_opentelemetry_logs_no_secrets(monkeypatch, caplog):
+    async def collect():
+        collected.set()
+        return []
+
+    async def main():
+        push = MetricsPush("test", collect)
+        push.start()
+        await asyncio.wait_for(collected.wait(), 60)
+        await push.stop()
+
+    collected = asyncio.Event()
+    with web_server(ok({})) as (url, _):
+        monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
+        monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "Authorization: Bearer hush")
+        asyncio.run(main())
+    logging.getLogger(OTLPMetricExporter.__module__).error("failed with url: %s", "/v1/metrics?key=hush")
+    assert "Header format invalid" in caplog.text
+    assert "key=***" in caplog.text
+    assert "hush" not in caplog.text
+
+
+def test_a_specification_keeps_no_password_of_a_registry():
+    decoder = {"type": "schema_registry", "url": "http://registry", "config": {"basic.auth.user.info": "ada:hu/s%41h"}}
+    given = {
+        "type": "kafka",
+        "spec": {
+            "dataSchema": {
+                "dataSource": "d",
+                "timestampSpec": {"column": "t"},
+                "dimensionsSpec": {"dimensions": ["a"]},
+            },
+            "ioConfig": {
+                "topic": "t",
+                "consumerProperties": {"bootstrap.servers": "b:1"},
+                "inputFormat": {"type": "avro_stream", "avroBytesDecoder": decoder},
+            },
+        },
+    }
+    assert parse_url(read_druid(given).format.options["registry"]).credentials == ("ada", "hu/s%41h")
+    decoder["url"] = "http://ada:hu/sh@registry"
+    assert "hu/s" not in json.dumps(read_druid(given).given)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.system.exposition import COUNTER, GAUGE, Metric, Sample
 from corral.system.redaction import REDACTED, redact_text
+from corral.system.turns import in_turns
 from corral.version import __version__
 
 if TYPE_CHECKING:
@@ -83,7 +84,12 @@ class MetricsPush:
         start_ns = time.time_ns()
         while True:
             try:
-                found = encode(await self._collect(), self._service, start_ns, time.time_ns())
+                # Samples are read on the event loop, which owns their sources, and encoded beside it.
+                metrics = [
+                    metric._replace(samples=[sample async for sample in in_turns(metric.samples, cost_us=3)])
+                    for metric in await self._collect()
+                ]
+                found = await asyncio.to_thread(encode, metrics, self._service, start_ns, time.time_ns())
                 # The library logs what goes wrong, and tries again by itself.
                 await asyncio.to_thread(exporter.export, found)
             except Exception as error:

@@ -6,23 +6,29 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from http import HTTPStatus
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.metrics.broker_metrics import broker_metrics, storage_metrics
 from corral.kafka.server.metrics.cluster_metrics import cluster_metrics
 from corral.kafka.server.metrics.health import Readiness
-from corral.system.exposition import CONTENT_TYPE, Metric, render
+from corral.system.exposition import CONTENT_TYPE, Metric, Sample, render_in_steps
 from corral.system.http import HttpRequest, HttpResponse, HttpServer
+from corral.system.http_guard import HostPolicy
 from corral.system.process_metrics import LoopWatch, process_metrics
+from corral.system.turns import TURN_US, Turn, in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
+    from corral.kafka.server.config import BrokerConfig
     from corral.kafka.server.metrics.settings import AdminSettings
     from corral.system.host import Machine
 
 log = logging.getLogger(__name__)
 
 _READING: Final = ("GET", "HEAD")
+_NAME_LABELS: Final = frozenset({"topic", "consumergroup", "key"})
+"""Labels with the names of topics, groups and znodes."""
 
 
 class AdminPort:
@@ -35,9 +41,10 @@ class AdminPort:
         self._settings = settings
         self._broker = broker
         self._others = others
-        self._server = HttpServer(self.answer)
+        self._server = HttpServer(self.answer, policy=HostPolicy(settings.admin_server_hosts, "admin.server.hosts"))
         self._loop_watch = LoopWatch()
         self._readiness = Readiness()
+        self._has_warned = False
 
     @property
     def port(self) -> int:
@@ -61,10 +68,24 @@ class AdminPort:
         found = [*process_metrics(self._loop_watch), *self._others()]
         broker = self._broker()
         if broker is not None and broker.is_started:
-            found += broker_metrics(broker, self._loop_watch.idle_share())
+            found += [each async for each in in_turns(broker_metrics(broker, self._loop_watch.idle_share()), TURN_US)]
             found += await cluster_metrics(broker)
             found += await asyncio.to_thread(lambda: list(storage_metrics(broker)))
         return found
+
+    async def _public_metrics(self) -> list[Metric]:
+        """The metrics without the names that an anonymous Kafka client could not list."""
+        metrics = await self.metrics()
+        broker = self._broker()
+        if self._settings.admin_server_metrics_show_names or (broker is not None and _is_open(broker.config)):
+            return metrics
+        if broker is not None and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "/metrics leaves out topics and groups, because this broker does not show them to anonymous clients;"
+                " admin.server.metrics.show.names=true includes them"
+            )
+        return [metric._replace(samples=takewhile(_is_nameless, metric.samples)) for metric in metrics]
 
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """Answer a request."""
@@ -72,7 +93,7 @@ class AdminPort:
             return HttpResponse(b"", status=HTTPStatus.METHOD_NOT_ALLOWED, headers={"allow": "GET, HEAD"})
         path = request.path.rstrip("/")
         if path == "/metrics":
-            return HttpResponse(render(await self.metrics()).encode(), CONTENT_TYPE)
+            return HttpResponse(await Turn().run(render_in_steps(await self._public_metrics())), CONTENT_TYPE)
         if path == "/livez":
             # An answer shows that the event loop turns. A restart would cure nothing else.
             return HttpResponse(b"ok\n")
@@ -83,3 +104,17 @@ class AdminPort:
             text = "".join(f"{problem}\n" for problem in problems)
             return HttpResponse(text.encode(), status=HTTPStatus.SERVICE_UNAVAILABLE)
         return HttpResponse(b"not found; there are /metrics, /livez and /readyz\n", status=HTTPStatus.NOT_FOUND)
+
+
+def _is_open(config: BrokerConfig) -> bool:
+    """Whether a client without credentials can connect, and then see every topic and group."""
+    if config.authorizer.authorizer_class_name is not None:
+        return False
+    listeners = [address.listener for address in config.network.addresses]
+    without_login = [config.tls_of(name) for name in listeners if not config.network.protocol(name).startswith("SASL")]
+    return any(tls is None or tls.client_certificates != "need" for tls in without_login)
+
+
+def _is_nameless(sample: Sample) -> bool:
+    """A metric has its broker-wide samples first, so the rest need not be read after the first one with a name."""
+    return _NAME_LABELS.isdisjoint(sample.labels)

@@ -30,7 +30,7 @@ class FileSystem:
 
     def create(self, path: Path) -> int:
         """A descriptor for writing and reading a file that must not exist yet."""
-        return os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_CLOEXEC, 0o644)
+        return os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_CLOEXEC, 0o640)
 
     def set_mode(self, descriptor: int, mode: int) -> None:
         """Set the permissions of the file."""
@@ -85,7 +85,7 @@ class FileSystem:
 
     def make_directory(self, path: Path) -> None:
         """Create the directory and its missing parents. :func:`sync_path` makes them durable."""
-        os.makedirs(path, exist_ok=True)  # noqa: PTH103 - as above
+        os.makedirs(path, mode=0o750, exist_ok=True)  # noqa: PTH103 - as above
 
 
 REAL = FileSystem()

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.jute.ops import SET_DATA
@@ -39,7 +40,7 @@ from corral.zookeeper.storage.snapshot_file import write_snapshot
 from corral.zookeeper.storage.txnlog import truncate
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
     from corral.zookeeper.server.database import Database
@@ -80,6 +81,8 @@ class History:
         self.filesystem = filesystem
         self.recent: deque[tuple[int, bytes]] = deque(maxlen=database.config.quorum.recent_transactions)
         """The last committed transactions, without a hole."""
+        self._rewrite: Callable[[], None] | None = None
+        """A TRUNC or SNAP that has not ended. If it lacked file descriptors, :meth:`settle` repeats it."""
         self._base_zxid = -1
         """The tree's zxid when it was recovered or came from a leader. The log may begin only after it."""
 
@@ -150,6 +153,7 @@ class History:
     async def settle(self) -> None:
         """Make memory and log equal: apply what was logged but not committed, as a restart would."""
         await self.database.settle()
+        self._finish_rewrite()
         tree = self.tree
         if self._base_zxid < 0:
             self._base_zxid = tree.last_zxid
@@ -208,10 +212,21 @@ class History:
         if zxid == self.last_zxid:
             # There may not even be a log.
             return HistoryOnDisk(zxid)
+        self._rewrite = partial(self._cut, zxid)
+        self._finish_rewrite()
+        return HistoryOnDisk(zxid)
+
+    def _finish_rewrite(self) -> None:
+        if self._rewrite is not None:
+            self._rewrite()
+            self._rewrite = None
+
+    def _cut(self, zxid: int) -> None:
         self.database.txn_log.close()
         # A newer snapshot would bring everything back (ZOOKEEPER-4837).
         self._remove_snapshots_after(zxid)
-        truncate(self.database.log_directory, zxid, self.filesystem)
+        if list_logs(self.database.log_directory):
+            truncate(self.database.log_directory, zxid, self.filesystem)
         config = self.database.config
         recovered = recover(
             self.database.snapshot_directory,
@@ -229,7 +244,6 @@ class History:
                 self.database.log_directory,
             )
         self._install(recovered.tree)
-        return HistoryOnDisk(zxid)
 
     def can_be_cut(self, zxid: int) -> bool:
         """Whether this member has ever had ``zxid`` and can return to it."""
@@ -249,6 +263,11 @@ class History:
     async def replace(self, tree: DataTree, zxid: int) -> HistoryOnDisk:
         """Replace the whole history by a tree as of ``zxid`` (SNAP)."""
         await self.database.settle()
+        self._rewrite = partial(self._replace, tree, zxid)
+        self._finish_rewrite()
+        return HistoryOnDisk(zxid)
+
+    def _replace(self, tree: DataTree, zxid: int) -> None:
         self.database.txn_log.close()
         storage = self.database.config.storage
         encoder = SnapshotEncoder(
@@ -263,7 +282,6 @@ class History:
         write_snapshot(self.database.snapshot_directory, encoder, storage.snapshot_compression or "", self.filesystem)
         self._remove_snapshots_after(zxid)
         self._install(tree)
-        return HistoryOnDisk(zxid)
 
     def _logs_go_beyond(self, zxid: int) -> bool:
         return any(True for _ in self.database.logged_after(zxid))
@@ -271,6 +289,7 @@ class History:
     def _remove_snapshots_after(self, zxid: int) -> None:
         for snapshot in list_snapshots(self.database.snapshot_directory):
             if snapshot.zxid > zxid:
+                log.warning("deleting %s: the leader's history ends at zxid %#x", snapshot.path, zxid)
                 remove_if_present(snapshot.path, self.filesystem)
 
     def _install(self, tree: DataTree) -> None:

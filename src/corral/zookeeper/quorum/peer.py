@@ -7,9 +7,10 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from corral.system.errors import StorageError
+from corral.system.errors import StorageError, is_shortage
 from corral.system.host import Machine
 from corral.system.listeners import ANY_ADDRESSES
+from corral.system.open_files import ADVICE
 from corral.zookeeper.quorum.configuration_files import ConfigurationFiles
 from corral.zookeeper.quorum.elector import Elector
 from corral.zookeeper.quorum.ensemble import Ensemble
@@ -247,26 +248,35 @@ class Peer:
 
     async def _run(self) -> None:
         while True:
-            # Memory and log must be equal before this member reports its history to others (ZOOKEEPER-2845).
-            await self.history.settle()
-            self.history.show(self.elector.election.committed)
-            self._leader = None
-            elected = await self._elect()
-            self._leader = elected.vote.leader
-            self.term = self._begin_term(elected)
             try:
-                if isinstance(self.term, Leader):
-                    await self.term.lead()
-                else:
-                    await self.term.learn()
-            finally:
-                has_served = self.term.server is not None
-                self.term = None
-            if not has_served:
-                # The reason may still be there. Do not try again at once.
-                await asyncio.sleep(self._chance.random() * _PAUSE_MAX_S)
-            if elected.role is Role.OBSERVING:
-                await asyncio.sleep(self._chance.random() * self.config.quorum.observer_reconnect_delay_ms / 1000)
+                await self._run_term()
+            except StorageError as error:
+                if not is_shortage(error):
+                    raise
+                log.warning("server %d looks for a leader again: %s; %s", self.me, error, ADVICE)
+                await asyncio.sleep(self.config.tick_time_ms / 1000)
+
+    async def _run_term(self) -> None:
+        # Memory and log must be equal before this member reports its history to others (ZOOKEEPER-2845).
+        await self.history.settle()
+        self.history.show(self.elector.election.committed)
+        self._leader = None
+        elected = await self._elect()
+        self._leader = elected.vote.leader
+        self.term = self._begin_term(elected)
+        try:
+            if isinstance(self.term, Leader):
+                await self.term.lead()
+            else:
+                await self.term.learn()
+        finally:
+            has_served = self.term.server is not None
+            self.term = None
+        if not has_served:
+            # The reason may still be there. Do not try again at once.
+            await asyncio.sleep(self._chance.random() * _PAUSE_MAX_S)
+        if elected.role is Role.OBSERVING:
+            await asyncio.sleep(self._chance.random() * self.config.quorum.observer_reconnect_delay_ms / 1000)
 
     async def _elect(self) -> Elected:
         began_ms = self._clock.monotonic_ms()

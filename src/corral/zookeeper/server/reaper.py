@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING
 
 from corral.jute.ops import OpCode
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.config import TreeConfig
     from corral.zookeeper.server.write_target import Writes
     from corral.zookeeper.tree.datatree import DataTree
+
+log = logging.getLogger(__name__)
 
 
 class Reaper:
@@ -53,6 +56,9 @@ class Reaper:
             found.append(path)
             if len(found) >= self.most_per_check:
                 break
+        if found:
+            first = found[0].decode("utf-8", "replace")
+            log.info("deleting %d empty containers and expired TTL znodes, the first is %r", len(found), first)
         for path in found:
             self.pipeline.submit(None, 0, 0, OpCode.DELETE_CONTAINER, path, ())
         return len(found)

@@ -109,6 +109,7 @@ class LogReplay:
                 if ending.kind is EndKind.TORN:
                     cut_log(reader.path, ending.offset, filesystem)
                 return
+            logger.info("deleting %s, which contains no transaction", reader.path)
             remove_log(reader.path, filesystem)
 
     def _note_ending(self, reader: LogReader) -> None:
@@ -226,6 +227,9 @@ def truncate(directory: Path, zxid: int, filesystem: FileSystem = REAL) -> Trunc
     call that fails raises :class:`~corral.system.errors.DiskError`, and the logs may then still hold some of it.
     """
     plan = plan_truncation(directory, zxid)
+    logger.warning(
+        "%s: truncating the transaction logs after zxid %#x, as the leader's history requires", directory, zxid
+    )
     for path in plan.later:
         remove_log(path, filesystem)
     if plan.log is not None:

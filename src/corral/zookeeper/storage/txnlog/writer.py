@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.system.errors import DiskError, StorageError
 from corral.system.filesystem import REAL, FileSystem, write_fully
+from corral.system.open_files import retry_during_shortage
 from corral.zookeeper.storage.files import log_name
 from corral.zookeeper.storage.txnlog.format import (
     FRAME,
@@ -287,13 +288,13 @@ class TxnLogWriter:
             self._sync(file)
         if segment.first_zxid is not None:
             try:
-                self._filesystem.sync_directory(self.directory)
+                retry_during_shortage(lambda: self._filesystem.sync_directory(self.directory))
             except OSError as error:
                 raise DiskError("sync the directory", error, self.directory) from error
 
     def _create(self, path: Path) -> _OpenLog:
         try:
-            return _OpenLog(path, self._filesystem.create(path))
+            return _OpenLog(path, retry_during_shortage(lambda: self._filesystem.create(path)))
         except FileExistsError:
             # A log is named by its first record. Recovery would have applied that record if it were readable, and the
             # zxid would not be used again. So the file is empty, or has the torn remains of a first write.
@@ -303,7 +304,7 @@ class TxnLogWriter:
             raise DiskError("create the log", error, path) from error
         try:
             self._filesystem.unlink(path)
-            return _OpenLog(path, self._filesystem.create(path))
+            return _OpenLog(path, retry_during_shortage(lambda: self._filesystem.create(path)))
         except OSError as error:
             raise DiskError("replace an empty log", error, path) from error
 

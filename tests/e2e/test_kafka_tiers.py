@@ -34,6 +34,7 @@ from corral.kafka.protocol.messages.data import (
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
 from corral.kafka.protocol.messages.share_groups import ShareGroupHeartbeatRequest
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
+from corral.kafka.tiers.marker import MARKER
 from corral.kafka.tiers.stores import Folder, StoreError
 
 TIERED = {
@@ -152,7 +153,7 @@ def test_old_records_are_read_from_the_store_also_after_a_restart(tmp_path: Path
             await until(lambda: partition_of(services).start_offset == 40)
             await until(lambda: not list((tmp_path / "store").rglob("*.log")))
             await client.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=60_000), 4)
-            await until(lambda: not list((tmp_path / "store").iterdir()))
+            await until(lambda: [path.name for path in (tmp_path / "store").iterdir()] == [MARKER])
 
     run(test())
 

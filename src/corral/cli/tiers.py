@@ -28,15 +28,16 @@ from corral.kafka.controller.znodes import (
 )
 from corral.kafka.server.config import ConfigError, read
 from corral.kafka.tiers.contents import TOPIC, StoredTopic, read_names
+from corral.kafka.tiers.marker import write_marker
 from corral.kafka.tiers.stores import StoreError, check_location, open_store
 from corral.system.clock import Clock
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.tiers.contents import StoredSegment
-    from corral.kafka.tiers.stores import Store
+    from corral.kafka.tiers.stores import StoredObject
 
 _COLUMNS = ("TOPIC", "ID", "PARTITION", "FIRST OFFSET", "END OFFSET", "SEGMENTS", "BYTES")
 
@@ -63,16 +64,32 @@ def list_(location: str, as_json: bool) -> None:
                 len(segments),
                 sum(each.size for each in segments),
             )
-            for topic, topic_id, partition, segments in _partitions(open_store(location))
+            for topic, topic_id, partition, segments in _partitions(open_store(location).objects(""))
         ]
     except (ValueError, StoreError) as error:
         raise click.ClickException(str(error)) from None
     print_rows(_COLUMNS, rows, as_json=as_json)
 
 
-def _partitions(store: Store) -> Iterator[tuple[str, str, int, Sequence[StoredSegment]]]:
+@tiers.command()
+@click.argument("location")
+def init(location: str) -> None:
+    """Declare a store complete as it is now, so that brokers use it although its marker is lost.
+
+    Brokers mark a new store by themselves. Run this only if the old segments are lost for good, or to change to an
+    empty store: consumers then skip the records that are missing.
+    """
+    try:
+        check_location(location)
+        write_marker(open_store(location))
+    except (ValueError, StoreError) as error:
+        raise click.ClickException(str(error)) from None
+    click.echo(f"{location} is marked as a store.")
+
+
+def _partitions(stored: Iterable[StoredObject]) -> Iterator[tuple[str, str, int, Sequence[StoredSegment]]]:
     folders = defaultdict(list)
-    for each in store.objects(""):
+    for each in stored:
         parts = each.name.split("/")
         if len(parts) == 4 and parts[2].isdecimal():
             folders[parts[0], parts[1], int(parts[2])].append(each)
@@ -108,7 +125,8 @@ async def _restore(config: BrokerConfig, wanted: Sequence[str], *, is_trial: boo
     assert config.tiers.remote_log_storage_location is not None
     store = open_store(config.tiers.remote_log_storage_location)
     found: dict[str, list[tuple[int, bytes, StoredTopic]]] = defaultdict(list)
-    for each in store.objects(""):
+    objects = store.objects("")
+    for each in objects:
         topic, _, rest = each.name.partition("/")
         topic_id, _, name = rest.partition("/")
         if name == TOPIC and (not wanted or topic in wanted):
@@ -117,6 +135,13 @@ async def _restore(config: BrokerConfig, wanted: Sequence[str], *, is_trial: boo
     missing = sorted(set(wanted) - found.keys())
     if missing:
         raise click.ClickException(f"the store does not have the topic {missing[0]}")
+    if not found:
+        raise click.ClickException("the store has no topics. Is its disk mounted, and the location right?")
+    # Leader epochs have to go on after those in the records: consumers ignore a leader with a lower one.
+    epochs = {
+        (topic_id, index): max(segment.epoch for segment in segments)
+        for _, topic_id, index, segments in _partitions(objects)
+    }
     properties = config.zookeeper_client.properties(config.texts)
     async with client.connect(config.zookeeper.zookeeper_connect, properties=properties) as zookeeper:
         racks = {}
@@ -126,17 +151,22 @@ async def _restore(config: BrokerConfig, wanted: Sequence[str], *, is_trial: boo
             racks[broker_id] = Registration.decode(broker_id, znode.data).rack
         for topic, versions in sorted(found.items()):
             # Of several topics with one name, the last one was not deleted.
-            _, identity, described = max(versions)
+            _, identity, described = max(versions, key=lambda version: version[0])
             if await zookeeper.exists(topic_path(topic)) is not None:
                 click.echo(f"{topic}: exists already")
                 continue
             if not is_trial:
-                await _create(zookeeper, topic, identity, described, racks)
+                await _create(zookeeper, topic, identity, described, racks, epochs)
             click.echo(f"{topic}: {'would be ' if is_trial else ''}restored, partitions: {described.partitions}")
 
 
 async def _create(
-    zookeeper: client.Client, topic: str, topic_id: bytes, described: StoredTopic, racks: dict[int, str | None]
+    zookeeper: client.Client,
+    topic: str,
+    topic_id: bytes,
+    described: StoredTopic,
+    racks: dict[int, str | None],
+    epochs: Mapping[tuple[str, int], int],
 ) -> None:
     """Write the znodes of a topic that has existed for a while: then its leaders look for records in the store."""
     placed = place_replicas(racks, described.partitions, min(described.replicas, len(racks)), Random())
@@ -147,4 +177,5 @@ async def _create(
         transaction.create(partitions_path(topic))
         for index, replicas in enumerate(placed):
             transaction.create(partition_path(topic, index))
-            transaction.create(state_path(topic, index), PartitionState(-1, 0, replicas, 0).encode())
+            state = PartitionState(-1, max(epochs.get((topic_id.hex(), index), 0), 0), replicas, 0)
+            transaction.create(state_path(topic, index), state.encode())

@@ -66,9 +66,12 @@ class StoredTopic(NamedTuple):
         """Read the content of an object. Raises StoreError."""
         try:
             content = json.loads(data)
-            return cls(int(content["partitions"]), int(content["replicas"]), dict(content["config"]))
+            version = content["version"]
+            if version == _VERSION:
+                return cls(int(content["partitions"]), int(content["replicas"]), dict(content["config"]))
         except (ValueError, KeyError, TypeError) as error:
             raise StoreError(f"{name} is damaged: {error!r}") from None
+        raise StoreError(f"{name} has version {version!r}, and this Corral reads only {_VERSION}: use a newer Corral")
 
 
 class StoredSegment(NamedTuple):

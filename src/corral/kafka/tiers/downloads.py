@@ -12,6 +12,7 @@ import google_crc32c
 from corral.kafka.log.files import OpenFile
 from corral.kafka.tiers.contents import DESCRIPTION, RECORDS, Description
 from corral.kafka.tiers.stores import StoreError
+from corral.system.open_files import descriptor_limit
 from corral.system.rates import Rate
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ class PieceFile(OpenFile):
     __slots__ = ("size",)
 
     def __init__(self, directory: Path, data: bytes) -> None:
+        self.descriptor = -1
         with tempfile.TemporaryFile(dir=directory) as file:
             file.write(data)
             file.flush()
@@ -44,7 +46,8 @@ class PieceFile(OpenFile):
         self.size = len(data)
 
     def __del__(self) -> None:
-        os.close(self.descriptor)
+        if self.descriptor >= 0:
+            os.close(self.descriptor)
 
 
 Item: TypeAlias = Description | PieceFile
@@ -67,6 +70,8 @@ class Downloads:
         )
         self._items: OrderedDict[Key, Item] = OrderedDict()
         self._size = 0
+        self._files = 0
+        """The number of items that hold a file descriptor."""
         self._running: dict[Key, asyncio.Future[Item]] = {}
         self._errors: dict[Key, tuple[StoreError, int]] = {}
         """The last error of what could not be read, and until when it counts."""
@@ -142,8 +147,12 @@ class Downloads:
         self._size += size
         self.read_bytes += size
         self._rate.add(size, self._settings.remote_log_manager_fetch_max_bytes_per_second, now_ms)
-        while self._size > self._settings.remote_log_index_file_cache_total_size_bytes and len(self._items) > 1:
-            self._size -= _size_of(self._items.popitem(last=False)[1])
+        self._files += isinstance(item, PieceFile)
+        size_max, files_max = self._settings.remote_log_index_file_cache_total_size_bytes, descriptor_limit() // 32
+        while (self._size > size_max or self._files > files_max) and len(self._items) > 1:
+            oldest = self._items.popitem(last=False)[1]
+            self._size -= _size_of(oldest)
+            self._files -= isinstance(oldest, PieceFile)
 
     # In threads
 
@@ -160,7 +169,7 @@ class Downloads:
     def clear(self) -> None:
         """Keep nothing any more."""
         self._items.clear()
-        self._size = 0
+        self._size = self._files = 0
 
 
 def _size_of(item: Item) -> int:

@@ -5,6 +5,8 @@ An object is there completely or not at all. All calls block, so they belong int
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import importlib.util
 import os
 import shutil
@@ -17,6 +19,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple, Protocol
 from urllib.parse import unquote, urlsplit
 
 from corral.system.filesystem import REAL, sync_path
+from corral.system.redaction import redact_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -29,6 +32,7 @@ _TIMEOUT_S: Final = 30
 _DELETED_AT_ONCE: Final = 1000
 """The most that S3 takes."""
 _MISSING: Final = ("404", "NoSuchKey", "NotFound")
+_READ_ATTEMPTS: Final = 3
 
 
 class StoreError(Exception):
@@ -59,6 +63,9 @@ class Store(Protocol):
 
     def objects(self, prefix: str) -> list[StoredObject]:
         """The objects whose names begin with a prefix that ends with a slash, sorted by name."""
+
+    def is_empty(self) -> bool:
+        """Whether the store has no object at all."""
 
     def delete(self, names: Sequence[str]) -> None:
         """Delete objects; those that are not there are no error."""
@@ -110,7 +117,8 @@ class Folder:
     def put(self, name: str, file: BinaryIO) -> None:
         """See :class:`Store`."""
         path = self._path / name
-        part = path.with_name(path.name + _PART)
+        # Several brokers may write the same object at the same time.
+        part = path.with_name(f"{path.name}.{os.urandom(4).hex()}{_PART}")
         self._check()
         try:
             is_new = not path.parent.is_dir()
@@ -124,6 +132,8 @@ class Folder:
             if is_new:
                 sync_path(path.parent)
         except OSError as error:
+            with suppress(OSError):
+                part.unlink()
             raise StoreError(f"cannot write {path}: {error.strerror}") from error
 
     def get(self, name: str, position: int = 0, size: int | None = None) -> bytes:
@@ -152,10 +162,16 @@ class Folder:
         """See :class:`Store`."""
         return sorted(each for each in self._files(prefix) if not each.name.endswith(_PART))
 
+    def is_empty(self) -> bool:
+        """See :class:`Store`."""
+        return next(self._files(""), None) is None
+
     def _files(self, prefix: str) -> Iterator[StoredObject]:
         self._check()
         try:
-            for directory, _, names in os.walk(self._path / prefix):
+            for directory, subdirectories, names in os.walk(self._path / prefix, onerror=_raise_unless_missing):
+                # At the top of a mounted disk, only root can read this one. No topic can have its name.
+                subdirectories[:] = [name for name in subdirectories if name != "lost+found"]
                 for name in names:
                     path = Path(directory, name)
                     try:
@@ -192,6 +208,19 @@ class Folder:
         self.delete([each.name for each in self._files(prefix) if each.name.endswith(_PART) and each[2] < before_ms])
 
 
+def _raise_unless_missing(error: OSError) -> None:
+    """A directory that cannot be listed must not look empty. One that does not exist has no objects."""
+    if not isinstance(error, FileNotFoundError):
+        raise error
+
+
+def _add_content_md5(request: Any, **_: object) -> None:
+    """Since version 1.36, boto3 sends another checksum with DeleteObjects. Older servers insist on this one."""
+    digest = hashlib.md5(request.body, usedforsecurity=False).digest()
+    del request.headers["Content-MD5"]
+    request.headers["Content-MD5"] = base64.b64encode(digest).decode("ascii")
+
+
 class Bucket:
     """See :class:`Store`. The usual settings of AWS tools name the server and the credentials."""
 
@@ -216,6 +245,7 @@ class Bucket:
                     max_pool_connections=32,
                 )
                 self._client = boto3.session.Session().client("s3", config=config)
+                self._client.meta.events.register("before-sign.s3.DeleteObjects", _add_content_md5)
             return self._client
 
     def _ask(self, action: str, call: Callable[[Any], Any]) -> Any:
@@ -226,9 +256,9 @@ class Bucket:
             return call(self._connect())
         except ClientError as error:
             kind = MissingObjectError if error.response.get("Error", {}).get("Code") in _MISSING else StoreError
-            raise kind(f"cannot {action}: {error}") from error
+            raise kind(redact_text(f"cannot {action}: {error}")) from error
         except (Boto3Error, BotoCoreError, OSError) as error:
-            raise StoreError(f"cannot {action}: {error}") from error
+            raise StoreError(redact_text(f"cannot {action}: {error}")) from error
 
     def put(self, name: str, file: BinaryIO) -> None:
         """See :class:`Store`."""
@@ -251,7 +281,16 @@ class Bucket:
             data: bytes = client.get_object(Bucket=self._bucket, Key=self._prefix + name, **options)["Body"].read()
             return data
 
-        content: bytes = self._ask(f"read {self._place}{name}", read)
+        def read_with_retries(client: Any) -> bytes:
+            from botocore.exceptions import IncompleteReadError, ReadTimeoutError, ResponseStreamingError
+
+            # boto3 repeats a request, but not one whose body is cut off.
+            for _ in range(_READ_ATTEMPTS - 1):
+                with suppress(IncompleteReadError, ReadTimeoutError, ResponseStreamingError):
+                    return read(client)
+            return read(client)
+
+        content: bytes = self._ask(f"read {self._place}{name}", read_with_retries)
         return content
 
     def size(self, name: str) -> int:
@@ -276,6 +315,14 @@ class Bucket:
             ]
 
         return sorted(self._ask(f"list {self._place}{prefix}", pages))
+
+    def is_empty(self) -> bool:
+        """See :class:`Store`."""
+        page = self._ask(
+            f"list {self._place}",
+            lambda client: client.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix, MaxKeys=1),
+        )
+        return not page.get("Contents")
 
     def delete(self, names: Sequence[str]) -> None:
         """See :class:`Store`."""

@@ -82,6 +82,10 @@ class TierContext:
     chance: Random
     complaints: Complaints
     describe_topic: Callable[[str], StoredTopic]
+    copy_slots: asyncio.Semaphore
+    """A copy keeps its segment open, so no more copies begin than there are threads for."""
+    is_known: Callable[[str, int], bool] = lambda _topic, _partition: True
+    """See :attr:`~corral.kafka.log.manager.LogManager.is_known`."""
     copied_bytes: int = 0
     copied_segments: int = 0
     copy_failures: int = 0
@@ -304,9 +308,13 @@ class Tier:
         if last is None:
             return
         description = await _wait(partial(context.downloads.description, self.folder + last.name))
-        producers = await self.producers_at(last.end_offset)
+        if partition.log.end_offset == 0 and len(partition.replicas) > 1:
+            # Followers begin with this snapshot, and must not know the old producers either.
+            ending = [each for each in self.segments if each.end_offset == last.end_offset]
+            names = [f"{self.folder}{each.name}{PRODUCERS}" for each in ending]
+            await context.copiers.run(partial(context.store.delete, names))
         if partition.log.end_offset == 0 and not self.is_closed:
-            _continue_log(partition.log, last.end_offset, producers, description.epochs)
+            _continue_log(partition.log, last.end_offset, description.epochs)
             log.warning(
                 "%r: the files of this broker are lost. The log goes on at %d, after the records in the store",
                 partition,
@@ -374,10 +382,12 @@ class Tier:
         try:
             if self._led_epoch != epoch:
                 await self._begin_to_lead(epoch)
-            while not self.partition.log.config.remote_log_copy_disable and self._leads(epoch):
-                if not await self._copy_next(epoch):
-                    break
-            if self._leads(epoch):
+            while self._next_segment() is not None:
+                async with self._context.copy_slots:
+                    may_copy = self._may_change(epoch) and not self.partition.log.config.remote_log_copy_disable
+                    if not may_copy or not await self._copy_next(epoch):
+                        break
+            if self._may_change(epoch):
                 await self._expire()
                 await self._describe_topic()
         except (StoreError, StorageError, OSError) as error:
@@ -401,6 +411,9 @@ class Tier:
 
     def _leads(self, epoch: int) -> bool:
         return not self.is_closed and self.partition.is_leader and self.partition.leader_epoch == epoch
+
+    def _may_change(self, epoch: int) -> bool:
+        return self._leads(epoch) and self._context.is_known(self.partition.topic, self.partition.index)
 
     async def _begin_to_lead(self, epoch: int) -> None:
         """Find out what is copied, and remove what was not copied completely."""
@@ -549,9 +562,13 @@ class Tier:
             excess -= segment.size
             expired.append(segment)
         expired += [segment for segment in self._obsolete if is_old(segment)]
-        await self._delete(expired)
+        await self._delete(
+            expired,
+            f"retention.ms={config.retention_ms}, retention.bytes={config.retention_bytes}, and clients have deleted "
+            f"the records before offset {self._deleted_before}",
+        )
 
-    async def _delete(self, segments: Sequence[StoredSegment]) -> None:
+    async def _delete(self, segments: Sequence[StoredSegment], reason: str) -> None:
         """Delete segments. The log begins later before the first object is gone."""
         if not segments:
             return
@@ -560,6 +577,10 @@ class Tier:
         self.segments = [each for each in self.segments if each not in gone]
         self._obsolete = [each for each in self._obsolete if each not in gone]
         context, folder = self._context, self.folder
+        log.info(
+            "%s: deleting %d segments in the store, offsets %d to %d: %s",
+            *(folder, len(segments), segments[0].first_offset, segments[-1].end_offset, reason),
+        )
         # Without its description a segment does not count, so the deletion may be interrupted after that.
         descriptions = [f"{folder}{each.name}{DESCRIPTION}" for each in segments]
         others = [f"{folder}{each.name}{ending}" for each in segments for ending in ENDINGS if ending != DESCRIPTION]
@@ -572,6 +593,7 @@ class Tier:
         await self._know()
         if offset <= self.start_offset and offset <= self._deleted_before:
             return
+        log.info("%s: a client deletes the records before offset %d", self.folder, offset)
         await self._mark(f"{offset:020d}{START}")
         self._deleted_before = max(self._deleted_before, offset)
 
@@ -580,15 +602,17 @@ class Tier:
         await self._context.copiers.run(partial(self._context.store.put, self.folder + name, io.BytesIO()))
 
 
-def _continue_log(
-    log: PartitionLog, offset: int, producers: Producers | None, epochs: Sequence[tuple[int, int]]
-) -> None:
+def _continue_log(log: PartitionLog, offset: int, epochs: Sequence[tuple[int, int]]) -> None:
     """Let an empty log go on where the records in the store end. Raises StorageError.
 
     ``epochs`` are the leader epochs of these records, with their first offsets.
+
+    The log begins without producer state. Another cluster gives out the same producer ids again, and their batches
+    would be dropped as duplicates. A transaction that the state shows as open has lost its marker, and no coordinator
+    writes it again. Its outcome was known before the copy: the segments' descriptions list the aborted ones.
     """
     newest = log.leader_epochs.latest
-    log.restart_at(offset, producers)
+    log.restart_at(offset)
     for epoch, start in epochs:
         log.leader_epochs.assign(epoch, start)
     if newest is not None:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from corral.client import ClientClosedError, KeeperError
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.tiers.contents import TOPIC, topic_folder
 from corral.kafka.tiers.downloads import Downloads
+from corral.kafka.tiers.marker import MARKER_SEEN, MarkedStore
 from corral.kafka.tiers.stores import StoreError, open_store
 from corral.kafka.tiers.threads import Threads
 from corral.kafka.tiers.tier import ABANDONED_MS, Tier, TierContext
@@ -18,10 +21,12 @@ from corral.system.errors import StorageError
 from corral.system.rates import Rate
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Coroutine, Iterator
+    from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
     from pathlib import Path
     from typing import Any
 
+    from corral.client import Client
+    from corral.kafka.log.manager import LogManager
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.tiers.contents import StoredTopic
@@ -49,9 +54,14 @@ class Tiers:
         complaints: Complaints,
         describe_topic: Callable[[str], StoredTopic],
     ) -> None:
-        """``directory`` is a log directory of the broker, for what it reads from the store."""
-        assert settings.remote_log_storage_location is not None
-        store = open_store(settings.remote_log_storage_location)
+        """``directory`` is a log directory of the broker, for what it reads from the store. :meth:`start` follows."""
+        location = settings.remote_log_storage_location
+        assert location is not None
+        store = self._store = MarkedStore(open_store(location), location)
+        self._zookeeper: Client | None = None
+        """Set until the cluster has noted that the store has a marker."""
+        self._announced: dict[str, bytes] = {}
+        """Names and ids of the tiered topics that the controller has announced as deleted."""
         copiers = Threads(machine, loop, "copies of segments", settings.copiers)
         readers = Threads(machine, loop, "reads of old segments", settings.remote_log_reader_threads)
         self.settings = settings
@@ -70,6 +80,7 @@ class Tiers:
             machine.chance,
             complaints,
             describe_topic,
+            asyncio.Semaphore(settings.copiers),
         )
         self._machine = machine
         self._replicas = replicas
@@ -80,9 +91,20 @@ class Tiers:
         """What this broker does not lead yet, because its files are lost."""
         self._tasks: set[asyncio.Task[None]] = set()
         replicas.on_leadership.append(self._leadership_changed)
+        replicas.on_deleted.append(self._replica_deleted)
         self._cleaned_ms: int | None = None
         """When unfinished uploads were removed."""
         self._timer: asyncio.Handle = self._schedule()
+
+    async def start(self, logs: LogManager, zookeeper: Client) -> None:
+        """Find out what the store must have. Raises KeeperError."""
+        self.context.is_known = logs.is_known
+        self._store.expects_segments = any(
+            opened.config.remote_storage_enable and opened.start_offset for _, opened in logs
+        )
+        self._store.is_marked = await zookeeper.exists(MARKER_SEEN) is not None
+        self._zookeeper = None if self._store.is_marked else zookeeper
+        self._begin(self._ask("use the store", self._store.check))
 
     def __iter__(self) -> Iterator[Tier]:
         return (tier for tier in self._tiers.values() if not tier.is_closed)
@@ -107,11 +129,19 @@ class Tiers:
         if rest is None:
             rest = iter(tuple(self))
             self._remove_unfinished_uploads()
+            self._begin(self._note_marker())
         some = tuple(islice(rest, _PARTITIONS_AT_ONCE))
         for tier in some:
             if tier.partition.is_leader:
                 self._begin(tier.work())
         self._timer = self._loop.call_soon(self._work, rest) if some else self._schedule()
+
+    async def _note_marker(self) -> None:
+        """Note in the cluster that its store has a marker. If that fails, the next round does it."""
+        if self._store.is_marked and self._zookeeper is not None:
+            with suppress(KeeperError, ClientClosedError):
+                await self._zookeeper.ensure(MARKER_SEEN)
+                self._zookeeper = None
 
     def _remove_unfinished_uploads(self) -> None:
         """Object stores keep, and charge for, the parts of an upload that a killed broker has begun."""
@@ -133,8 +163,9 @@ class Tiers:
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("work on old segments has failed", exc_info=error)
 
-    def _delete_below(self, prefix: str) -> Coroutine[Any, Any, None]:
+    def _delete_below(self, prefix: str, reason: str) -> Coroutine[Any, Any, None]:
         """Delete what nothing needs any more."""
+        log.info("deleting %s in the store: %s", prefix, reason)
         return self._ask(f"delete {prefix} in the store", partial(self.context.store.delete_all, prefix))
 
     async def _ask(self, action: str, call: Callable[[], None]) -> None:
@@ -143,6 +174,7 @@ class Tiers:
             await self.context.copiers.run(call)
         except StoreError as error:
             log.warning("cannot %s: %s", action, error)
+        await self._note_marker()
 
     # Changes of partitions and topics
 
@@ -213,20 +245,40 @@ class Tiers:
                 partition.log.copied_end = 0
                 log.info("%r has no tiered storage any more", partition)
                 if config.remote_log_delete_on_disable and partition.is_leader:
-                    self._begin(self._delete_below(tier.folder))
+                    self._begin(self._delete_below(tier.folder, "remote.log.delete.on.disable=true"))
                     if partition.index == 0:
                         name = f"{topic_folder(partition.topic, partition.topic_id)}{TOPIC}"
                         self._begin(self._ask(f"delete {name}", partial(self.context.store.delete, [name])))
 
     def topics_deleted(self, topics: Collection[str]) -> None:
-        """Delete what the store has of topics. Each replica does so, because the others may not run."""
-        folders = set()
-        for key in [key for key in self._tiers if key[0] in topics]:
+        """See :meth:`metadata_received`."""
+        self.metadata_received(
+            {key[0]: tier.partition.topic_id for key, tier in self._tiers.items() if key[0] in topics}, topics
+        )
+
+    def metadata_received(self, topic_ids: Mapping[str, bytes], deleted: Collection[str]) -> None:
+        """The controller has sent the metadata of topics, and says that some of them are gone.
+
+        It says the same of a topic whose znode is lost. So nothing is deleted until StopReplica follows.
+        """
+        if self._announced:
+            self._announced = {topic: known for topic, known in self._announced.items() if topic not in topic_ids}
+        if deleted:
+            tiered = {topic for topic, _ in self._tiers}
+            self._announced.update((topic, topic_ids[topic]) for topic in deleted if topic in tiered)
+
+    def _replica_deleted(self, topic: str) -> None:
+        """Delete what the store has of a deleted topic. Each replica does so, because the others may not run."""
+        topic_id = self._announced.pop(topic, None)
+        if topic_id is None:
+            return
+        # The segments of an earlier topic with this name stay.
+        keys = [key for key, tier in self._tiers.items() if key[0] == topic and tier.partition.topic_id == topic_id]
+        for key in keys:
             tier = self._tiers.pop(key)
             tier.is_closed = tier.is_deleted = True
-            folders.add(topic_folder(tier.partition.topic, tier.partition.topic_id))
-        for folder in sorted(folders):
-            self._begin(self._delete_below(folder))
+        if keys:
+            self._begin(self._delete_below(topic_folder(topic, topic_id), "the topic is deleted"))
 
     async def stop(self) -> None:
         """End all work. What is being copied is copied again after the next start."""

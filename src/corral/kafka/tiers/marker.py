@@ -1,0 +1,106 @@
+"""Tells a store that has no segments from one that is not there, such as the mount point of a missing disk.
+
+The store has a marker object, and the cluster notes in a znode that it has seen the marker. From then on, a store
+without the marker is neither listed nor changed.
+"""
+
+from __future__ import annotations
+
+import io
+import threading
+from contextlib import suppress
+from typing import TYPE_CHECKING, BinaryIO, Final
+
+from corral.kafka.tiers.stores import MissingObjectError, StoreError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from corral.kafka.tiers.stores import Store, StoredObject
+
+MARKER: Final = "corral+store"
+"""No topic can have this name, so it is not the name of a topic's folder."""
+MARKER_SEEN: Final = "/corral_tier_store"
+"""The znode."""
+
+
+def write_marker(store: Store) -> None:
+    """Declare a store complete as it is. Raises StoreError."""
+    store.put(MARKER, io.BytesIO(b'{"version": 1}\n'))
+
+
+class MarkedStore:
+    """A :class:`~corral.kafka.tiers.stores.Store` that raises StoreError while its marker is missing."""
+
+    def __init__(self, store: Store, location: str) -> None:
+        self.is_marked = False
+        """Whether the cluster has seen the marker. If not, the store gets one: it is new, or from an older Corral."""
+        self.expects_segments = False
+        """Whether the log of a tiered topic begins after offset 0, so that an empty store cannot be a new one."""
+        self._store = store
+        self._location = location
+        self._lock = threading.Lock()
+
+    def check(self) -> None:
+        """Raise StoreError unless this is the store that the cluster has used."""
+        try:
+            self._store.size(MARKER)
+        except MissingObjectError:
+            with self._lock:
+                self._mark()
+        else:
+            self.is_marked = True
+
+    def _mark(self) -> None:
+        with suppress(MissingObjectError):
+            # Another thread or broker may have written it meanwhile.
+            self._store.size(MARKER)
+            return
+        is_empty = self._store.is_empty()
+        if self.is_marked or (is_empty and self.expects_segments):
+            raise StoreError(
+                f"{self._location} lacks the object {MARKER}, so it is not the store that this cluster has used. Is "
+                "its disk mounted, and remote.log.storage.location right? If the old segments are lost for good, run "
+                f"`corral tiers init {self._location}`"
+            )
+        try:
+            write_marker(self._store)
+        except StoreError:
+            # A store with segments can be read without the marker, for example if it is read-only.
+            if is_empty:
+                raise
+        else:
+            self.is_marked = True
+
+    def put(self, name: str, file: BinaryIO) -> None:
+        """See :class:`~corral.kafka.tiers.stores.Store`, also for the other methods."""
+        self.check()
+        self._store.put(name, file)
+
+    def get(self, name: str, position: int = 0, size: int | None = None) -> bytes:
+        return self._store.get(name, position, size)
+
+    def size(self, name: str) -> int:
+        return self._store.size(name)
+
+    def objects(self, prefix: str) -> list[StoredObject]:
+        # Before and after: a disk can be mounted or unmounted in between.
+        self.check()
+        objects = self._store.objects(prefix)
+        self.check()
+        return objects
+
+    def is_empty(self) -> bool:
+        return self._store.is_empty()
+
+    def delete(self, names: Sequence[str]) -> None:
+        self.check()
+        self._store.delete(names)
+
+    def delete_all(self, prefix: str) -> None:
+        self.check()
+        self._store.delete_all(prefix)
+
+    def abandon_uploads(self, prefix: str, before_ms: int) -> None:
+        self.check()
+        self._store.abandon_uploads(prefix, before_ms)

@@ -58,8 +58,6 @@ class Broker:
     def delete(self, topic: str, partition: int) -> None:
         raise AssertionError
 
-    remove_stray = delete
-
     def call_later(self, delay: float, call: Callable[[], None]) -> Any:
         self.checks.append(call)
         return SimpleNamespace(cancel=lambda: self.checks.remove(call) if call in self.checks else None)

@@ -191,26 +191,21 @@ def test_old_segments_and_deleted_partitions_disappear_on_schedule(tmp_path: Pat
         log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         shortened: list[PartitionLog] = []
         manager.on_shortened = shortened.append
-        for topic in ("gone", "moved"):
-            manager.get_or_create(topic, 0, TOPIC_ID, is_new=True)
+        manager.get_or_create("gone", 0, TOPIC_ID, is_new=True)
         for _ in range(3):
             log.append(batch(b"a", timestamp=clock.now_ms), leader_epoch=0, now_ms=clock.now_ms)
         log.advance_high_watermark(3)
         manager.delete("gone", 0)
         assert manager.find("gone", 0) is None
         assert len(list(tmp_path.glob("gone-0.*-delete"))) == 1
-        manager.remove_stray("moved", 0)
-        manager.remove_stray("unknown", 0)
-        assert len(list(tmp_path.glob("moved-0.*-stray"))) == 1
+        manager.delete("unknown", 0)
         clock.now_ms += 5001
         manager.advance()
         assert (log.start_offset, shortened) == (3, [log])
         assert len(list((tmp_path / "t-0").glob("*.log.deleted"))) == 3
         clock.now_ms += 7001
         manager.advance()
-        await until(
-            lambda: not [*tmp_path.glob("*-delete"), *tmp_path.glob("*-stray"), *tmp_path.glob("t-0/*.deleted")]
-        )
+        await until(lambda: not [*tmp_path.glob("*-delete"), *tmp_path.glob("t-0/*.deleted")])
         manager.close()
 
     asyncio.run(run())

@@ -49,8 +49,6 @@ class Logs:
     def delete(self, topic: str, partition: int) -> None:
         self.deleted.append((topic, partition))
 
-    remove_stray = delete
-
 
 @pytest.fixture
 def logs(tmp_path: Path) -> Logs:
@@ -203,7 +201,8 @@ def test_partitions_that_have_moved_away_are_removed(replicas: Replicas, logs: L
     ]
     replicas.remove_strays([UpdateMetadataTopicState(topic_name="t", partition_states=states)])
     assert [partition.index for partition in replicas] == [0]
-    assert logs.deleted == [("t", 1), ("t", 7)]
+    # The assignment alone is no evidence that other brokers have the records.
+    assert logs.deleted == []
 
 
 class Coordinator:

@@ -72,19 +72,29 @@ class ClusterMember:
         stored_broker_id: int | None = None,
         stored_cluster_id: str | None = None,
         reserved_broker_id_max: int = 1000,
+        *,
+        is_kraft: bool = False,
     ) -> None:
         """Settle the ids of cluster and broker, and read the configuration.
 
         ``broker_id`` is the configured id, -1 if there is none. The stored ids are those in ``meta.properties``.
+        ``is_kraft``: a KRaft node wrote that file.
 
         Raises IdentityError if they do not agree; ConfigError; ConnectionLoss.
         """
         await create_persistent_znodes(self.zookeeper)
         self.cluster_id = await find_cluster_id(self.zookeeper, self._random)
         if stored_cluster_id is not None and stored_cluster_id != self.cluster_id:
+            if is_kraft:
+                raise IdentityError(
+                    f"the log directories belong to the KRaft cluster {stored_cluster_id}, and Corral does not read "
+                    "KRaft's metadata. Use other log.dirs, and copy the running cluster with `corral move`. "
+                    "`corral recover --new-cluster` takes over the records in place, but no settings, ACLs or users"
+                )
             raise IdentityError(
                 f"the log directories belong to cluster {stored_cluster_id}, but zookeeper.connect leads to cluster "
-                f"{self.cluster_id}; correct zookeeper.connect, or use other log.dirs"
+                f"{self.cluster_id}; correct zookeeper.connect, or use other log.dirs. If the coordination service has "
+                "lost its data, `corral recover --new-cluster` creates the topics again from these directories"
             )
         if broker_id >= 0 and stored_broker_id not in (None, broker_id):
             raise IdentityError(

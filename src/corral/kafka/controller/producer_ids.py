@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from corral.client import BadVersionError, Client, ClientClosedError, ConnectionLoss, KeeperError
@@ -16,13 +16,29 @@ log: Final = logging.getLogger(__name__)
 BLOCK_SIZE: Final = 1000
 _REMAINING_MIN: Final = BLOCK_SIZE // 10
 """The next block is taken before the current one is used up, so that no producer waits for it."""
+_SKIPPED: Final = 1_000_000
+"""Ids that are skipped after a foreign one: its cluster gave out higher ones, which other logs may contain."""
+_PLAUSIBLE: Final = 2**62
+"""No cluster counts this far. A client can write any id, and must not be able to use up the range."""
 
 
-async def take_block(zookeeper: Client, broker_id: int) -> ProducerIdBlock:
-    """Reserve a block for a broker. Raises KeeperError, ZnodeDataError."""
+def highest_id(producer_ids: Iterable[int]) -> int:
+    """The highest of the ids that a cluster can have given out; -1 if there is none."""
+    return max((producer_id for producer_id in producer_ids if producer_id < _PLAUSIBLE), default=-1)
+
+
+async def take_block(zookeeper: Client, broker_id: int, used_id: int = -1) -> ProducerIdBlock:
+    """Reserve a block for a broker, above ``used_id``. Raises KeeperError, ZnodeDataError.
+
+    ``used_id`` is the highest id in the broker's logs. The znode is behind it if the logs come from another cluster, or
+    the znode from a backup. A new producer with an old id would have its batches dropped as duplicates.
+    """
     while True:
         found = await zookeeper.get(PRODUCER_ID_BLOCK)
         first = ProducerIdBlock.decode(found.data).last + 1 if found.data else 0
+        if first <= used_id:
+            log.warning("the logs contain producer id %d, which this cluster never gave out: it is skipped", used_id)
+            first = used_id + _SKIPPED
         block = ProducerIdBlock(broker_id, first, first + BLOCK_SIZE - 1)
         try:
             await zookeeper.set(PRODUCER_ID_BLOCK, block.encode(), version=found.stat.version)
@@ -35,7 +51,9 @@ async def take_block(zookeeper: Client, broker_id: int) -> ProducerIdBlock:
 class ProducerIds:
     """Gives out producer ids one by one."""
 
-    def __init__(self, zookeeper: Client, broker_id: int) -> None:
+    def __init__(self, zookeeper: Client, broker_id: int, used_id: int = -1) -> None:
+        """For ``used_id`` see :func:`take_block`."""
+        self._used_id = used_id
         self._zookeeper = zookeeper
         self._broker_id = broker_id
         self._free: deque[range] = deque()
@@ -65,7 +83,7 @@ class ProducerIds:
     async def _read(self) -> None:
         try:
             while self._waiting or not self._free:
-                block = await take_block(self._zookeeper, self._broker_id)
+                block = await take_block(self._zookeeper, self._broker_id, self._used_id)
                 self._free.append(range(block.first, block.last + 1))
                 self._serve()
         except (KeeperError, ZnodeDataError, ClientClosedError) as error:

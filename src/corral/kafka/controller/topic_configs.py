@@ -14,6 +14,8 @@ log: Final = logging.getLogger(__name__)
 
 _MINUTE_MS: Final = 60_000
 _HOUR_MS: Final = 3_600_000
+_DELETION_KEYS: Final = ("cleanup.", "retention.", "local.", "remote.", "delete.", "min.compaction.")
+"""Prefixes of the topic settings that decide which records are deleted."""
 
 
 class BrokerKey(NamedTuple):
@@ -80,6 +82,8 @@ class TopicConfigs:
         """Dynamic settings of the cluster's brokers."""
         self.of_topics: dict[str, Mapping[str, str]] = {}
         """What topics override."""
+        self.misread: set[str] = set()
+        """Entities with an invalid value for retention, compaction or tiering: ``topics/NAME``, and ``brokers``."""
         self._effective: dict[str, LogConfig] = {}
         self._listeners: list[Callable[[str | None], object]] = []
         self.defaults = LogConfig.from_texts(self._default_texts())
@@ -129,19 +133,20 @@ class TopicConfigs:
             self.of_topics.pop(topic, None)
         previous = self[topic]
         if config:
-            self._effective[topic] = self._read(f"topic {topic}", config, self.defaults)
+            self._effective[topic] = self._read(f"topics/{topic}", config, self.defaults)
         else:
+            self.misread.discard(f"topics/{topic}")
             self._effective.pop(topic, None)
         if self[topic] != previous:
             for listener in self._listeners:
                 listener(topic)
 
     def _replace_defaults(self) -> None:
-        previous, self.defaults = self.defaults, self._read("the broker", self._default_texts(), LogConfig())
+        previous, self.defaults = self.defaults, self._read("brokers", self._default_texts(), LogConfig())
         if self.defaults == previous:
             return
         for topic, config in self.of_topics.items():
-            self._effective[topic] = self._read(f"topic {topic}", config, self.defaults)
+            self._effective[topic] = self._read(f"topics/{topic}", config, self.defaults)
         for listener in self._listeners:
             listener(None)
 
@@ -158,17 +163,19 @@ class TopicConfigs:
                     break
         return texts
 
-    def _read(self, where: str, texts: Mapping[str, str], defaults: LogConfig) -> LogConfig:
+    def _read(self, entity: str, texts: Mapping[str, str], defaults: LogConfig) -> LogConfig:
         """Read settings that other programs may have written; those with wrong values are left out."""
+        self.misread.discard(entity)
         try:
             return LogConfig.from_texts(texts, defaults)
         except ConfigError as error:
-            log.warning("the configuration of %s has settings that are ignored: %s", where, error)
+            log.warning("the configuration of %s has settings that are ignored: %s", entity, error)
         config = defaults
         for key, text in texts.items():
             if key in TOPIC_KEYS:
                 try:
                     config = LogConfig.from_texts({key: text}, config)
                 except ConfigError:
-                    continue
+                    if key.startswith(_DELETION_KEYS):
+                        self.misread.add(entity)
         return config

@@ -67,6 +67,8 @@ class MetaProperties:
     cluster_id: str | None
     others: Mapping[str, str]
     """What else stands in the file, such as ``directory.id``."""
+    is_kraft: bool = False
+    """Whether a KRaft node wrote the file."""
 
     @classmethod
     def read(cls, path: Path) -> MetaProperties | None:
@@ -79,7 +81,8 @@ class MetaProperties:
             version = int(values.pop("version", "0"))
             # Brokers with KRaft write version 1 and call it node.id.
             broker_id = values.pop("node.id" if version else "broker.id", None)
-            return cls(None if broker_id is None else int(broker_id), values.pop("cluster.id", None), values)
+            cluster_id = values.pop("cluster.id", None)
+            return cls(None if broker_id is None else int(broker_id), cluster_id, values, is_kraft=version > 0)
         except (ValueError, InvalidEscapeError) as error:
             raise StorageError(f"wrong content: {error}", path) from None
 

@@ -15,8 +15,6 @@ from corral.system.filesystem import REAL, FileSystem, remove_if_present
 if TYPE_CHECKING:
     from corral.kafka.log.partition_log import PartitionLog
 
-_DAY_MS = 86_400_000
-
 
 def _ignore(path: Path, error: StorageError) -> None:
     """The caller of the log gets the error, too."""
@@ -29,8 +27,6 @@ class LogContext:
     filesystem: FileSystem = REAL
     files: OpenFiles = field(default_factory=OpenFiles)
     random: random.Random = field(default_factory=random.Random)
-    producer_expiration_ms: int = _DAY_MS
-    """Kafka's ``producer.id.expiration.ms``."""
     discard: Callable[[Sequence[Path], int], None] | None = None
     """Removes files that the log has renamed to ``.deleted``, after some milliseconds."""
     flush_soon: Callable[[PartitionLog], None] | None = None

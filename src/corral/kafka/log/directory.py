@@ -34,25 +34,28 @@ LOCK_FILE: Final = ".lock"
 DELETE: Final = "-delete"
 FUTURE: Final = "-future"
 STRAY: Final = "-stray"
+"""Marks a log that is set aside. The broker neither opens nor deletes it."""
 _LOG_DIRECTORY: Final = re.compile(r"(.+)-([0-9]+)", re.ASCII)
 _MARKED_DIRECTORY: Final = re.compile(r"(.+)-([0-9]+)\.[0-9a-f]{32}(-delete|-future|-stray)", re.ASCII)
 _LONGEST_NAME: Final = 255
+KRAFT_METADATA: Final = "__cluster_metadata-0"
+"""The metadata log of a KRaft node. It is named like a partition, but it is not one."""
 
 
 def partition_of(name: str) -> TopicPartition | None:
     """The partition whose log a directory has; None for any other directory."""
-    found = None if _MARKED_DIRECTORY.fullmatch(name) else _LOG_DIRECTORY.fullmatch(name)
+    found = None if name == KRAFT_METADATA else _LOG_DIRECTORY.fullmatch(name)
     return (found[1], int(found[2])) if found else None
 
 
-def future_of(name: str) -> TopicPartition | None:
-    """The partition that is being moved into a directory; None for any other directory."""
+def marked_partition(name: str, mark: str) -> TopicPartition | None:
+    """The partition of a directory that :func:`marked_name` has named with ``mark``; None for any other directory."""
     found = _MARKED_DIRECTORY.fullmatch(name)
-    return (found[1], int(found[2])) if found and found[3] == FUTURE else None
+    return (found[1], int(found[2])) if found and found[3] == mark else None
 
 
 def marked_name(partition: TopicPartition, mark: str) -> str:
-    """A name for the log of a partition that is being deleted or moved."""
+    """A name for the log of a partition that is being deleted or moved, or is set aside."""
     # Imported here because the start of a broker does not need it.
     import uuid
 
@@ -146,6 +149,8 @@ class LogDirectory:
 
         Otherwise a start after a crash would take the offsets of the old log for those of the new one.
         """
+        for offsets in (self._recovery_points, self._start_offsets, self._high_watermarks, self._cleaned_offsets):
+            offsets.pop(partition, None)
         if partition in self._recorded:
             self.write_checkpoints()
 

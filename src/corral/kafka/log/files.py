@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.system.errors import DiskError, StorageError
 from corral.system.filesystem import FileSystem
+from corral.system.open_files import descriptor_limit, is_reserved
 
 if TYPE_CHECKING:
     from corral.kafka.log.segment import Segment
@@ -25,10 +26,21 @@ SWAP: Final = ".swap"
 SEGMENT_FILES: Final = (LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX)
 """The endings of the files that belong to one segment."""
 
+_descriptors: Final[set[int]] = set()
+"""The descriptors of all :class:`OpenFile` objects. Brokers in one process share the limit, so they share this set."""
+
 
 def file_name(offset: int, ending: str) -> str:
     """The name of a file that begins at an offset."""
     return f"{offset:020d}{ending}"
+
+
+def may_keep_open(descriptor: int) -> bool:
+    """Whether a response that holds this log file open may hold another one, too.
+
+    Pools take a quarter of the process's descriptors, and responses at most another eighth.
+    """
+    return len(_descriptors) < descriptor_limit() * 3 // 8 and not is_reserved(descriptor)
 
 
 class OpenFile:
@@ -48,6 +60,7 @@ class OpenFile:
             self.descriptor = filesystem.open(path)
         except OSError as error:
             raise DiskError("open the file", error, path) from error
+        _descriptors.add(self.descriptor)
 
     def read(self, position: int, size: int) -> bytes:
         """Bytes of the file. Raises StorageError if it ends earlier."""
@@ -58,11 +71,15 @@ class OpenFile:
 
     def __del__(self) -> None:
         if self.descriptor >= 0:
+            _descriptors.discard(self.descriptor)
             self._filesystem.close(self.descriptor)
 
 
 class OpenFiles:
-    """The segments whose log files are open: at most ``limit``, the least recently used one is closed first."""
+    """The segments whose log files are open: at most ``limit``, the least recently used one is closed first.
+
+    The pool takes at most a quarter of the process's descriptors, and shrinks when connections need the rest.
+    """
 
     __slots__ = ("_segments", "limit", "newest")
 
@@ -79,7 +96,10 @@ class OpenFiles:
         """Note that a segment has opened its file."""
         self._segments[segment] = None
         self.newest = segment
-        if len(self._segments) > self.limit:
+        limit = min(self.limit, descriptor_limit() // 4)
+        if is_reserved(segment.file().descriptor):
+            limit = min(limit, len(self._segments) // 2)
+        while len(self._segments) > max(limit, 1):
             self._segments.popitem(last=False)[0].release()
 
     def used(self, segment: Segment) -> None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.log.checkpoints import PARTITION_METADATA, encode_topic_id, read_topic_id
 from corral.kafka.log.directory import DELETE, marked_name
 from corral.kafka.log.moving import Move
 from corral.system.errors import DiskError
-from corral.system.filesystem import replace_file
 from corral.system.rates import Rate
 
 if TYPE_CHECKING:
@@ -28,6 +28,8 @@ log = logging.getLogger(__name__)
 
 _PAUSE_MAX_S: Final = 1.0
 """After this time, the rate may be another one."""
+_COPYING_MAX: Final = 2
+"""Moves that copy a chunk at the same time. A chunk keeps its segments open, so the other moves wait for their turn."""
 
 
 class Moves:
@@ -46,6 +48,9 @@ class Moves:
         )
         self._replaced: dict[TopicPartition, Path] = {}
         """Old directories of logs that have moved. Until the new files are synced, a power failure leaves only them."""
+        self._copying: set[TopicPartition] = set()
+        self._waiting: deque[Move] = deque()
+        self._is_dispatching = False
 
     def begin(self, key: TopicPartition, opened: PartitionLog, directory: LogDirectory) -> None:
         """Move a log to a directory, and nowhere else. Raises StorageError."""
@@ -61,16 +66,46 @@ class Moves:
                 self._logs.run_in_thread,
                 self._arrived,
                 self.cancel,
-                self._piece_moved,
+                self._chunk_copied,
                 self._machine.clock.wall_ms(),
             )
-            move.next_piece()
+            self._enqueue(move)
+
+    def _enqueue(self, move: Move) -> None:
+        self._waiting.append(move)
+        self._dispatch()
+
+    def _dispatch(self) -> None:
+        if self._is_dispatching:
+            # A small log has arrived within the loop below.
+            return
+        self._is_dispatching = True
+        try:
+            while self._waiting and len(self._copying) < _COPYING_MAX:
+                move = self._waiting.popleft()
+                if not move.is_cancelled:
+                    self._copying.add(move.partition)
+                    move.next_piece()
+        finally:
+            self._is_dispatching = False
+
+    def _end_turn(self, key: TopicPartition) -> None:
+        self._copying.discard(key)
+        if self.loop is not None:
+            self.loop.call_soon(self._dispatch)
+
+    def _chunk_copied(self, move: Move, size: int) -> None:
+        if not move.is_cancelled:
+            self._end_turn(move.partition)
+            self._piece_moved(size, partial(self._enqueue, move))
 
     def cancel(self, key: TopicPartition) -> None:
         """Let a log stay where it is, if it is being moved."""
         move = self.running.pop(key, None)
         if move is not None:
             move.cancel()
+            self._end_turn(key)
+            log.info("Deleting %s: the move is cancelled, and %s stays", move.copy.directory, move.source.directory)
             self._trash.add([move.copy.directory])
 
     def stop(self) -> None:
@@ -95,13 +130,11 @@ class Moves:
         opened = move.source
         old_path = opened.directory
         old_directory = self._logs.directory_of(opened)
-        topic_id = read_topic_id(old_path / PARTITION_METADATA)
-        if topic_id is not None:
-            path = move.copy.directory / PARTITION_METADATA
-            replace_file(path, encode_topic_id(topic_id), self._machine.filesystem, sync=False)
+        move.copy_topic_id()
         move.copy.move_to(move.target.path / old_path.name)
         opened.take_over(move.copy)
         del self.running[key]
+        self._end_turn(key)
         move.target.logs[key] = old_directory.logs.pop(key)
         self._replaced[key] = old_path
         log.info("%s-%d has moved from %s to %s", *key, old_directory.path, move.target.path)
@@ -127,4 +160,5 @@ class Moves:
         except OSError as error:
             self._logs.disk_failed(path, DiskError("rename the directory", error, path))
         else:
+            log.info("Deleting %s: the log has moved to another directory", path)
             self._trash.add([deleted])

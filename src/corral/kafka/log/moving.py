@@ -11,16 +11,18 @@ from bisect import bisect_right
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.log.checkpoints import PARTITION_METADATA, encode_topic_id, read_topic_id
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.directory import FUTURE, LogDirectory, marked_name
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
-from corral.kafka.log.files import OpenFiles
+from corral.kafka.log.files import OpenFiles, may_keep_open
 from corral.kafka.log.loading import LastStop
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.results import Slice
 from corral.kafka.log.segment import Segment
 from corral.kafka.records.batch import BatchHeader
-from corral.system.errors import StorageError
+from corral.system.errors import StorageError, is_shortage
+from corral.system.filesystem import replace_file
 
 if TYPE_CHECKING:
     from corral.kafka.log.checkpoints import TopicPartition
@@ -48,12 +50,12 @@ class Move:
         run: RunInThread,
         arrived: Callable[[Move], None],
         given_up: Callable[[TopicPartition], None],
-        copied: Callable[[int, Callable[[], None]], None],
+        copied: Callable[[Move, int], None],
         now_ms: int,
     ) -> None:
         """``run`` does a job in the thread of a directory. At the end ``arrived`` or ``given_up`` is called.
 
-        After each piece, ``copied`` gets its size, and a function that it has to call when there may be another one.
+        After each piece, ``copied`` gets this move and the size. It has to call :meth:`next_piece` later.
         """
         self.partition = partition
         self.source = source
@@ -70,10 +72,18 @@ class Move:
         self._copied = copied
         self._arrived = arrived
         self._given_up = given_up
-        self._problem: AppendError | None = None
+        self._problem: AppendError | StorageError | OSError | None = None
         self._truncations = source.truncations
         self._is_begun = False
         self._unsynced_bytes = 0
+        self.copy_topic_id()
+
+    def copy_topic_id(self) -> None:
+        """Note in the copy which topic it belongs to, in case the original is lost. Raises StorageError."""
+        topic_id = read_topic_id(self.source.directory / PARTITION_METADATA)
+        if topic_id is not None:
+            path = self.copy.directory / PARTITION_METADATA
+            replace_file(path, encode_topic_id(topic_id), self.source.filesystem, sync=False)
 
     def next_piece(self) -> None:
         """Copy some more in the thread, or the rest at once."""
@@ -97,7 +107,7 @@ class Move:
         pieces = self._read(offset)
         size = sum(piece.size for piece in pieces)
         if size > _LAST_PIECE_BYTES or not self._reaches_end(pieces[-1]):
-            self._run(self.target, lambda: self._copy_and_sync(pieces), lambda: self._copied(size, self.next_piece))
+            self._run(self.target, lambda: self._copy_and_sync(pieces), lambda: self._copied(self, size))
             return
         for piece in pieces:
             self._copy(piece)
@@ -115,7 +125,8 @@ class Move:
             piece = source.read(offset, left, source.end_offset, at_least_one=not pieces)
             pieces.append(piece)
             left -= piece.size
-            if left <= 0 or index + 1 == len(segments) or not _ends(segments[index], piece):
+            is_full = left <= 0 or (piece.file is not None and not may_keep_open(piece.descriptor))
+            if is_full or index + 1 == len(segments) or not _ends(segments[index], piece):
                 return pieces
             index += 1
             offset = segments[index].base_offset
@@ -139,14 +150,20 @@ class Move:
         try:
             for piece in pieces:
                 self._copy(piece)
+            self._unsynced_bytes += sum(piece.size for piece in pieces)
+            if self._unsynced_bytes >= _UNSYNCED_BYTES:
+                self.copy.flush()
+                self._unsynced_bytes = 0
         except AppendError as error:
             # The log has a damaged batch. Its disk may be the reason for the move, but a copy would hide the damage.
             self._problem = error
-            return
-        self._unsynced_bytes += sum(piece.size for piece in pieces)
-        if self._unsynced_bytes >= _UNSYNCED_BYTES:
-            self.copy.flush()
-            self._unsynced_bytes = 0
+        except (StorageError, OSError) as error:
+            if not is_shortage(error):
+                raise
+            # The copy may be half written, so this job cannot be repeated.
+            self._problem = error
+        finally:
+            self.copy.release()
 
     def cancel(self) -> None:
         """Give the copy up. Its directory has to be deleted."""

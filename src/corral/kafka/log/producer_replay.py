@@ -16,7 +16,7 @@ from corral.kafka.log.files import PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_na
 from corral.kafka.log.producers import KEPT_BATCHES, SEQUENCES, Producer, Producers, WrittenBatch, read_marker
 from corral.kafka.log.segment import Segment
 from corral.kafka.records.batch import NO_PRODUCER, BatchHeader
-from corral.system.errors import StorageError
+from corral.system.errors import DiskError, StorageError
 from corral.system.filesystem import FileSystem, remove_if_present
 
 log = logging.getLogger(__name__)
@@ -59,6 +59,8 @@ def load_producers(
         elif taken_at <= limit:
             try:
                 producers = producer_snapshot.read(path)
+            except DiskError:
+                raise
             except StorageError as error:
                 log.warning("%s; using an older one", error)
                 remove_if_present(path, filesystem)

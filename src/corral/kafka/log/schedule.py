@@ -8,6 +8,9 @@ from typing import Final
 Steps = Iterator[None]
 """Work that pauses after each step."""
 
+Period = int | Callable[[], int]
+"""Milliseconds, or a function that returns them if the setting is dynamic."""
+
 STEPS_PER_TURN: Final = 16
 """Steps between two turns of the event loop. A step checks one log, which takes 10 to 100 µs."""
 
@@ -15,7 +18,7 @@ STEPS_PER_TURN: Final = 16
 class _Task:
     __slots__ = ("begin", "due_ms", "period_ms", "steps")
 
-    def __init__(self, begin: Callable[[], Steps], due_ms: int, period_ms: int) -> None:
+    def __init__(self, begin: Callable[[], Steps], due_ms: int, period_ms: Period) -> None:
         self.begin = begin
         self.due_ms = due_ms
         self.period_ms = period_ms
@@ -31,7 +34,7 @@ class Schedule:
     def __init__(self) -> None:
         self._tasks: list[_Task] = []
 
-    def add(self, begin: Callable[[], Steps], period_ms: int, first_ms: int) -> None:
+    def add(self, begin: Callable[[], Steps], period_ms: Period, first_ms: int) -> None:
         """Do ``begin()`` at a time, and again each ``period_ms`` after it has ended."""
         self._tasks.append(_Task(begin, first_ms, period_ms))
 
@@ -49,5 +52,5 @@ class Schedule:
             for _ in range(STEPS_PER_TURN):
                 if next(task.steps, task) is task:
                     task.steps = None
-                    task.due_ms = now_ms + task.period_ms
+                    task.due_ms = now_ms + (task.period_ms() if callable(task.period_ms) else task.period_ms)
                     break

@@ -48,7 +48,7 @@ class ManagerSettings:
         "alter.log.dirs.replication.quota.window.size.seconds", Whole(1, decimal_only=True), 1
     )
     max_open_files: int = 4_096
-    """More segments are not kept open at a time."""
+    """At most this many segments are kept open, and at most a quarter of ``ulimit -n``."""
 
     def __post_init__(self) -> None:
         admit(self)

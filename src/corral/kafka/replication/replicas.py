@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Protocol
 
+from corral.kafka.log.newer_logs import check_leader_epoch
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
     LeaderAndIsrPartitionError,
@@ -17,7 +18,8 @@ from corral.kafka.protocol.messages.brokers import (
     StopReplicaResponse,
 )
 from corral.kafka.replication.partition import Partition
-from corral.system.errors import StorageError
+from corral.system.errors import StorageError, is_shortage
+from corral.system.repeated_warnings import Complaints
 
 if TYPE_CHECKING:
     from corral.kafka.log.partition_log import PartitionLog
@@ -42,9 +44,6 @@ class Logs(Protocol):
     def delete(self, topic: str, partition: int) -> None:
         """Delete the log of a partition."""
 
-    def remove_stray(self, topic: str, partition: int) -> None:
-        """Delete the log of a partition that was moved to other brokers, if there is one. Raises StorageError."""
-
 
 class Replicas:
     """See the module."""
@@ -56,6 +55,7 @@ class Replicas:
         """See :class:`~corral.kafka.replication.partition.Partition`."""
         self._logs = logs
         self._clock = clock
+        self._complaints = Complaints(clock, log)
         self.topics: dict[str, dict[int, Partition]] = {}
         """The partitions by topic and index."""
         self._names: dict[bytes, str] = {}
@@ -66,6 +66,8 @@ class Replicas:
         self._live_brokers: frozenset[int] = frozenset()
         self.on_leadership: list[Callable[[Partition], None]] = []
         """Called when this broker has begun or ended to lead a partition, and when the leader epoch has changed."""
+        self.on_deleted: list[Callable[[str], None]] = []
+        """Called with the topic when the controller has ordered this broker to delete a replica."""
 
     def __iter__(self) -> Iterator[Partition]:
         for partitions in tuple(self.topics.values()):
@@ -112,13 +114,15 @@ class Replicas:
             self._remove(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
             partition = None
         if partition is None:
+            # A replica that a reassignment adds is called new until the end, also after it has caught up.
+            is_new = state.is_new and not (is_in_sync and self.broker_id in state.adding_replicas)
             try:
                 partition_log = self._logs.get_or_create(
-                    topic, state.partition_index, topic_id, is_new=state.is_new, is_in_sync=is_in_sync
+                    topic, state.partition_index, topic_id, is_new=is_new, is_in_sync=is_in_sync
                 )
+                check_leader_epoch(partition_log, state.leader_epoch, is_replicated=len(state.replicas) > 1)
             except StorageError as error:
-                log.warning("cannot open partition %s-%d: %s", topic, state.partition_index, error)
-                return ErrorCode.KAFKA_STORAGE_ERROR
+                return self._refuse("open", topic, state.partition_index, error)
             partition = Partition(topic, state.partition_index, topic_id, partition_log, self.broker_id)
             partition.tells_followers = self.tells_followers
             self._names[topic_id] = topic
@@ -129,11 +133,19 @@ class Replicas:
         try:
             has_changed = partition.apply(state, self._clock.monotonic_ms())
         except StorageError as error:
-            log.warning("cannot lead partition %s-%d: %s", topic, state.partition_index, error)
-            return ErrorCode.KAFKA_STORAGE_ERROR
+            return self._refuse("lead", topic, state.partition_index, error)
         if has_changed:
             self._tell(partition)
-        return ErrorCode.KAFKA_STORAGE_ERROR if partition.is_closed else ErrorCode.NONE
+        has_failed = partition.is_closed and self.is_offline(topic, state.partition_index)
+        return ErrorCode.KAFKA_STORAGE_ERROR if has_failed else ErrorCode.NONE
+
+    def _refuse(self, action: str, topic: str, index: int, error: StorageError) -> ErrorCode:
+        if is_shortage(error):
+            # After KAFKA_STORAGE_ERROR the controller would keep the replica offline until this broker restarts.
+            self._complaints.warn("shortage", "cannot %s partition %s-%d yet: %s", action, topic, index, error)
+            return ErrorCode.REPLICA_NOT_AVAILABLE
+        log.warning("cannot %s partition %s-%d: %s", action, topic, index, error)
+        return ErrorCode.KAFKA_STORAGE_ERROR
 
     def _tell(self, partition: Partition) -> None:
         for listener in self.on_leadership:
@@ -175,8 +187,14 @@ class Replicas:
         if partition is not None and partition.is_leader:
             partition.beginning_changed()
 
+    def log_closed(self, closed: PartitionLog) -> None:
+        """A log is being reloaded. Its replica comes back when the controller repeats the role."""
+        partition = self._by_log.get(closed)
+        if partition is not None:
+            self._remove(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
     def remove_strays(self, topics: Iterable[UpdateMetadataTopicState]) -> None:
-        """Remove partitions that were moved to other brokers while this one was away.
+        """Stop serving partitions that were moved to other brokers while this one was away. Their logs stay.
 
         Only the controller's own words count: a partition that it does not mention stays.
         """
@@ -186,10 +204,6 @@ class Replicas:
                     partition = self.find(topic.topic_name, state.partition_index)
                     if partition is not None:
                         self._remove(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-                    try:
-                        self._logs.remove_stray(topic.topic_name, state.partition_index)
-                    except StorageError as error:
-                        log.warning("cannot remove %s-%d: %s", topic.topic_name, state.partition_index, error)
 
     def go_offline(self, partitions: Iterable[tuple[str, int]]) -> None:
         """The disk of these partitions has failed."""
@@ -233,6 +247,8 @@ class Replicas:
             except StorageError as error:
                 log.warning("cannot delete partition %s-%d: %s", topic, index, error)
                 return ErrorCode.KAFKA_STORAGE_ERROR
+            for listener in self.on_deleted:
+                listener(topic)
         return ErrorCode.NONE
 
     def _remove(self, partition: Partition, code: ErrorCode) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from corral.client import Client, ClientClosedError, KeeperError
+from corral.client import Client, ClientClosedError, KeeperError, UnimplementedError
 from corral.kafka.controller.znodes import TOPIC_DELETIONS, TOPICS
 
 
@@ -30,7 +30,13 @@ class DeletedTopics:
 
     async def _ask(self, topic: str) -> None:
         try:
-            exists = await self._zookeeper.exists(f"{TOPICS}/{topic}", linearizable=True)
+            path = f"{TOPICS}/{topic}"
+            try:
+                exists = await self._zookeeper.exists(path, linearizable=True)
+            except UnimplementedError:
+                # Apache ZooKeeper has only sync.
+                await self._zookeeper.sync(path)
+                exists = await self._zookeeper.exists(path)
             if not exists or await self._zookeeper.exists(f"{TOPIC_DELETIONS}/{topic}"):
                 self._deleted.add(topic)
         except (KeeperError, ClientClosedError):

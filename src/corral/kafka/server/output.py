@@ -16,10 +16,13 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from corral.kafka.log.partition_log import Slice
+from corral.system.open_files import is_reserved
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Sequence
+
+_POLL_S: Final = 0.005
 
 Part: TypeAlias = bytes | bytearray | memoryview | Slice
 
@@ -194,6 +197,8 @@ class SocketOutput:
         """Whether a thread reads what comes next from the disk."""
         self._duplicate: socket.socket | None = None
         """The same connection with a descriptor of its own: the loop watches the original one for the transport."""
+        self._poll: asyncio.TimerHandle | None = None
+        """Tries to send again, if there is no such descriptor."""
 
     @property
     def is_blocked(self) -> bool:
@@ -222,16 +227,37 @@ class SocketOutput:
 
     def _watch(self) -> None:
         """Go on when the socket takes more."""
-        self._loop.add_writer(self._own_socket().fileno(), self._continue)
+        duplicate = self._own_socket()
+        if duplicate is not None:
+            self._loop.add_writer(duplicate.fileno(), self._continue)
+        elif self._poll is None:
+            self._poll = self._loop.call_later(_POLL_S, self._polled)
 
-    def _own_socket(self) -> socket.socket:
+    def _polled(self) -> None:
+        self._poll = None
+        if self._send_queue():
+            self._drained()
+        elif not self._is_reading:
+            self._watch()
+
+    def _own_socket(self) -> socket.socket | None:
+        """None while the process has no descriptor to spare."""
         if self._duplicate is None:
-            self._duplicate = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, fileno=os.dup(self._socket))
+            try:
+                descriptor = os.dup(self._socket)
+            except OSError:
+                return None
+            if is_reserved(descriptor):
+                os.close(descriptor)
+                return None
+            self._duplicate = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, fileno=descriptor)
         return self._duplicate
 
     def close(self) -> None:
         """Drop what has not been sent. To be called before the socket is closed."""
         self._queue.clear()
+        if self._poll is not None:
+            self._poll.cancel()
         if self._duplicate is not None:
             self._loop.remove_writer(self._duplicate.fileno())
             self._duplicate.close()
@@ -290,11 +316,11 @@ class SocketOutput:
                         # The log was truncated, and the client knows the size of the answer already.
                         self._fail()
                         return True
-                elif len(queue) > 1 and isinstance(queue[1], Slice):
+                elif len(queue) > 1 and isinstance(queue[1], Slice) and (own := self._own_socket()) is not None:
                     # The kernel sends the head of an answer together with the file behind it. Alone it would wake the
                     # client up, which then has nothing to do yet and takes the processor from the broker.
                     size = len(part)
-                    count = self._own_socket().send(part, _MORE_FOLLOWS)
+                    count = own.send(part, _MORE_FOLLOWS)
                 else:
                     size = len(part)
                     count = os.write(self._socket, part)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -21,6 +22,8 @@ from corral.system.timers import Timers
 if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
+
+log = logging.getLogger(__name__)
 
 
 class ShareGroups:
@@ -98,6 +101,7 @@ class ShareGroups:
         """Forget the states of topics that no longer exist."""
         for key in self.states.all_keys():
             if self._broker.metadata.topic_name(key.topic_id) is None:
+                log.info("deleting the state of share group %r for a deleted topic", key.group_id)
                 self.states.delete(key, _ignore)
 
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from corral.kafka.controller.internal_topics import TRANSACTIONS
-from corral.kafka.controller.producer_ids import ProducerIds
+from corral.kafka.controller.producer_ids import ProducerIds, highest_id
 from corral.kafka.protocol.messages.transactions import (
     WritableTxnMarker,
     WriteTxnMarkersRequest,
@@ -58,7 +58,8 @@ def start_transactions(broker: Broker, settings: TransactionSettings) -> ExitSta
     timers = Timers()
     timer = Timer(timers, broker.clock)
     timers.on_earlier_deadline = timer.update
-    broker.producer_ids = ProducerIds(broker.member.zookeeper, broker.node_id)
+    used_id = highest_id(producer_id for _, opened in broker.logs for producer_id, _ in opened.producers)
+    broker.producer_ids = ProducerIds(broker.member.zookeeper, broker.node_id, used_id)
     broker.transactions = TransactionCoordinator(
         settings,
         TopicJournal(TRANSACTIONS, broker.replicas, broker.clock),

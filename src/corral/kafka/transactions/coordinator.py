@@ -473,6 +473,11 @@ class TransactionCoordinator:
                 for entry in entries.values()
                 if entry.current.state.is_idle and entry.following is None and entry.current.updated_ms <= oldest_ms
             ]
+            if expired:
+                log.info(
+                    "deleting %d transactional ids that were idle for transactional.id.expiration.ms, the first is %r",
+                    *(len(expired), expired[0].transactional_id),
+                )
             for entry in expired:
                 self._forget(partition, entry)
 

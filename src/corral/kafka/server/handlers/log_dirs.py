@@ -6,6 +6,7 @@ import logging
 import shutil
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.log.manager import CordonedError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
     AlterReplicaLogDirPartitionResult,
@@ -40,7 +41,9 @@ def describe(broker: Broker, request: Request) -> None:
 
 
 def _describe(broker: Broker, directory: LogDirectory, wanted: set[tuple[str, int]] | None) -> DescribeLogDirsResult:
-    result = DescribeLogDirsResult(log_dir=str(directory.path.absolute()))
+    result = DescribeLogDirsResult(
+        log_dir=str(directory.path.absolute()), is_cordoned=directory.path in broker.logs.cordoned
+    )
     if directory.failure is not None:
         result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
         return result
@@ -91,6 +94,8 @@ def _move(broker: Broker, topic: str, index: int, path: str) -> ErrorCode:
         return ErrorCode.KAFKA_STORAGE_ERROR
     try:
         is_here = broker.logs.move(topic, index, directory)
+    except CordonedError:
+        return ErrorCode.INVALID_REPLICA_ASSIGNMENT
     except StorageError as error:
         log.warning("cannot move %s-%d: %s", topic, index, error)
         return ErrorCode.KAFKA_STORAGE_ERROR

@@ -1,7 +1,7 @@
 /* Appends a batch to the log of a partition, as `PartitionLog.append` does.
  *
  * It takes only the usual case: a batch of a client that changes nothing but the end of the active segment. Everything
- * else it leaves to Python, without having changed anything: batches that have to be refused or rewritten, the first
+ * else it leaves to Python, without having changed anything: batches to refuse or whose records change, the first
  * one of a segment, transactions, disks that fail.
  */
 #include "append.h"
@@ -19,11 +19,14 @@ enum {
     MAGIC_AT = 16,
     CRC_AT = 17,
     CRC_START = 21,
+    BASE_TIMESTAMP_AT = 27,
+    MAX_TIMESTAMP_AT = 35,
     MAGIC = 2,
     CODEC_MASK = 0x07,
     UNUSUAL_ATTRIBUTES = ~CODEC_MASK, /* transactions, control records, timestamps of the broker */
     KEPT_BATCHES = 5,
     LONG_WRITE = 64 << 10,
+    LARGEST_BATCH = 2 << 20, /* Python checks a larger one within its budget, or in a thread. */
 };
 
 static struct {
@@ -31,7 +34,7 @@ static struct {
     PyObject *file_system;
     PyTypeObject *largest_timestamp;
     PyTypeObject *written_batch;
-    PyObject *is_well_compressed;
+    PyObject *decompress;
 } types;
 
 static struct {
@@ -84,14 +87,21 @@ static struct {
     Slot newest;
 } in_files = {{"newest"}};
 
-/* Whether the batch has as many records as it claims. Returns -1 with an exception. */
-static int has_records(uint8_t *batch, Py_ssize_t size, int codec, int64_t count) {
-    if (!codec) return are_records(batch + BATCH_HEADER, batch + size, count);
+/* Returns 1 if the records are well-formed, 0 if Python has to look at them, -1 with an exception. */
+static int summarize_batch(uint8_t *batch, Py_ssize_t size, int codec, int64_t count, PyObject *budget,
+                           Summary *summary) {
+    int64_t base_timestamp = (int64_t)get64(batch + BASE_TIMESTAMP_AT);
+    if (!codec) return summarize(batch + BATCH_HEADER, batch + size, count, base_timestamp, summary);
     PyObject *body = PyMemoryView_FromMemory((char *)batch + BATCH_HEADER, size - BATCH_HEADER, PyBUF_READ);
-    PyObject *answer =
-        body ? PyObject_CallFunction(types.is_well_compressed, "iOL", codec, body, (long long)count) : NULL;
-    int result = answer ? answer == Py_True : -1;
-    Py_XDECREF(answer);
+    PyObject *records = body ? PyObject_CallFunction(types.decompress, "iOO", codec, body, budget) : NULL;
+    int result = records == Py_None ? 0 : -1;
+    Py_buffer data;
+    if (records && records != Py_None && PyObject_GetBuffer(records, &data, PyBUF_SIMPLE) == 0) {
+        const uint8_t *p = data.buf;
+        result = summarize(p, p + data.len, count, base_timestamp, summary);
+        PyBuffer_Release(&data);
+    }
+    Py_XDECREF(records);
     Py_XDECREF(body);
     return result;
 }
@@ -127,7 +137,7 @@ static PyObject *make_tuple(PyTypeObject *type, const int64_t *numbers, Py_ssize
 
 static int note_sequence(PyObject *producer, const uint8_t *batch, int64_t first, int64_t last) {
     PyObject *batches = SLOT(producer, in_producer.batches);
-    int64_t sequence = (int32_t)get32(batch + 53), timestamp = (int64_t)get64(batch + 35);
+    int64_t sequence = (int32_t)get32(batch + 53), timestamp = (int64_t)get64(batch + MAX_TIMESTAMP_AT);
     int64_t numbers[] = {sequence, sequence + last - first, first, last, timestamp};
     PyObject *written = make_tuple(types.written_batch, numbers, 5);
     if (!written) return -1;
@@ -202,10 +212,11 @@ static int note_in_segment(PyObject *log, PyObject *segment, Py_ssize_t size, in
     return set_number(segment, in_segment.unindexed_bytes, unindexed + size);
 }
 
-int append_batch(PyObject *log, uint8_t *batch, Py_ssize_t size, int64_t leader_epoch, int64_t *first_offset) {
+int append_batch(PyObject *log, uint8_t *batch, Py_ssize_t size, int64_t leader_epoch, PyObject *budget,
+                 int64_t *first_offset) {
     PyObject *rules = SLOT(log, in_log.rules);
     if (SLOT(rules, in_rules.is_plain) != Py_True || SLOT(log, in_log.waits_for_disk) != Py_False) return 0;
-    if (size < BATCH_HEADER || batch[MAGIC_AT] != MAGIC || get64(batch)) return 0;
+    if (size < BATCH_HEADER || size > LARGEST_BATCH || batch[MAGIC_AT] != MAGIC || get64(batch)) return 0;
     if ((int64_t)get32(batch + 8) + LENGTH_END != size) return 0;
     if (size > number_in(rules, in_rules.max_batch_bytes, 0)) return 0;
     if (size > number_in(rules, in_rules.segment_bytes, 0)) return 0;
@@ -228,14 +239,15 @@ int append_batch(PyObject *log, uint8_t *batch, Py_ssize_t size, int64_t leader_
     PyObject *epochs = SLOT(SLOT(log, in_log.leader_epochs), in_epochs.epochs);
     Py_ssize_t known = PyList_GET_SIZE(epochs);
     int64_t first = number_in(log, in_log.end_offset, -1), last = first + count - 1;
-    int64_t timestamp = (int64_t)get64(batch + 35);
-    if (file == Py_None) return 0;
+    if (file == Py_None || SLOT(segment, in_segment.largest) == Py_None) return 0;
     if (!known || PyLong_AsLongLong(PyList_GET_ITEM(epochs, known - 1)) != leader_epoch) return 0;
-    if (SLOT(segment, in_segment.largest) == Py_None || !fits(log, segment, size, timestamp, last)) return 0;
 
     if (crc32c(batch + CRC_START, (size_t)(size - CRC_START)) != get32(batch + CRC_AT)) return 0;
-    int has_all = has_records(batch, size, attributes & CODEC_MASK, count);
-    if (has_all <= 0) return has_all;
+    Summary summary;
+    int is_well_formed = summarize_batch(batch, size, attributes & CODEC_MASK, count, budget, &summary);
+    if (is_well_formed <= 0) return is_well_formed;
+    int64_t timestamp = summary.largest_timestamp;
+    if (!summary.is_sequential || !fits(log, segment, size, timestamp, last)) return 0;
 
     PyObject *files = SLOT(segment, in_segment.files);
     if (SLOT(files, in_files.newest) != segment) {
@@ -243,14 +255,19 @@ int append_batch(PyObject *log, uint8_t *batch, Py_ssize_t size, int64_t leader_
         if (!done) return -1;
         Py_DECREF(done);
     }
-    uint32_t own_epoch = get32(batch + EPOCH_AT);
+    uint8_t sent_header[BATCH_HEADER];
+    memcpy(sent_header, batch, BATCH_HEADER);
+    if ((int64_t)get64(batch + MAX_TIMESTAMP_AT) != timestamp) {
+        /* Sarama always sends -1. */
+        put64(batch + MAX_TIMESTAMP_AT, (uint64_t)timestamp);
+        put32(batch + CRC_AT, crc32c(batch + CRC_START, (size_t)(size - CRC_START)));
+    }
     put64(batch, (uint64_t)first);
     put32(batch + EPOCH_AT, (uint32_t)leader_epoch);
     int64_t position = number_in(segment, in_segment.size, 0);
     int is_written = write_batch(segment, (int)number_in(file, in_file.descriptor, -1), batch, size, position);
     if (is_written <= 0) {
-        put64(batch, 0);
-        put32(batch + EPOCH_AT, own_epoch);
+        memcpy(batch, sent_header, BATCH_HEADER);
         return is_written;
     }
     if (note_in_segment(log, segment, size, timestamp, last) < 0) return -1;
@@ -264,8 +281,8 @@ int append_batch(PyObject *log, uint8_t *batch, Py_ssize_t size, int64_t leader_
 
 static PyObject *append(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (count != 3 || !types.log || !PyObject_TypeCheck(args[0], types.log)) {
-        PyErr_SetString(PyExc_TypeError, "append needs a log, a batch and a leader epoch");
+    if (count != 4 || !types.log || !PyObject_TypeCheck(args[0], types.log)) {
+        PyErr_SetString(PyExc_TypeError, "append needs a log, a batch, a leader epoch and a budget");
         return NULL;
     }
     int64_t leader_epoch = PyLong_AsLongLong(args[2]);
@@ -277,21 +294,21 @@ static PyObject *append(PyObject *module, PyObject *const *args, Py_ssize_t coun
         Py_RETURN_NONE;
     }
     int64_t first;
-    int is_written = append_batch(args[0], batch.buf, batch.len, leader_epoch, &first);
+    int is_written = append_batch(args[0], batch.buf, batch.len, leader_epoch, args[3], &first);
     PyBuffer_Release(&batch);
     if (is_written < 0) return NULL;
     if (is_written == 0) Py_RETURN_NONE;
     return PyLong_FromLongLong(first);
 }
 
-/* The classes of the objects above, in the order of `corral/kafka/log/native.py`. */
+/* The classes of the objects above, in the order of `corral/kafka/log/partition_log.py`. */
 static PyObject *use_log_classes(PyObject *module, PyObject *args) {
     (void)module;
     PyObject *log, *segments, *segment, *index, *rules, *epochs, *producers, *producer, *config, *file, *files;
-    PyObject *file_system, *largest_timestamp, *written_batch, *is_well_compressed;
+    PyObject *file_system, *largest_timestamp, *written_batch, *decompress;
     if (!PyArg_ParseTuple(args, "OOOOOOOOOOOOOOO", &log, &segments, &segment, &index, &rules, &epochs, &producers,
                           &producer, &config, &file, &files, &file_system, &largest_timestamp, &written_batch,
-                          &is_well_compressed))
+                          &decompress))
         return NULL;
     if (FIND_SLOTS(log, in_log) || FIND_SLOTS(segments, in_segments) || FIND_SLOTS(segment, in_segment) ||
         FIND_SLOTS(index, in_index) || FIND_SLOTS(rules, in_rules) || FIND_SLOTS(epochs, in_epochs) ||
@@ -302,7 +319,7 @@ static PyObject *use_log_classes(PyObject *module, PyObject *args) {
     types.file_system = Py_NewRef(file_system);
     types.largest_timestamp = (PyTypeObject *)Py_NewRef(largest_timestamp);
     types.written_batch = (PyTypeObject *)Py_NewRef(written_batch);
-    types.is_well_compressed = Py_NewRef(is_well_compressed);
+    types.decompress = Py_NewRef(decompress);
     Py_RETURN_NONE;
 }
 

@@ -115,8 +115,8 @@ static int note_end(PyObject *partition, int64_t end_offset) {
 }
 
 /* Returns 1 if the request is answered, 0 if Python has to handle it, -1 with an exception. */
-static int handle(PyObject *topics, PyObject *patterns, PyObject *ends, uint8_t *request, Py_ssize_t size,
-                  Responses *responses) {
+static int handle(PyObject *topics, PyObject *patterns, PyObject *ends, PyObject *budget, uint8_t *request,
+                  Py_ssize_t size, Responses *responses) {
     Py_ssize_t position, batch_size;
     PyObject *pattern = find_pattern(patterns, ends, request, size, &position);
     if (!pattern) return PyErr_Occurred() ? -1 : 0;
@@ -143,7 +143,8 @@ static int handle(PyObject *topics, PyObject *patterns, PyObject *ends, uint8_t 
     PyObject *log = SLOT(partition, in_partition.log);
     uint32_t count = batch_size >= 61 ? get32(batch + 57) : 0;
     int64_t first;
-    int result = append_batch(log, batch, batch_size, number_in(partition, in_partition.leader_epoch, -1), &first);
+    int result =
+        append_batch(log, batch, batch_size, number_in(partition, in_partition.leader_epoch, -1), budget, &first);
     if (result > 0 &&
         (note_end(partition, first + count) < 0 ||
          add_response(responses, request + 4, pattern, first, number_in(log, in_log.start_offset, 0)) < 0))
@@ -154,8 +155,9 @@ static int handle(PyObject *topics, PyObject *patterns, PyObject *ends, uint8_t 
 
 static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (count != 6) {
-        PyErr_SetString(PyExc_TypeError, "produce needs topics, patterns, their ends, data, position and end");
+    if (count != 7) {
+        PyErr_SetString(PyExc_TypeError,
+                        "produce needs topics, patterns, their ends, data, position, end and a budget");
         return NULL;
     }
     Py_buffer data;
@@ -174,7 +176,7 @@ static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t cou
         uint8_t *frame = (uint8_t *)data.buf + position;
         Py_ssize_t size = (Py_ssize_t)get32(frame);
         if (size > end - position - SIZE_BYTES || size <= PATTERN_START || frame[4] || frame[5]) break;
-        is_answered = handle(args[0], args[1], args[2], frame + SIZE_BYTES, size, &responses);
+        is_answered = handle(args[0], args[1], args[2], args[6], frame + SIZE_BYTES, size, &responses);
         if (is_answered <= 0) break;
         position += SIZE_BYTES + size;
         answered++;
@@ -188,7 +190,7 @@ static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t cou
     return result;
 }
 
-/* The classes of the objects above, in the order of `corral/kafka/server/native.py`. */
+/* The classes of the objects above, in the order of `corral/kafka/server/produce.py`. */
 static PyObject *use_partition_classes(PyObject *module, PyObject *args) {
     (void)module;
     PyObject *partition, *log, *producers;

@@ -13,7 +13,13 @@ typedef struct {
 /* Reads one uncompressed record with its headers. Returns false if it is not well-formed. */
 bool read_record(const uint8_t *p, const uint8_t *end, Record *record);
 
-/* Whether there are exactly `count` well-formed records. */
-bool are_records(const uint8_t *p, const uint8_t *end, int64_t count);
+/* See `Summary` in `corral/kafka/records/summary.py`. */
+typedef struct {
+    int64_t largest_timestamp, smallest_timestamp;
+    bool has_keys, is_sequential;
+} Summary;
+
+/* Returns false unless the data is exactly `count` well-formed records. */
+bool summarize(const uint8_t *p, const uint8_t *end, int64_t count, int64_t base_timestamp, Summary *summary);
 
 #endif

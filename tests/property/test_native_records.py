@@ -10,7 +10,7 @@ import pytest
 from tests.record_batches import batch, from_producer, marker
 from tests.unit import test_kafka_compaction as compacted
 
-from corral.kafka.log import compaction, partition_log, segments
+from corral.kafka.log import compaction, partition_log, time_search
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.key_offsets import KeyOffsets
@@ -18,6 +18,7 @@ from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data as messages
 from corral.kafka.records.batch import HEADER_BYTES, Record, build_batch, checksum
+from corral.kafka.records.budget import Budget
 from corral.kafka.records.compression import Codec, compress
 from corral.kafka.replication.partition import Partition
 from corral.kafka.server import produce, produce_codec
@@ -143,6 +144,7 @@ class Producer:
             authorizer=None,
             replicas=SimpleNamespace(topics=topics, find=lambda topic, index: topics.get(topic, {}).get(index)),
             clock=SimpleNamespace(wall_ms=lambda: 5000),
+            batch_work=SimpleNamespace(budget=Budget()),
             request_times=RequestMetrics(),
         )
         self.connection: Any = SimpleNamespace(patterns={}, pattern_ends=[])
@@ -273,7 +275,7 @@ def test_compaction_and_search_find_the_same(tmp_path: Path, monkeypatch: pytest
         return found
 
     compiled = run(tmp_path / "compiled")
-    monkeypatch.setattr(segments, "_find_since", None)
+    monkeypatch.setattr(time_search, "_find_since", None)
     monkeypatch.setattr(compaction, "make_key_offsets", KeyOffsets)
     in_python = run(tmp_path / "python")
     for index, (one, other) in enumerate(zip(compiled, in_python, strict=True)):

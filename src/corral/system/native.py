@@ -12,7 +12,7 @@ import sys
 from types import ModuleType
 from typing import Final
 
-INTERFACE: Final = 10
+INTERFACE: Final = 11
 """The same number stands in ``native/module.c``; see there."""
 
 

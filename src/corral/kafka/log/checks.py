@@ -1,22 +1,15 @@
 """What a leader checks in a batch from a producer, and what it changes in it.
 
-Apache's broker decompresses every batch and reads every record. The compiled module does that, too. In Python it would
-cost more than all the rest of an append (for 100-byte records about ten times as much). So without the module single
-records are read only where the answer depends on them:
+Every batch is decompressed and every record is parsed. The rules and their order are Kafka's, so a batch with several
+faults gets Kafka's error code. The stored header has the largest timestamp of the records, whatever the producer wrote
+there: retention, compaction and look-ups by time rely on it.
 
-- the checksum always covers all records, so that no damage of the way is stored;
-- of uncompressed records the lengths are followed, up to ``FOLLOWED_RECORDS`` of them, and the first record is
-  checked: a producer that encodes records wrongly does so from the first one on;
-- of compressed records only the mark of the codec is checked;
-- all records are read if the topic is compacted (each needs a key), or limits timestamps.
+Nothing here changes a log or the producer's bytes, so it can run in a thread.
 """
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Callable
-from itertools import islice
-from typing import Final
+from typing import Final, TypeAlias
 
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.errors import AppendError, RecordError
@@ -26,34 +19,43 @@ from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import (
     CODEC_MASK,
     CONTROL,
+    HAS_DELETE_HORIZON,
     HEADER,
     HEADER_BYTES,
     LENGTH_END,
     LOG_APPEND_TIME,
     MAGIC,
+    NO_TIMESTAMP,
     TRANSACTIONAL,
     BatchHeader,
     checksum,
     make_header,
-    read_records,
-    read_varint,
+    pack_batch,
     scan_records,
+    with_deltas,
 )
-from corral.kafka.records.compression import Codec, compress, decompress, looks_compressed
+from corral.kafka.records.budget import Budget
+from corral.kafka.records.compression import (
+    Codec,
+    check_lz4_frame,
+    compress,
+    compression_cost_ns,
+    decompress_view,
+)
+from corral.kafka.records.summary import summarize
 from corral.system.filesystem import Data
-from corral.system.native import NATIVE
 
-FOLLOWED_RECORDS: Final = 16
-"""How many records of a batch are checked. Each one takes about 0.3 µs. To check all records of a full batch would take
-half as long as the whole append."""
-_LEAST_RECORD_BYTES: Final = 7
+Admitted: TypeAlias = tuple[Data, BatchHeader]
+"""A batch as the topic stores it, and its header."""
+
 _MAX_RECORD_ERRORS: Final = 100
 """A client gets the errors of at most this many records: a response does not grow with a bad batch."""
+_RECORD_NS: Final = 4000
+"""Cost of a record that Python code looks at or rewrites."""
+_LARGEST_OFFSET: Final = 2**62
+"""A copied batch leaves room for all later offsets."""
 
-_LENGTH: Final = struct.Struct(">i")
-_CRC_AND_ATTRIBUTES: Final = struct.Struct(">Ih")
-_MAX_TIMESTAMP: Final = struct.Struct(">q")
-
+_LZ4: Final = int(Codec.LZ4)
 _CLIENT: Final = Origin.CLIENT
 """Python 3.11 takes long to find a member of an enum."""
 _CODECS: Final = {
@@ -65,16 +67,11 @@ _CODECS: Final = {
 }
 
 
-_are_records: Final[Callable[[Data, int, bool], bool] | None] = None if NATIVE is None else NATIVE.check_records
-"""Whether data consists of exactly that many records and, if wanted, all have keys; see ``native/records.c``."""
-
-
-def is_well_compressed(codec: int, body: Data, count: int) -> bool:
-    """For the compiled module: whether compressed data holds exactly ``count`` records."""
-    try:
-        return _are_records is not None and _are_records(decompress(codec, memoryview(body)), count, False)
-    except ProtocolError:
-        return False
+def decompress_records(codec: int, body: Data, budget: Budget) -> Data:
+    """The records of a new batch, which every consumer must be able to read. Raises ProtocolError, OverBudgetError."""
+    if codec == _LZ4:
+        check_lz4_frame(body, budget)
+    return decompress_view(codec, body, budget)
 
 
 class BatchRules:
@@ -116,132 +113,159 @@ class BatchRules:
         )
         """Whether batches are stored as they come, and no rule of the topic is for single records."""
 
-    def admit(self, batch: Data, origin: Origin, now_ms: int) -> tuple[Data, BatchHeader]:
-        """The batch as the topic stores it, and its header. Raises AppendError if it is refused."""
+    def admit(self, batch: Data, origin: Origin, now_ms: int, budget: Budget) -> Admitted:
+        """Check a batch, and make it what the topic stores. Raises AppendError if it is refused, OverBudgetError."""
         if self._copied_by and origin is _CLIENT:
             raise AppendError(
                 ErrorCode.POLICY_VIOLATION, f"The topic is a copy: only the client {self._copied_by} writes to it"
             )
-        size = len(batch)
-        if size < HEADER_BYTES:
-            raise AppendError(ErrorCode.CORRUPT_MESSAGE, f"{size} bytes are too few for a record batch")
-        header = make_header(HEADER.unpack_from(batch))
-        base_offset, length, _, magic, crc = header[:5]
-        if magic != MAGIC:
-            raise AppendError(ErrorCode.INVALID_RECORD, f"Record batches of version {magic} are not supported")
-        if base_offset and origin is _CLIENT:
-            raise AppendError(ErrorCode.INVALID_RECORD, f"The record batch begins at offset {base_offset} instead of 0")
-        if size > self._max_batch_bytes:
-            raise self._too_large(size)
-        if length + LENGTH_END != size or checksum(batch) != crc:
+        header = _read_header(batch)
+        if header.base_offset and origin is _CLIENT:
             raise AppendError(
-                ErrorCode.CORRUPT_MESSAGE, "The record batch does not have the length or checksum it claims"
+                ErrorCode.INVALID_RECORD, f"The record batch begins at offset {header.base_offset} instead of 0"
             )
+        self._check_batch_size(len(batch))
+        _check_checksum(batch, header, budget)
         if origin is _CLIENT:
-            self._check_records(batch, header, now_ms)
-        if (self.uses_append_time or self._codec is not None) and not header.is_control:
-            batch, header = self._rewrite(batch, header, now_ms)
-            size = len(batch)
-            if size > self._max_batch_bytes:
-                raise self._too_large(size)
+            _check_header(header)
+        if origin is _CLIENT or ((self.uses_append_time or self._codec is not None) and not header.is_control):
+            try:
+                batch, header = self._normalize(batch, header, origin, now_ms, budget)
+            except ProtocolError as error:
+                raise _invalid(str(error)) from None
+            self._check_batch_size(len(batch))
+        self._check_segment_size(len(batch))
+        return batch, header
+
+    def admit_copy(self, batch: Data, budget: Budget) -> Admitted:
+        """Check a batch that keeps the offsets of another cluster. Raises AppendError, OverBudgetError.
+
+        Compaction may have left gaps in it, or no record at all. Only a wrong largest timestamp is changed.
+        """
+        header = _read_header(batch)
+        _check_checksum(batch, header, budget)
+        if header.producer_id >= 0 or header.attributes & (TRANSACTIONAL | CONTROL):
+            # The ids of another cluster's producers may belong to others here.
+            raise _invalid("a batch of a copy belongs to no producer and no transaction")
+        count, first, last = header.record_count, header.base_offset, header.last_offset
+        if not (0 <= first <= last <= _LARGEST_OFFSET and count <= last - first + 1):
+            raise _invalid(f"the batch has {count} records and the offsets {first} to {last}")
+        self._check_segment_size(len(batch))
+        body = memoryview(batch)[HEADER_BYTES:]
+        try:
+            data = decompress_records(header.codec, body, budget) if body else body
+            largest = summarize(data, count, header.base_timestamp, budget)[0]
+        except ProtocolError as error:
+            raise _invalid(str(error)) from None
+        if largest == header.max_timestamp or header.has_log_append_time or not count:
+            return batch, header
+        return _repack(header._replace(max_timestamp=largest), body)
+
+    def _check_batch_size(self, size: int) -> None:
+        if size > self._max_batch_bytes:
+            raise AppendError(
+                ErrorCode.MESSAGE_TOO_LARGE,
+                f"The record batch has {size} bytes, the topic accepts at most {self._max_batch_bytes}",
+            )
+
+    def _check_segment_size(self, size: int) -> None:
         if size > self._segment_bytes:
             raise AppendError(
                 ErrorCode.RECORD_LIST_TOO_LARGE,
                 f"The record batch has {size} bytes, a segment of the topic at most {self._segment_bytes}",
             )
-        return batch, header
 
-    def admit_copy(self, batch: Data) -> BatchHeader:
-        """The header of a batch that is copied from another cluster as it is there. Raises AppendError."""
-        if len(batch) < HEADER_BYTES:
-            raise AppendError(ErrorCode.CORRUPT_MESSAGE, f"{len(batch)} bytes are too few for a record batch")
-        header = make_header(HEADER.unpack_from(batch))
-        if header.magic != MAGIC or header.size != len(batch) or checksum(batch) != header.crc:
-            raise AppendError(
-                ErrorCode.CORRUPT_MESSAGE, "The record batch does not have the length or checksum it claims"
-            )
-        if header.producer_id >= 0 or header.attributes & (TRANSACTIONAL | CONTROL):
-            # The ids of another cluster's producers may belong to others here.
-            raise _invalid("a batch of a copy belongs to no producer and no transaction")
-        if header.size > self._segment_bytes:
-            raise AppendError(
-                ErrorCode.RECORD_LIST_TOO_LARGE,
-                f"The record batch has {header.size} bytes, a segment of the topic at most {self._segment_bytes}",
-            )
-        return header
-
-    def _too_large(self, size: int) -> AppendError:
-        return AppendError(
-            ErrorCode.MESSAGE_TOO_LARGE,
-            f"The record batch has {size} bytes, the topic accepts at most {self._max_batch_bytes}",
-        )
-
-    def _check_records(self, batch: Data, header: BatchHeader, now_ms: int) -> None:
-        _, _, _, _, _, attributes, last_offset_delta, _, _, producer_id, _, base_sequence, count = header
-        if count != last_offset_delta + 1 or count <= 0:
-            raise _invalid(f"the batch has {count} records, but its offsets are for {last_offset_delta + 1}")
-        if attributes & CONTROL:
-            raise _invalid("clients are not allowed to write control records")
-        if producer_id >= 0 and base_sequence < 0:
-            raise _invalid(f"producer {producer_id} gave the batch no sequence number")
-        if attributes & LOG_APPEND_TIME and not self.uses_append_time:
-            raise AppendError(
-                ErrorCode.INVALID_TIMESTAMP,
-                "The batch claims timestamps of the broker, but the topic has those of producers",
-            )
+    def _normalize(self, batch: Data, header: BatchHeader, origin: Origin, now_ms: int, budget: Budget) -> Admitted:
+        """Check the records, and give the batch the offset deltas, codec and timestamps that the topic stores."""
+        count = header.record_count
+        # Only compaction sets a delete horizon. A producer's would remove tombstones before delete.retention.ms.
+        attributes = header.attributes & ~HAS_DELETE_HORIZON
         codec = attributes & CODEC_MASK
-        body = memoryview(batch)[HEADER_BYTES:]
-        try:
-            if codec and not looks_compressed(codec, body):
-                raise _invalid("the records are not compressed in the way that the batch claims")
-            if _are_records is not None:
-                if not _are_records(decompress(codec, body), count, False):
-                    raise _invalid("they are not as long as they claim, or not as many")
-            elif not codec:
-                _follow_records(body, count)
-            if self._is_compacted:
-                _check_keys(decompress(codec, body), count)
-            if self._limits_timestamps:
-                self._check_timestamps(batch, header, now_ms)
-        except ProtocolError as error:
-            raise _invalid(str(error)) from None
-
-    def _check_timestamps(self, batch: Data, header: BatchHeader, now_ms: int) -> None:
-        oldest = now_ms - self._oldest_ms
-        newest = now_ms + self._newest_ms
-        errors = [
-            RecordError(index, f"Timestamp {record.timestamp} is not between {oldest} and {newest}")
-            for index, record in enumerate(read_records(memoryview(batch), header))
-            if not oldest <= record.timestamp <= newest
-        ]
-        if errors:
-            raise AppendError(
-                ErrorCode.INVALID_TIMESTAMP,
-                "One or more records have been rejected: invalid timestamp",
-                errors[:_MAX_RECORD_ERRORS],
-            )
-
-    def _rewrite(self, batch: Data, header: BatchHeader, now_ms: int) -> tuple[Data, BatchHeader]:
-        """Give the batch the codec and the timestamps that the topic asks for."""
-        if not self.uses_append_time and self._codec == header.codec:
-            return batch, header
-        codec = self._codec
-        attributes = header.attributes
-        out = bytearray(batch)
-        if codec is not None and codec != header.codec:
-            try:
-                plain = decompress(header.codec, bytes(out[HEADER_BYTES:]))
-            except ProtocolError as error:
-                raise _invalid(str(error)) from None
-            out[HEADER_BYTES:] = compress(codec, plain, self._level)
-            _LENGTH.pack_into(out, 8, len(out) - LENGTH_END)
-            attributes = attributes & ~CODEC_MASK | codec
+        body: Data = memoryview(batch)[HEADER_BYTES:]
+        data = decompress_records(codec, body, budget)
+        largest, smallest, has_keys, is_sequential = summarize(data, count, header.base_timestamp, budget)
+        if origin is _CLIENT and (
+            (self._is_compacted and not has_keys)
+            or (self._limits_timestamps and smallest < now_ms - self._oldest_ms)
+            or (self._limits_timestamps and largest > now_ms + self._newest_ms)
+        ):
+            budget.spend(count * _RECORD_NS)
+            self._refuse_records(data, header, now_ms)
+        if not is_sequential:
+            budget.spend(count * _RECORD_NS)
+            data = _renumber(data, count)
+        target = codec if self._codec is None else self._codec
+        if target != codec or not is_sequential:
+            budget.spend(len(data) * compression_cost_ns(Codec(target), self._level))
+            body = compress(Codec(target), data, self._level) if target else data
+            # Before a large body is copied.
+            self._check_batch_size(HEADER_BYTES + len(body))
+            attributes = attributes & ~CODEC_MASK | target
         if self.uses_append_time:
             attributes |= LOG_APPEND_TIME
-            _MAX_TIMESTAMP.pack_into(out, 35, now_ms)
-        _CRC_AND_ATTRIBUTES.pack_into(out, 17, 0, attributes)
-        _CRC_AND_ATTRIBUTES.pack_into(out, 17, checksum(out), attributes)
-        return out, BatchHeader.at(out)
+            largest = now_ms
+        if is_sequential and attributes == header.attributes and largest == header.max_timestamp:
+            return batch, header
+        return _repack(header._replace(attributes=attributes, max_timestamp=largest), body)
+
+    def _refuse_records(self, data: Data, header: BatchHeader, now_ms: int) -> None:
+        """Raise AppendError with the records that lack a key or whose timestamp is out of range (KIP-467, KIP-937)."""
+        oldest, newest = now_ms - self._oldest_ms, now_ms + self._newest_ms
+        code, reason = ErrorCode.INVALID_RECORD, "they have no key"
+        errors: list[RecordError] = []
+        for index, record in enumerate(scan_records(data, header.record_count)):
+            timestamp = header.base_timestamp + record.timestamp_delta
+            if self._is_compacted and record.key is None:
+                message = "Compacted topics accept only records with a key"
+            elif self._limits_timestamps and timestamp != NO_TIMESTAMP and not oldest <= timestamp <= newest:
+                message = f"Timestamp {timestamp} is not between {oldest} and {newest}"
+                code, reason = ErrorCode.INVALID_TIMESTAMP, "invalid timestamp"
+            else:
+                continue
+            if len(errors) < _MAX_RECORD_ERRORS:
+                errors.append(RecordError(index, message))
+        raise AppendError(code, f"One or more records have been rejected: {reason}", errors)
+
+
+def _read_header(batch: Data) -> BatchHeader:
+    if len(batch) < HEADER_BYTES:
+        raise AppendError(ErrorCode.CORRUPT_MESSAGE, f"{len(batch)} bytes are too few for a record batch")
+    header = make_header(HEADER.unpack_from(batch))
+    if header.magic != MAGIC:
+        raise AppendError(ErrorCode.INVALID_RECORD, f"Record batches of version {header.magic} are not supported")
+    return header
+
+
+def _check_checksum(batch: Data, header: BatchHeader, budget: Budget) -> None:
+    budget.spend(len(batch))
+    if header.length + LENGTH_END != len(batch) or checksum(batch) != header.crc:
+        raise AppendError(ErrorCode.CORRUPT_MESSAGE, "The record batch does not have the length or checksum it claims")
+
+
+def _check_header(header: BatchHeader) -> None:
+    """What a client must not write into a header."""
+    _, _, _, _, _, attributes, last_offset_delta, _, _, producer_id, _, base_sequence, count = header
+    if count != last_offset_delta + 1 or count <= 0:
+        raise _invalid(f"the batch has {count} records, but its offsets are for {last_offset_delta + 1}")
+    if attributes & CONTROL:
+        raise _invalid("clients are not allowed to write control records")
+    if producer_id >= 0 and base_sequence < 0:
+        raise _invalid(f"producer {producer_id} gave the batch no sequence number")
+    if attributes & LOG_APPEND_TIME:
+        raise AppendError(ErrorCode.INVALID_TIMESTAMP, "A producer must not set the timestamp type to LogAppendTime")
+
+
+def _renumber(data: Data, count: int) -> Data:
+    """The records with the offset deltas 0, 1, 2 and so on. Others would repeat offsets, or take the next batch's."""
+    out = bytearray()
+    for index, record in enumerate(scan_records(data, count)):
+        out += with_deltas(data, record, record.timestamp_delta, index)
+    return out
+
+
+def _repack(header: BatchHeader, body: Data) -> Admitted:
+    batch = pack_batch(header, body)
+    return batch, make_header(HEADER.unpack_from(batch))
 
 
 def next_batch(view: memoryview, position: int, start_offset: int, end_offset: int) -> BatchHeader | None:
@@ -264,68 +288,6 @@ def next_batch(view: memoryview, position: int, start_offset: int, end_offset: i
     if checksum(view[position : position + size]) != header.crc:
         raise AppendError(ErrorCode.CORRUPT_MESSAGE, f"The batch at offset {first} is damaged")
     return header
-
-
-def _follow_records(body: memoryview, count: int) -> None:
-    """Check the first record, and go on by the lengths of the next: they have to fill the batch exactly."""
-    size = len(body)
-    if count * _LEAST_RECORD_BYTES > size:
-        raise ProtocolError(f"{count} records do not fit into {size} bytes")
-    try:
-        position = _check_record(body)
-        for _ in range(1, count if count < FOLLOWED_RECORDS else FOLLOWED_RECORDS):
-            # One or two bytes hold the length of nearly every record.
-            length = body[position]
-            if length < 0x80:
-                position += 1 + (length >> 1)
-                continue
-            second = body[position + 1]
-            if second < 0x80:
-                position += 2 + ((length & 0x7F | second << 7) >> 1)
-                continue
-            length, position = read_varint(body, position)
-            position += length if length >= 0 else size
-    except IndexError:
-        position = size + 1
-    if position > size or (position != size and count <= FOLLOWED_RECORDS):
-        raise ProtocolError("the lengths of the records do not add up to that of the batch")
-
-
-def _check_record(body: memoryview) -> int:
-    """Follow the fields of the first record up to its headers. Returns the end of the record.
-
-    Raises ProtocolError, or IndexError if the batch ends before.
-    """
-    length, position = read_varint(body, 0)
-    end = position + length
-    position += 1  # attributes, unused
-    for _ in range(2):  # timestamp and offset
-        position = position + 1 if body[position] < 0x80 else read_varint(body, position)[1]
-    for _ in range(2):  # key and value
-        size = body[position]
-        if size < 0x80:
-            position += 1
-            if not size & 1:
-                position += size >> 1
-        else:
-            size, position = read_varint(body, position)
-            if size > 0:
-                position += size
-    if position >= end:
-        raise ProtocolError("a record does not have the length that it claims")
-    return end
-
-
-def _check_keys(data: bytes, count: int) -> None:
-    if _are_records is not None and _are_records(data, count, True):
-        return
-    without = (index for index, each in enumerate(scan_records(data, count)) if each.key is None)
-    errors = [
-        RecordError(index, "Compacted topics accept only records with a key")
-        for index in islice(without, _MAX_RECORD_ERRORS)
-    ]
-    if errors:
-        raise AppendError(ErrorCode.INVALID_RECORD, "One or more records have been rejected: they have no key", errors)
 
 
 def _invalid(reason: str) -> AppendError:

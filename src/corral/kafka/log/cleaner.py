@@ -11,6 +11,7 @@ from weakref import WeakSet
 
 from corral.kafka.log.compaction import Compaction, CompactionCancelledError, LastWritten, Source
 from corral.kafka.log.config import LONG_MAX
+from corral.kafka.log.retention import newest_ms
 from corral.kafka.log.schedule import Steps
 from corral.kafka.log.segment import Segment
 from corral.kafka.protocol.primitives import ProtocolError
@@ -47,6 +48,7 @@ def find_candidate(partition_log: PartitionLog, now_ms: int) -> Candidate | None
     is not synced: a power failure could take the last record of a key whose earlier ones are gone.
     """
     config = partition_log.config
+    partition_log.check_timestamps()
     limit = min(partition_log.last_stable_offset, partition_log.synced.recovery_point)
     first_dirty = max(partition_log.compacted_end, partition_log.first_stored_offset)
     segments: list[Segment] = []
@@ -54,9 +56,7 @@ def find_candidate(partition_log: PartitionLog, now_ms: int) -> Candidate | None
     oldest_ms: int | None = None
     end_offset = 0
     for segment, following in itertools.pairwise(partition_log.segments):
-        if following.base_offset > limit or (
-            config.min_compaction_lag_ms and segment.largest_timestamp.timestamp > now_ms - config.min_compaction_lag_ms
-        ):
+        if following.base_offset > limit or _is_too_young(segment, config.min_compaction_lag_ms, now_ms):
             break
         segments.append(segment)
         end_offset = following.base_offset
@@ -74,6 +74,13 @@ def find_candidate(partition_log: PartitionLog, now_ms: int) -> Candidate | None
     if ratio <= config.min_cleanable_dirty_ratio and not is_late:
         return None
     return Candidate(partition_log, segments, end_offset, first_dirty, ratio)
+
+
+def _is_too_young(segment: Segment, lag_ms: int, now_ms: int) -> bool:
+    if not lag_ms:
+        return False
+    timestamp = newest_ms(segment)
+    return timestamp is None or timestamp > now_ms - lag_ms
 
 
 class Cleaning:
@@ -170,6 +177,15 @@ class Cleaning:
             return
         group = self._groups.pop(0)
         self._bytes_after += self._cleaned.size
+        if self._cleaned.size != (size := sum(source.size for source in group)):
+            log.info(
+                "%s: cleanup.policy=compact has removed outdated records at offsets %d to %d: %d bytes became %d",
+                self._log.directory,
+                group[0].segment.base_offset,
+                group[-1].end_offset - 1,
+                size,
+                self._cleaned.size,
+            )
         try:
             self._log.replace_segments([source.segment for source in group], self._cleaned)
         except (StorageError, OSError):
@@ -245,6 +261,8 @@ class Cleaner:
                 failure.append(as_storage_error(error, opened.directory))
             except ProtocolError as error:
                 failure.append(StorageError(str(error), opened.directory))
+            except MemoryError:
+                failure.append(StorageError("there is not enough memory for compaction", opened.directory))
 
         def finish() -> None:
             # Errors do not count if the partition was deleted meanwhile.

@@ -37,19 +37,18 @@ from corral.kafka.log.transaction_index import AbortedTransaction
 from corral.kafka.records.batch import (
     CODEC_MASK,
     HAS_DELETE_HORIZON,
-    HEADER,
     HEADER_BYTES,
-    LENGTH_END,
     BatchHeader,
     RawRecord,
     checksum,
-    read_varint,
+    pack_batch,
     scan_records,
-    write_varint,
+    with_deltas,
 )
-from corral.kafka.records.compression import Codec, compress, decompress
-from corral.system.errors import StorageError
-from corral.system.filesystem import FileSystem, remove_if_present
+from corral.kafka.records.budget import Budget
+from corral.kafka.records.compression import Codec, compress, decompress_view
+from corral.system.errors import DiskError, StorageError
+from corral.system.filesystem import Data, FileSystem, remove_if_present
 
 _ENTRY_BYTES: Final = 200
 """Memory that one key takes in the map."""
@@ -58,11 +57,10 @@ _TURN_S: Final = 0.000_2
 _FILLED: Final = 0.9
 _LONGEST_SPAN: Final = 2**31
 """Offsets in an index are relative to the first segment of a group and have 31 bits."""
-_CRC_POSITION: Final = 17
 
 
 class CompactionCancelledError(Exception):
-    """The broker stops. What was written goes at the next start."""
+    """The broker stops, or a segment is gone. What was written goes at the next start."""
 
 
 class LastWritten(NamedTuple):
@@ -108,12 +106,12 @@ class Transactions:
 
 
 class Source(NamedTuple):
-    """A segment that is compacted, with its file open: it may be deleted meanwhile."""
+    """A segment that is compacted. Its file is open only while it is read, because there may be thousands."""
 
     segment: Segment
     end_offset: int
     """Where the next segment begins."""
-    file: OpenFile
+    path: Path
     size: int
 
 
@@ -138,8 +136,7 @@ class Compaction:
         self._directory = directory
         ends = [*(each.base_offset for each in segments[1:]), end_offset]
         self._sources = [
-            Source(segment, end, OpenFile(filesystem, segment.path(LOG)), segment.size)
-            for segment, end in zip(segments, ends, strict=True)
+            Source(segment, end, segment.path(LOG), segment.size) for segment, end in zip(segments, ends, strict=True)
         ]
         self._first_dirty = first_dirty
         self._config = config
@@ -157,13 +154,20 @@ class Compaction:
 
     def _batches(self, source: Source) -> Iterator[tuple[BatchHeader, bytes]]:
         until = time.monotonic() + _TURN_S
-        for position, header in read_headers(source.file, 0, source.size):
+        try:
+            file = OpenFile(self._filesystem, source.path)
+        except DiskError:
+            if source.path.exists():
+                raise
+            # Retention has deleted the segment, or the log has moved.
+            raise CompactionCancelledError from None
+        for position, header in read_headers(file, 0, source.size):
             if self._is_cancelled:
                 raise CompactionCancelledError
-            batch = source.file.read(position, header.size)
+            batch = file.read(position, header.size)
             if checksum(batch) != header.crc:
                 # What is written again would get a valid checksum.
-                raise StorageError("the record batch is damaged", source.file.path, position)
+                raise StorageError("the record batch is damaged", file.path, position)
             yield header, batch
             if time.monotonic() > until:
                 # Lets the event loop go on, which waits for the interpreter otherwise up to 5 ms.
@@ -245,7 +249,7 @@ class Compaction:
             out.close()
         return out.segment
 
-    def _keep(self, header: BatchHeader, batch: bytes, out: _Output) -> bytes | None:
+    def _keep(self, header: BatchHeader, batch: bytes, out: _Output) -> Data | None:
         """What stays of a batch: all of it, a part, only its header, or None."""
         horizon = header.base_timestamp if header.attributes & HAS_DELETE_HORIZON else None
         is_due = horizon is not None and horizon <= self._now_ms
@@ -270,14 +274,17 @@ class Compaction:
             if not count:
                 return _without_records(header) if may_be_empty else None
             if horizon is not None or not has_tombstone:
-                return batch if count == header.record_count else _with_records(header, count, newest, body)
+                is_whole = count == header.record_count
+                return (
+                    _with_timestamp(header, batch, newest) if is_whole else _with_records(header, count, newest, body)
+                )
         records = list(scan_records(data, header.record_count))
         kept = [each for each in records if self._is_kept(header.base_offset, each, is_due=is_due)]
         if not kept:
             return _without_records(header) if may_be_empty else None
         has_tombstone = not all(each.has_value for each in kept)
         if len(kept) == len(records) and (horizon is not None or not has_tombstone):
-            return batch
+            return _with_timestamp(header, batch, max(each.timestamp_delta for each in kept))
         return self._rebuild(header, batch, kept, sets_horizon=has_tombstone and horizon is None)
 
     def _is_kept(self, base_offset: int, record: RawRecord, *, is_due: bool) -> bool:
@@ -298,13 +305,13 @@ class Compaction:
 
     def _rebuild(
         self, header: BatchHeader, batch: bytes, kept: Sequence[RawRecord], *, sets_horizon: bool = True
-    ) -> bytes:
+    ) -> Data:
         data = _uncompressed(header, batch)
         newest = max(each.timestamp_delta for each in kept)
         if sets_horizon:
             base_timestamp = self._now_ms + self._config.delete_retention_ms
             moved = header.base_timestamp - base_timestamp
-            body = b"".join(_with_timestamp(data, each, each.timestamp_delta + moved) for each in kept)
+            body = b"".join(with_deltas(data, each, each.timestamp_delta + moved, each.offset_delta) for each in kept)
             attributes = header.attributes | HAS_DELETE_HORIZON
             header = header._replace(attributes=attributes, base_timestamp=base_timestamp)
             newest += moved
@@ -325,7 +332,7 @@ class _Output:
             remove_if_present(directory / (file_name(first.base_offset, ending) + CLEANED), filesystem)
         self.segment = Segment.create(directory, first.base_offset, filesystem, OpenFiles(), first.created_ms, CLEANED)
 
-    def append(self, batch: bytes) -> None:
+    def append(self, batch: Data) -> None:
         header = BatchHeader.at(batch)
         self.segment.append(batch, header.last_offset, header.max_timestamp, self._index_interval)
 
@@ -345,41 +352,29 @@ class _Output:
                 self._filesystem.close(descriptor)
 
 
-def _uncompressed(header: BatchHeader, batch: bytes) -> bytes:
-    return decompress(header.codec, batch[HEADER_BYTES:])
+def _uncompressed(header: BatchHeader, batch: bytes) -> Data:
+    return decompress_view(header.codec, memoryview(batch)[HEADER_BYTES:], Budget())
 
 
 def _records(header: BatchHeader, batch: bytes) -> Iterator[RawRecord]:
     return scan_records(_uncompressed(header, batch), header.record_count)
 
 
-def _with_timestamp(data: bytes, record: RawRecord, timestamp_delta: int) -> bytes:
-    """A record with another timestamp delta."""
-    _, position = read_varint(data, record.start)
-    _, after = read_varint(data, position + 1)
-    one = bytearray(b"\0")
-    write_varint(one, timestamp_delta)
-    one += data[after : record.end]
-    out = bytearray()
-    write_varint(out, len(one))
-    return bytes(out + one)
+def _with_timestamp(header: BatchHeader, batch: bytes, newest: int) -> Data:
+    """A batch that keeps all its records. A wrong largest timestamp is corrected, so the new time index is right."""
+    if header.has_log_append_time or header.max_timestamp == header.base_timestamp + newest:
+        return batch
+    return pack_batch(header._replace(max_timestamp=header.base_timestamp + newest), batch[HEADER_BYTES:])
 
 
-def _with_records(header: BatchHeader, count: int, newest: int, body: bytes) -> bytes:
+def _with_records(header: BatchHeader, count: int, newest: int, body: Data) -> Data:
     """A batch with other records. ``newest`` is their largest timestamp, relative to the header's."""
     if not header.has_log_append_time:
         header = header._replace(max_timestamp=header.base_timestamp + newest)
-    return _pack(header._replace(record_count=count), compress(Codec(header.codec), body))
+    return pack_batch(header._replace(record_count=count), compress(Codec(header.codec), body))
 
 
-def _without_records(header: BatchHeader) -> bytes:
+def _without_records(header: BatchHeader) -> Data:
     """Only the header, which has the last sequence number and the epoch of a producer."""
     attributes = header.attributes & ~(CODEC_MASK | HAS_DELETE_HORIZON)
-    return _pack(header._replace(attributes=attributes, base_timestamp=header.max_timestamp, record_count=0), b"")
-
-
-def _pack(header: BatchHeader, body: bytes) -> bytes:
-    out = bytearray(HEADER.pack(*header._replace(length=HEADER_BYTES - LENGTH_END + len(body), crc=0)))
-    out += body
-    out[_CRC_POSITION : _CRC_POSITION + 4] = checksum(out).to_bytes(4)
-    return bytes(out)
+    return pack_batch(header._replace(attributes=attributes, base_timestamp=header.max_timestamp, record_count=0), b"")

@@ -6,6 +6,7 @@ import hashlib
 import os
 from typing import Final, TypeAlias
 
+from corral.system.filesystem import Data
 from corral.system.native import NATIVE
 
 _DIGEST_BYTES: Final = 16
@@ -35,11 +36,11 @@ class KeyOffsets:
         """Whether a later offset of the key is known."""
         return offset < self._offsets.get(_digest(key), offset)
 
-    def note(self, data: bytes, count: int, base_offset: int) -> bool:
+    def note(self, data: Data, count: int, base_offset: int) -> bool:
         """Remember the keys of ``count`` uncompressed records at once. False if :meth:`set` has to do it."""
         return False
 
-    def keep(self, data: bytes, count: int, base_offset: int, end_offset: int, drops_tombstones: bool) -> Kept | None:
+    def keep(self, data: Data, count: int, base_offset: int, end_offset: int, drops_tombstones: bool) -> Kept | None:
         """What stays of ``count`` uncompressed records; None if :meth:`is_older` has to tell for each one.
 
         Records from ``end_offset`` on stay in any case.

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-from corral.system.errors import StorageError
+from corral.system.errors import DiskError, StorageError
 from corral.system.filesystem import REAL, FileSystem, replace_file
 
 FILE: Final = "leader-epoch-checkpoint"
@@ -65,7 +65,9 @@ class LeaderEpochs:
             lines = path.read_text("ascii").splitlines()
         except FileNotFoundError:
             return cls(directory, filesystem)
-        except (OSError, UnicodeDecodeError) as error:
+        except OSError as error:
+            raise DiskError("read the leader epochs", error, path) from error
+        except UnicodeDecodeError as error:
             raise StorageError(f"cannot read the leader epochs: {error}", path) from error
         try:
             version, count, *rest = lines

@@ -15,7 +15,7 @@ from typing import Final
 
 import google_crc32c
 
-from corral.kafka.log import unfinished
+from corral.kafka.log import checked_times, unfinished
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.files import (
@@ -82,7 +82,7 @@ def load(
     It may run in a thread. ``progress`` is called with numbers of bytes that were checked. Raises StorageError.
     """
     # Other threads use the open files of the context.
-    files = OpenFiles()
+    files = OpenFiles(4)
     loading = _Loading(directory, context.filesystem, files, config, now_ms, progress or _ignore)
     try:
         loaded = loading.run(last_stop)
@@ -133,6 +133,8 @@ class _Loading:
                 self._build_indexes(segment)
         try:
             end = self._find_end(segments[-1])
+        except DiskError:
+            raise
         except StorageError as error:
             log.warning("%s, although the broker stopped cleanly", error)
             self._check(segments[-1])
@@ -149,6 +151,7 @@ class _Loading:
         checked = [each for each in segments if each in unchecked]
         snapshots = [int(name[:20]) for name in sizes if name.endswith(PRODUCER_SNAPSHOT)]
         producers = load_producers(self._directory, segments, snapshots, end, self._filesystem, checked)
+        checked_times.restore(self._directory, segments, end, self._filesystem)
         return LoadedLog(segments, epochs, producers, start, end)
 
     # Segments
@@ -203,6 +206,9 @@ class _Loading:
                 segment.index(position, header.size, header.last_offset, header.max_timestamp, self._index_interval)
                 next_offset = header.last_offset + 1
                 self._progress(header.size)
+        except DiskError:
+            # It says nothing about the records.
+            raise
         except StorageError as error:
             position = error.offset or 0
             reason = "it is not complete"
@@ -257,6 +263,8 @@ class _Loading:
             return None
         try:
             following = next(segment.headers(after))[1]
+        except DiskError:
+            raise
         except StorageError:
             return None
         return after if self._checksum(segment, after, following) == following.crc else None
@@ -307,6 +315,8 @@ class _Loading:
             return LeaderEpochs.none(self._directory, self._filesystem), False
         try:
             return LeaderEpochs.load(self._directory, self._filesystem), True
+        except DiskError:
+            raise
         except StorageError as error:
             log.warning("%s; finding the leader epochs in the log", error)
             return LeaderEpochs.none(self._directory, self._filesystem), False

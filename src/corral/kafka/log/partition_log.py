@@ -8,12 +8,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from corral.kafka.log import producer_snapshot, transaction_index
-from corral.kafka.log.checks import BatchRules, is_well_compressed, next_batch
+from corral.kafka.log import checked_times, producer_snapshot, transaction_index
+from corral.kafka.log.checks import Admitted, BatchRules, decompress_records, next_batch
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
 from corral.kafka.log.files import (
+    LOG,
     PRODUCER_SNAPSHOT,
     TRANSACTION_INDEX,
     OpenFile,
@@ -28,11 +29,14 @@ from corral.kafka.log.producer_replay import find_snapshots, find_written, from_
 from corral.kafka.log.producers import Marker, Producer, Producers, WrittenBatch, read_marker
 from corral.kafka.log.results import NOTHING, Appended, Origin, Slice, TimestampAndOffset
 from corral.kafka.log.rolling import draw_roll_age, is_roll_due
-from corral.kafka.log.segment import LargestTimestamp, Segment
+from corral.kafka.log.segment import UNCHECKED, CheckedTimes, LargestTimestamp, Segment
 from corral.kafka.log.segments import Segments
+from corral.kafka.log.time_search import TimeSearch
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import BatchHeader
+from corral.kafka.records.batch import LOG_APPEND_TIME, BatchHeader
+from corral.kafka.records.budget import Budget, OverBudgetError
+from corral.kafka.records.summary import PARSE_NS, has_right_timestamp
 from corral.system.errors import DiskError, StorageError
 from corral.system.filesystem import Data, FileSystem, replace_file
 from corral.system.native import NATIVE
@@ -71,7 +75,9 @@ class PartitionLog:
         "copied_end",
         "directory",
         "end_offset",
+        "future_segment",
         "high_watermark",
+        "is_released",
         "leader_epochs",
         "rolled_bytes",
         "start_offset",
@@ -98,8 +104,12 @@ class PartitionLog:
         """Records below are in the store of old segments, too, so the settings for local files apply to them."""
         self.compacted_end = 0
         """Records below have been compacted."""
+        self.future_segment = -1
+        """The base offset of the last segment for which retention has warned of a timestamp in the future."""
         self.was_missing = False
         """Whether the partition is not new, but its files were not on this broker: perhaps their disk was replaced."""
+        self.is_released = False
+        """Whether the log was closed or deleted. Work in the background must not open its files again."""
         self.written_batches = 0
         """Number of batches that were appended as the leader since the log was opened."""
         self.rolled_bytes = 0
@@ -162,6 +172,11 @@ class PartitionLog:
         self._rules = BatchRules(config)
         self.waits_for_disk = config.flush_messages < LONG_MAX
         self._roll_age_ms = draw_roll_age(self._config, self._context.random)
+
+    @property
+    def rules(self) -> BatchRules:
+        """What the topic demands of a batch."""
+        return self._rules
 
     @property
     def filesystem(self) -> FileSystem:
@@ -230,19 +245,27 @@ class PartitionLog:
         now_ms: int,
         origin: Origin = _CLIENT,
         transaction_version: int = 0,
+        budget: Budget | None = None,
     ) -> Appended:
-        """Check one batch, give it its offsets and write it. Raises AppendError if it is refused.
+        """Check one batch, give it its offsets and write it. Raises AppendError if it is refused, OverBudgetError.
 
         The head of the batch is changed in place if its memory can be written to. ``transaction_version`` is 2 for
         clients of the second transaction protocol. The batch may be acknowledged as soon as :attr:`acknowledged_end` is
         above it.
         """
+        budget = budget or Budget()
         if _append is not None and origin is _CLIENT:
-            first = _append(self, batch, leader_epoch)
+            first = _append(self, batch, leader_epoch, budget)
             if first is not None:
                 return Appended(first, self.end_offset - 1, -1, False)
-        rules = self._rules
-        batch, header = rules.admit(batch, origin, now_ms)
+        admitted = self._rules.admit(batch, origin, now_ms, budget)
+        return self.append_admitted(admitted, leader_epoch, now_ms, origin, transaction_version)
+
+    def append_admitted(
+        self, admitted: Admitted, leader_epoch: int, now_ms: int, origin: Origin, transaction_version: int
+    ) -> Appended:
+        """The second half of :meth:`append`, for a batch that :attr:`rules` have admitted. Raises AppendError."""
+        batch, header = admitted
         marker = None
         if header.producer_id >= 0:
             if header.is_control:
@@ -252,13 +275,13 @@ class PartitionLog:
             elif origin is _CLIENT:
                 earlier = self._find_earlier(header, must_begin=transaction_version >= 2)
                 if earlier is not None:
-                    append_time = earlier.timestamp if rules.uses_append_time else -1
+                    append_time = earlier.timestamp if header.has_log_append_time else -1
                     return Appended(earlier.first_offset, earlier.last_offset, append_time, True)
 
         first = self.end_offset
         last = first + header.last_offset_delta
         self._store(batch, header, first, last, marker, leader_epoch, now_ms)
-        return Appended(first, last, now_ms if rules.uses_append_time else -1, False)
+        return Appended(first, last, header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1, False)
 
     def append_copy(self, batch: Data, *, leader_epoch: int, now_ms: int) -> Appended:
         """Write a batch of a copied topic at the offset that it has in the other cluster. Raises AppendError.
@@ -266,7 +289,11 @@ class PartitionLog:
         An empty log begins there. A batch that the log has already is not written again, so the copier can repeat
         whatever was not answered.
         """
-        header = self._rules.admit_copy(batch)
+        return self.append_admitted_copy(self._rules.admit_copy(batch, Budget()), leader_epoch, now_ms)
+
+    def append_admitted_copy(self, admitted: Admitted, leader_epoch: int, now_ms: int) -> Appended:
+        """The second half of :meth:`append_copy`, for a batch that :attr:`rules` have admitted. Raises AppendError."""
+        batch, header = admitted
         first, last = header.base_offset, header.last_offset
         if last < self.end_offset:
             return Appended(first, last, -1, True)
@@ -366,7 +393,10 @@ class PartitionLog:
                     self._segments.active.write_noted(view[begun:position])
                     begun = position
                     self._roll(first, now_ms)
-                self._segments.active.note(size, last, header.max_timestamp, self._config.index_interval_bytes)
+                active = self._segments.active
+                if active.checked_times is None and not has_right_timestamp(view[position : position + size], header):
+                    active.distrust_headers()
+                active.note(size, last, header.max_timestamp, self._config.index_interval_bytes)
                 position += size
                 self._note(header, first, last, marker)
         finally:
@@ -411,6 +441,7 @@ class PartitionLog:
         if old.size:
             old.seal()
             self._take_producer_snapshot()
+            self._save_checked_times()
         else:
             # The first batch that a follower gets may lie after the start of the empty segment.
             self._segments.remove([old], 0)
@@ -486,35 +517,98 @@ class PartitionLog:
             raise self._disk_failed(error) from error
 
     def offset_for_time(self, timestamp: int, upper_offset: int) -> TimestampAndOffset | None:
-        """The first record below ``upper_offset`` that is not older than a time (ms since the epoch)."""
+        """The first record below ``upper_offset`` that is not older than a time (ms since the epoch).
+
+        It takes as long as it needs. :meth:`next_time_search` gives the same work in steps.
+        """
+        offset = 0
+        while (search := self.next_time_search(timestamp, offset, upper_offset)) is not None:
+            try:
+                found = search.run(Budget())
+            except (StorageError, OSError) as error:
+                raise self._disk_failed(error) from error
+            if found is not None:
+                return found
+            offset = search.next_offset
+        return None
+
+    def next_time_search(self, timestamp: int, offset: int, upper_offset: int) -> TimeSearch | None:
+        """The next step of a look-up by time, from an offset on; None if there is none. Raises StorageError."""
         try:
-            return self._segments.offset_for_time(timestamp, self.start_offset, upper_offset)
+            return self._segments.next_time_search(timestamp, max(offset, self.start_offset), upper_offset)
         except (StorageError, OSError) as error:
             raise self._disk_failed(error) from error
 
+    @property
+    def largest_timestamp(self) -> int:
+        """The largest timestamp of the records, as far as they are checked; -1 if there is none."""
+        return max(
+            segment.largest_timestamp.timestamp if segment.checked_times is None else segment.checked_times.largest
+            for segment in self._segments
+        )
+
     def offset_of_largest_timestamp(self, upper_offset: int) -> TimestampAndOffset | None:
         """The first record that has the largest timestamp of the log. None if the log is empty."""
-        largest = max(segment.largest_timestamp.timestamp for segment in self._segments)
+        self.check_timestamps()
+        largest = self.largest_timestamp
         return self.offset_for_time(largest, upper_offset) if largest >= 0 else None
+
+    # Timestamps that headers may have wrong
+
+    def next_unchecked_segment(self) -> Segment | None:
+        """The oldest segment with records whose timestamps are not known."""
+        for segment in self._segments:
+            if segment.checked_times is not None and segment.checked_times.size < segment.size:
+                return segment
+        return None
+
+    def check_timestamps(self, done: Callable[[], None] | None = None) -> None:
+        """Have the unchecked records read, in a thread if the broker has one for that. Then call ``done``.
+
+        Raises StorageError, OSError.
+        """
+        while (segment := self.next_unchecked_segment()) is not None:
+            if self._context.check_timestamps is not None:
+                self._context.check_timestamps(self, done)
+                return
+            checked = checked_times.check_next(segment.file(), segment.checked_times or UNCHECKED, segment.size)
+            self.note_checked_times(segment, checked)
+        if done is not None:
+            done()
+
+    def note_checked_times(self, segment: Segment, checked: CheckedTimes) -> None:
+        """More records of a segment were read. Raises StorageError."""
+        was_right = not (segment.checked_times or UNCHECKED).has_wrong_header
+        segment.note_checked_times(checked)
+        if was_right and checked.has_wrong_header:
+            log.info(
+                "%s has batch headers with a wrong largest timestamp; its records decide its age", segment.path(LOG)
+            )
+        if checked.size == segment.size:
+            self._save_checked_times()
+
+    def _save_checked_times(self) -> None:
+        checked_times.save(self.directory, self._segments, self.end_offset, self._context.filesystem)
 
     # Removing
 
-    def delete_before(self, offset: int) -> None:
-        """Let the log begin at an offset. The files go with the next retention run.
+    def delete_before(self, offset: int, reason: str = "a DeleteRecords request") -> None:
+        """Let the log begin at an offset. The files go with the next retention run. ``reason`` is for the log line.
 
         Raises OffsetOutOfRangeError above the high watermark: records that may still be lost cannot be deleted.
         """
         if offset > self.high_watermark:
             raise OffsetOutOfRangeError(offset, self.start_offset, self.high_watermark)
         if offset > self.start_offset:
+            log.info("%s: deleting offsets %d to %d: %s", self.directory, self.start_offset, offset - 1, reason)
             self.start_offset = offset
             try:
                 self.leader_epochs.delete_before(offset)
             except StorageError as error:
                 raise self._disk_failed(error) from error
 
-    def truncate_to(self, offset: int) -> None:
-        """Remove everything from an offset on, because the leader has something else there. Raises StorageError.
+    def truncate_to(self, offset: int, reason: str = "the leader's log differs from here on") -> None:
+        """Remove everything from an offset on. ``reason`` is for the log line. Raises StorageError.
 
         A batch with records on both sides goes as a whole, and the log ends where it began.
         """
@@ -523,15 +617,25 @@ class PartitionLog:
                 # An epoch without records may have begun here, and the leader does not know it.
                 self.leader_epochs.truncate_to(self.end_offset)
             elif offset < max(self.start_offset, self._segments.first_offset):
-                self._restart_at(offset)
+                self._restart_at(offset, reason)
             else:
-                self._truncate_to(offset)
+                self._truncate_to(offset, reason)
         except (StorageError, OSError) as error:
             raise self._disk_failed(error, "truncate the log") from error
 
-    def _truncate_to(self, offset: int) -> None:
+    def _truncate_to(self, offset: int, reason: str) -> None:
         end = self._segments.cut(offset, self._config.file_delete_delay_ms)
-        log.info("%s: truncated from %d to %d", self.directory, self.end_offset, end)
+        # Consumers may have read records below the high watermark.
+        level = logging.WARNING if end < self.high_watermark else logging.INFO
+        log.log(
+            level,
+            "%s: truncated from %d to %d (high watermark %d): %s",
+            self.directory,
+            self.end_offset,
+            end,
+            self.high_watermark,
+            reason,
+        )
         self.start_offset = min(self.start_offset, end)
         self._end_at(end)
         # Reads the headers of at most one segment, because each begins with a snapshot.
@@ -540,22 +644,32 @@ class PartitionLog:
         )
         self._producers.replicated_to(self.high_watermark)
 
-    def restart_at(self, offset: int, producers: Producers | None = None) -> None:
+    def restart_at(
+        self, offset: int, producers: Producers | None = None, reason: str = "the records that follow begin there"
+    ) -> None:
         """Remove all records, so that the next one gets ``offset``. Raises StorageError.
 
         A follower calls this when the leader has deleted the records that the follower needs next. ``producers`` has
         the state of producers before that offset, if the leader has sent it.
         """
         try:
-            self._restart_at(offset)
+            self._restart_at(offset, reason)
             if producers is not None:
                 self._producers = producers
                 self._take_producer_snapshot()
         except (StorageError, OSError) as error:
             raise self._disk_failed(error, "truncate the log") from error
 
-    def _restart_at(self, offset: int) -> None:
-        log.info("%s: removing everything, to go on at %d", self.directory, offset)
+    def _restart_at(self, offset: int, reason: str) -> None:
+        if self.size:
+            log.warning(
+                "%s: deleting all records, offsets %d to %d, to continue at %d: %s",
+                self.directory,
+                self.start_offset,
+                self.end_offset - 1,
+                offset,
+                reason,
+            )
         created_ms = self._segments.active.created_ms
         self._segments.remove(list(self._segments), self._config.file_delete_delay_ms)
         self._segments.add(self.directory, offset, created_ms)
@@ -574,6 +688,7 @@ class PartitionLog:
         self.synced.cut(offset, self._segments.active.base_offset)
         self.high_watermark = min(self.high_watermark, offset)
         self.leader_epochs.truncate_to(offset)
+        self._save_checked_times()
 
     def delete_segments(self, segments: list[Segment]) -> None:
         """Delete the oldest segments, not the active one. The log begins with the first one that is left."""
@@ -585,6 +700,8 @@ class PartitionLog:
         """Put a compacted segment in the place of others. Raises StorageError, OSError."""
         try:
             self._segments.replace(old, new)
+            if any(segment.checked_times is not None for segment in old):
+                self._save_checked_times()
         except (StorageError, OSError) as error:
             raise self._disk_failed(error) from error
 
@@ -605,6 +722,7 @@ class PartitionLog:
             self._has_changed = False
             if self.end_offset:
                 self._take_producer_snapshot()
+                self._save_checked_times()
             # A log may be empty because all records are gone: a power failure must not bring anything back.
             if self.end_offset or self.truncations:
                 flush = self.begin_flush(is_closing=True)
@@ -637,6 +755,7 @@ class PartitionLog:
 
     def release(self) -> None:
         """Close the files without writing anything, because the disk has failed or the log is deleted."""
+        self.is_released = True
         self._segments.release()
 
 
@@ -645,6 +764,16 @@ def _read_marker(batch: Data) -> Marker | None:
         return read_marker(memoryview(batch))
     except ProtocolError as error:
         raise AppendError(ErrorCode.INVALID_RECORD, str(error)) from None
+
+
+def _decompress_for_native(codec: int, body: Data, budget: Budget) -> Data | None:
+    """For the C extension: the records of a batch; None if Python has to refuse or postpone it."""
+    try:
+        data = decompress_records(codec, body, budget)
+        budget.spend(len(data) * PARSE_NS)
+    except (ProtocolError, OverBudgetError):
+        return None
+    return data
 
 
 if NATIVE is not None:
@@ -663,7 +792,7 @@ if NATIVE is not None:
         FileSystem,
         LargestTimestamp,
         WrittenBatch,
-        is_well_compressed,
+        _decompress_for_native,
     )
-_append: Final[Callable[[PartitionLog, Data, int], int | None] | None] = None if NATIVE is None else NATIVE.append
+_append: Final[Callable[..., int | None] | None] = None if NATIVE is None else NATIVE.append
 """Writes a batch where that is plain work, and returns its first offset; see ``native/append.c``."""

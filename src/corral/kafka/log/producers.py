@@ -120,6 +120,10 @@ class Producers:
         """
         producer = self._by_id.get(header.producer_id)
         sequence = header.base_sequence
+        if header.producer_epoch < NO_EPOCH:
+            raise AppendError(
+                ErrorCode.INVALID_PRODUCER_EPOCH, f"{header.producer_epoch} is not a valid producer epoch"
+            )
         if producer is None or producer.epoch == NO_EPOCH:
             if must_begin and sequence:
                 raise _out_of_order(header, "is not the first of a producer that this partition does not know")

@@ -2,59 +2,112 @@
 
 from __future__ import annotations
 
+import logging
 from itertools import zip_longest
+from typing import Final, NamedTuple
 
 from corral.kafka.log.files import LOG
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.segment import Segment
 
+logger = logging.getLogger(__name__)
 
-def expired_segments(log: PartitionLog, now_ms: int) -> list[Segment]:
+_FUTURE_MS: Final = 3_600_000
+"""Clocks differ by less. It is Kafka 4's default of ``message.timestamp.after.max.ms``."""
+
+
+class Expired(NamedTuple):
+    """A segment that retention removes."""
+
+    segment: Segment
+    end_offset: int
+    reason: str
+
+
+def expired_segments(log: PartitionLog, now_ms: int) -> list[Expired]:
     """The oldest segments that retention removes.
 
     A segment stays while it has records above the high watermark. Compacted topics lose only the segments before their
-    start, unless their policy is ``compact,delete``. A segment that is in the store of old segments, too, is removed by
-    the settings for local files.
+    start, unless their policy is ``compact,delete``. A segment that is in tiered storage, too, is removed by the
+    settings for local files. A segment whose timestamps are not checked yet does not expire by time.
     """
     config = log.config
     deletes = "delete" in config.cleanup_policy
     segments = list(log.segments)
-    excess = log.size - config.retention_bytes if deletes and config.retention_bytes >= 0 else -1
-    file_excess = log.size - config.retention_bytes_of_files if config.retention_bytes_of_files >= 0 else -1
+    size = log.size
     expired = []
     for segment, following in zip_longest(segments, segments[1:]):
         end = following.base_offset if following is not None else log.end_offset
         if end > log.high_watermark or (following is None and not segment.size):
             break
-        is_before_start = following is not None and end <= log.start_offset
-        is_excess = excess >= segment.size
-        is_moved = end <= log.copied_end and (
-            file_excess >= segment.size or _is_old(segment, config.retention_ms_of_files, now_ms)
-        )
-        if not (
-            is_before_start or is_excess or is_moved or (deletes and _is_old(segment, config.retention_ms, now_ms))
-        ):
+        size -= segment.size
+        is_copied = end <= log.copied_end
+        if following is not None and end <= log.start_offset:
+            reason = f"the log starts at offset {log.start_offset}"
+        elif deletes and 0 <= config.retention_bytes <= size:
+            reason = f"the later segments have {size} bytes, and retention.bytes={config.retention_bytes}"
+        elif deletes and (age_ms := _age_above(segment, config.retention_ms, now_ms)):
+            reason = f"its newest record is {age_ms} ms old, and retention.ms={config.retention_ms}"
+        elif is_copied and 0 <= config.retention_bytes_of_files <= size:
+            reason = f"it is in tiered storage, and local.retention.bytes={config.retention_bytes_of_files}"
+        elif is_copied and _age_above(segment, config.retention_ms_of_files, now_ms):
+            reason = f"it is in tiered storage, and local.retention.ms={config.retention_ms_of_files}"
+        else:
             break
-        excess -= segment.size
-        file_excess -= segment.size
-        expired.append(segment)
+        expired.append(Expired(segment, end, reason))
     return expired
 
 
-def _is_old(segment: Segment, retention_ms: int, now_ms: int) -> bool:
-    if retention_ms < 0:
-        return False
-    timestamp = segment.largest_timestamp.timestamp
-    if timestamp < 0:
-        timestamp = segment.path(LOG).stat().st_mtime_ns // 1_000_000
-    return now_ms - timestamp > retention_ms
+def newest_ms(segment: Segment) -> int | None:
+    """The time of a segment's newest record; None until it is checked. Without timestamps the file's time counts."""
+    timestamp = segment.largest_record_timestamp
+    if timestamp is not None and timestamp < 0:
+        return segment.path(LOG).stat().st_mtime_ns // 1_000_000
+    return timestamp
+
+
+def _age_above(segment: Segment, retention_ms: int, now_ms: int) -> int:
+    """The age of a segment if it is known to exceed the retention time, else 0."""
+    timestamp = newest_ms(segment) if retention_ms >= 0 else None
+    return now_ms - timestamp if timestamp is not None and now_ms - timestamp > retention_ms else 0
 
 
 def retain(log: PartitionLog, now_ms: int) -> int:
     """Delete the segments that have expired. Returns their number. Raises StorageError, OSError."""
+    log.check_timestamps()
     expired = expired_segments(log, now_ms)
     if expired:
-        if expired[-1] is log.segments[-1]:
+        if expired[-1].segment is log.segments[-1]:
             log.roll(now_ms)
-        log.delete_segments(expired)
+        for segment, end, reason in expired:
+            logger.info(
+                "%s: deleting offsets %d to %d, %d bytes: %s",
+                segment.path(LOG),
+                segment.base_offset,
+                end - 1,
+                segment.size,
+                reason,
+            )
+        log.delete_segments([each.segment for each in expired])
+    _warn_of_future(log, now_ms)
     return len(expired)
+
+
+def _warn_of_future(log: PartitionLog, now_ms: int) -> None:
+    """Segments expire in order, so one record from the future keeps all later ones, too. Warn once for its segment."""
+    if "delete" not in log.config.cleanup_policy or log.config.retention_ms < 0:
+        return
+    for segment in log.segments:
+        timestamp = segment.largest_record_timestamp
+        if timestamp is not None and timestamp > now_ms + _FUTURE_MS:
+            if log.future_segment != segment.base_offset:
+                log.future_segment = segment.base_offset
+                logger.warning(
+                    "%s has a record with the timestamp %d, %d hours in the future. retention.ms deletes neither this "
+                    "segment nor a later one before that record expires. Delete it with `corral topic trim`, and set "
+                    "message.timestamp.after.max.ms to refuse such records",
+                    segment.path(LOG),
+                    timestamp,
+                    (timestamp - now_ms) // 3_600_000,
+                )
+            return

@@ -9,7 +9,16 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from corral.kafka.log.files import LOG, SEGMENT_FILES, SWAP, OpenFile, OpenFiles, file_name
 from corral.kafka.log.indexes import OffsetIndex, TimeIndex
-from corral.kafka.records.batch import HEADER, HEADER_BYTES, LENGTH_END, MAGIC, BatchHeader, make_header
+from corral.kafka.records.batch import (
+    HAS_DELETE_HORIZON,
+    HEADER,
+    HEADER_BYTES,
+    LENGTH_END,
+    LOG_APPEND_TIME,
+    MAGIC,
+    BatchHeader,
+    make_header,
+)
 from corral.system.errors import DiskError, StorageError
 from corral.system.filesystem import Data, FileSystem, write_fully
 from corral.system.native import NATIVE
@@ -74,6 +83,24 @@ class LargestTimestamp(NamedTuple):
     """The last offset of the batch that has the timestamp."""
 
 
+class CheckedTimes(NamedTuple):
+    """What reading the records of a segment has shown so far; see :mod:`corral.kafka.log.checked_times`."""
+
+    size: int = 0
+    """The position up to which the records were read."""
+    largest: int = NO_TIMESTAMP
+    has_wrong_header: bool = False
+    marks: tuple[tuple[int, int], ...] = ()
+    """Positions of batches, each with the largest timestamp before it. They stand in for a wrong time index."""
+
+    def largest_before(self, position: int) -> int:
+        """No record before a checked position is newer than this."""
+        return next((largest for at, largest in self.marks if at >= position), self.largest)
+
+
+UNCHECKED: Final = CheckedTimes()
+
+
 class Segment:
     """The batches from ``base_offset`` on, up to the next segment.
 
@@ -91,6 +118,7 @@ class Segment:
         "_suffix",
         "_unindexed_bytes",
         "base_offset",
+        "checked_times",
         "created_ms",
         "directory",
         "files",
@@ -122,6 +150,8 @@ class Segment:
         self.files = files
         self.has_aborted = has_aborted
         """Whether there is a transaction index."""
+        self.checked_times: CheckedTimes | None = None
+        """None if each header is known to have the largest timestamp of its records. Then the time index is right."""
         self.offset_index = OffsetIndex(directory, base_offset, filesystem, sizes[1])
         self.time_index = TimeIndex(directory, base_offset, filesystem, sizes[2])
         self.rename(directory, suffix)
@@ -277,6 +307,8 @@ class Segment:
         except OSError as error:
             raise DiskError("shorten the log", error, self.path(LOG), size) from error
         self.size = size
+        if self.checked_times is not None and self.checked_times.size > size:
+            self.checked_times = UNCHECKED
         self._next_offset = -1
         self._read_ends.clear()
         entries = self.offset_index.count_until(size - 1, column=1)
@@ -296,7 +328,7 @@ class Segment:
 
     @property
     def largest_timestamp(self) -> LargestTimestamp:
-        """The largest timestamp of the records."""
+        """The largest timestamp in the headers. Decide on the age of records by :attr:`largest_record_timestamp`."""
         if self._largest is None:
             last = self.time_index.last
             if last is None:
@@ -304,6 +336,25 @@ class Segment:
             else:
                 self._largest = LargestTimestamp(last[0], self.base_offset + last[1])
         return self._largest
+
+    @property
+    def largest_record_timestamp(self) -> int | None:
+        """The largest timestamp of the records; None while some of them have not been checked."""
+        checked = self.checked_times
+        if checked is None:
+            return self.largest_timestamp.timestamp
+        return checked.largest if checked.size == self.size else None
+
+    def distrust_headers(self) -> None:
+        """The next batches may have a wrong largest timestamp."""
+        if self.checked_times is None:
+            self.checked_times = CheckedTimes(self.size, self.largest_timestamp.timestamp) if self.size else UNCHECKED
+
+    def note_checked_times(self, checked: CheckedTimes) -> None:
+        """More of the records were read."""
+        self.checked_times = None if checked.size == self.size and not checked.has_wrong_header else checked
+        if checked.has_wrong_header:
+            self._first_timestamp = None
 
     def seen(self, header: BatchHeader) -> None:
         """Note the timestamp of a batch that is behind the last entry of the time index."""
@@ -314,7 +365,12 @@ class Segment:
     def first_timestamp(self) -> int | None:
         """The largest timestamp of the first batch; None for an empty segment."""
         if self._first_timestamp is None and self.size:
-            self._first_timestamp = next(self.headers())[1].max_timestamp
+            header = next(self.headers())[1]
+            self._first_timestamp = header.max_timestamp
+            is_wrong = self.checked_times is not None and self.checked_times.has_wrong_header
+            if is_wrong and not header.attributes & (LOG_APPEND_TIME | HAS_DELETE_HORIZON):
+                # The timestamp of the first record.
+                self._first_timestamp = header.base_timestamp
         return self._first_timestamp
 
     def headers(self, position: int = 0) -> Iterator[tuple[int, BatchHeader]]:

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
+from itertools import zip_longest
 from pathlib import Path
-from typing import Final
 
 from corral.kafka.log import transaction_index
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.files import DELETED, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
-from corral.kafka.log.results import NOTHING, Slice, TimestampAndOffset
+from corral.kafka.log.results import NOTHING, Slice
 from corral.kafka.log.segment import Segment
-from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, read_records
-from corral.kafka.records.compression import decompress
-from corral.system.native import NATIVE
+from corral.kafka.log.time_search import TimeSearch, find_record_since, first_position
 
-_find_since: Final[Callable[..., tuple[int, int] | bool | None] | None] = None if NATIVE is None else NATIVE.find_since
-"""Goes through the records of a batch; see ``native/records.c``."""
+__all__ = ["Segments", "find_record_since"]
 
 
 class Segments:
@@ -178,52 +175,14 @@ class Segments:
                     return found
         return found
 
-    def offset_for_time(self, timestamp: int, start_offset: int, upper_offset: int) -> TimestampAndOffset | None:
-        """The first record between two offsets that is not older than a time."""
-        for segment in self.from_offset(start_offset):
-            if segment.largest_timestamp.timestamp >= timestamp:
-                found = _search(segment, timestamp, start_offset, upper_offset)
-                if found is not None:
-                    return found
-        return None
-
-
-def _search(segment: Segment, timestamp: int, start_offset: int, upper_offset: int) -> TimestampAndOffset | None:
-    times = segment.time_index
-    # All records up to this entry of the index are older.
-    older = times.count_until(timestamp - 1)
-    indexed = segment.base_offset + times.get(older - 1)[1] if older else start_offset
-    found = segment.find(max(indexed, start_offset))
-    batches = segment.headers(found[0]) if found else ()
-    return find_record_since(batches, segment.read, timestamp, start_offset, upper_offset)
-
-
-def find_record_since(
-    batches: Iterable[tuple[int, BatchHeader]],
-    read: Callable[[int, int], bytes],
-    timestamp: int,
-    start_offset: int,
-    upper_offset: int,
-) -> TimestampAndOffset | None:
-    """The first record of some batches, between two offsets, that is not older than a time.
-
-    Each batch comes with its position, at which ``read`` returns as many bytes as it is told.
-    """
-    for position, header in batches:
-        if header.base_offset >= upper_offset:
+    def next_time_search(self, timestamp: int, start_offset: int, upper_offset: int) -> TimeSearch | None:
+        """The search in the first segment that may have a record between two offsets that is not older than a time."""
+        if start_offset >= upper_offset:
             return None
-        if header.max_timestamp < timestamp:
-            continue
-        batch = read(position, header.size)
-        if _find_since is not None and not header.has_log_append_time:
-            data = decompress(header.codec, batch[HEADER_BYTES:])
-            base, base_offset = header.base_timestamp, header.base_offset
-            near = _find_since(data, header.record_count, timestamp - base, start_offset - base_offset)
-            if isinstance(near, tuple) and base_offset + near[1] < upper_offset:
-                return TimestampAndOffset(base + near[0], base_offset + near[1], header.leader_epoch)
-            if near is not None:
-                continue
-        for record in read_records(batch, header):
-            if record.timestamp >= timestamp and start_offset <= record.offset < upper_offset:
-                return TimestampAndOffset(record.timestamp, record.offset, header.leader_epoch)
-    return None
+        segments = self.from_offset(start_offset)
+        for segment, following in zip_longest(segments, segments[1:]):
+            position = first_position(segment, timestamp, start_offset) if segment.size else None
+            if position is not None:
+                end = upper_offset if following is None else following.base_offset
+                return TimeSearch(segment.file(), position, segment.size, timestamp, start_offset, upper_offset, end)
+        return None

@@ -30,6 +30,7 @@ import google_crc32c
 
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.compression import Codec, compress, decompress
+from corral.system.filesystem import Data
 
 HEADER: Final = struct.Struct(">qiibIhiqqqhii")
 HEADER_BYTES: Final = HEADER.size
@@ -45,6 +46,7 @@ CONTROL: Final = 0x20
 HAS_DELETE_HORIZON: Final = 0x40
 
 NO_PRODUCER: Final = -1
+NO_TIMESTAMP: Final = -1
 
 _CRC: Final = struct.Struct(">I")
 _CRC_POSITION: Final = 17
@@ -123,6 +125,14 @@ def checksum(batch: bytes | bytearray | memoryview) -> int:
     # The library copies nothing, but takes only objects that are contiguous.
     value: int = google_crc32c.value(memoryview(batch)[CRC_START:])
     return value
+
+
+def pack_batch(header: BatchHeader, body: Data) -> bytearray:
+    """A batch of a header and compressed records. Length and checksum are computed."""
+    out = bytearray(HEADER.pack(*header._replace(length=HEADER_BYTES - LENGTH_END + len(body))))
+    out += body
+    _CRC.pack_into(out, _CRC_POSITION, checksum(out))
+    return out
 
 
 def as_copy(batch: bytes | memoryview) -> bytearray:
@@ -247,7 +257,7 @@ def build_batch(
     return bytes(batch)
 
 
-def read_varint(data: bytes | memoryview, position: int) -> tuple[int, int]:
+def read_varint(data: Data, position: int) -> tuple[int, int]:
     """A signed varint (zigzag) of at most 64 bits, and the position after it. Raises IndexError, ProtocolError."""
     byte = data[position]
     position += 1
@@ -272,14 +282,14 @@ def write_varint(out: bytearray, value: int) -> None:
     out.append(value)
 
 
-def _read_bytes(data: bytes, position: int) -> tuple[bytes | None, int]:
+def _read_bytes(data: Data, position: int) -> tuple[bytes | None, int]:
     length, position = read_varint(data, position)
     if length < 0:
         return None, position
     end = position + length
     if end > len(data):
         raise ProtocolError("a value is longer than its record batch")
-    return data[position:end], end
+    return bytes(data[position:end]), end
 
 
 def _write_bytes(out: bytearray, value: bytes | None) -> None:
@@ -301,7 +311,7 @@ class RawRecord(NamedTuple):
     has_value: bool
 
 
-def scan_records(data: bytes, count: int) -> Iterator[RawRecord]:
+def scan_records(data: Data, count: int) -> Iterator[RawRecord]:
     """The records in uncompressed data, without their contents. Raises ProtocolError where they are not well-formed."""
     position = 0
     try:
@@ -322,3 +332,18 @@ def scan_records(data: bytes, count: int) -> Iterator[RawRecord]:
         raise ProtocolError("a record batch ends within a record") from None
     if position != len(data):
         raise ProtocolError("there are bytes after the last record of a batch")
+
+
+def with_deltas(data: Data, record: RawRecord, timestamp_delta: int, offset_delta: int) -> bytearray:
+    """A record of uncompressed data with other deltas."""
+    _, position = read_varint(data, record.start)
+    _, position = read_varint(data, position + 1)
+    _, position = read_varint(data, position)
+    deltas = bytearray(1)
+    write_varint(deltas, timestamp_delta)
+    write_varint(deltas, offset_delta)
+    out = bytearray()
+    write_varint(out, len(deltas) + record.end - position)
+    out += deltas
+    out += data[position : record.end]
+    return out

@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 import enum
+import mmap
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, Literal
 
 import cramjam
 
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.budget import Budget, OverBudgetError
+from corral.system.filesystem import Data
+
+try:
+    from zlib_ng import zlib_ng as zlib
+except ImportError:
+    import zlib  # type: ignore[no-redef]
 
 LARGEST_RECORDS_BYTES: Final = 128 * 1024 * 1024
 """The records of one batch take at most this much memory, whatever a small compressed batch expands to."""
@@ -18,12 +26,30 @@ _LZ4_HEADER: Final = bytes.fromhex("04224d18604082")
 """Begins an LZ4 frame of independent blocks of 64 KiB, the only kind that Java's client reads."""
 _LZ4_BLOCK_BYTES: Final = 64 * 1024
 _LZ4_NOT_COMPRESSED: Final = 0x8000_0000
-_MAGIC: Final = {1: b"\x1f\x8b", 3: b"\x04\x22\x4d\x18", 4: b"\x28\xb5\x2f\xfd"}
-"""How the data of a codec begins: gzip, lz4, zstd."""
+_LZ4_MAGIC: Final = _LZ4_HEADER[:4]
+_LZ4_INDEPENDENT: Final = 0x20
+_LZ4_BLOCK_CHECKSUMS: Final = 0x10
+_LZ4_CONTENT_SIZE: Final = 0x08
+_LZ4_CONTENT_CHECKSUM: Final = 0x04
+_LZ4_DICTIONARY: Final = 0x01
 
 _SNAPPY_BLOCKS: Final = b"\x82SNAPPY\x00"
 """Begins the format of Java's client: blocks of raw snappy, each with its size. Other clients send one raw block."""
 _SNAPPY_BLOCK_BYTES: Final = 32 * 1024
+
+_GZIP_WINDOW_BITS: Final = 31
+"""Tells zlib to expect the header and the trailer of gzip."""
+_GZIP_INPUT_BYTES: Final = 64 * 1024
+_CHUNK_BYTES: Final = 1 << 20
+"""At most this much memory is copied or cleared in one call, because such a call holds the GIL."""
+
+_FAILURES: Final[tuple[type[Exception], ...]] = (ProtocolError, cramjam.DecompressionError, zlib.error)
+
+_INPUT_NS: Final = (0, 128, 2, 2, 32)
+"""By codec, the worst cost of a compressed byte: each of many tiny blocks may bring its own code tables."""
+_OUTPUT_NS: Final = 4
+_BLOCK_NS: Final = 10_000
+"""Cost of a block that Python code handles."""
 
 
 class Codec(enum.IntEnum):
@@ -36,10 +62,22 @@ class Codec(enum.IntEnum):
     ZSTD = 4
 
 
-_LAST_CODEC: Final = max(Codec)
+class TooLargeError(ProtocolError):
+    """Compressed records expand to more than a limit."""
 
 
-def compress(codec: Codec, data: bytes, level: int | None = None) -> bytes:
+def compression_cost_ns(codec: Codec, level: int | None) -> int:
+    """The worst cost of compressing one byte."""
+    if codec == Codec.ZSTD:
+        return 20 if level is None or level <= 3 else 100 if level <= 9 else 2000
+    if codec == Codec.LZ4:
+        return 100 if level is None or level <= 9 else 1000
+    if codec == Codec.GZIP:
+        return 200 if level is None or level <= 6 else 1000
+    return 4
+
+
+def compress(codec: Codec, data: Data, level: int | None = None) -> bytes:
     """The data as a batch stores it. ``level`` is for gzip, lz4 and zstd."""
     match codec:
         case Codec.GZIP:
@@ -55,10 +93,10 @@ def compress(codec: Codec, data: bytes, level: int | None = None) -> bytes:
         case Codec.ZSTD:
             return bytes(cramjam.zstd.compress(data, level))
         case Codec.NONE:
-            return data
+            return bytes(data)
 
 
-def _compress_lz4(data: bytes, level: int | None) -> bytes:
+def _compress_lz4(data: Data, level: int | None) -> bytes:
     out = bytearray(_LZ4_HEADER)
     for start in range(0, len(data), _LZ4_BLOCK_BYTES):
         plain = data[start : start + _LZ4_BLOCK_BYTES]
@@ -71,75 +109,128 @@ def _compress_lz4(data: bytes, level: int | None) -> bytes:
     return bytes(out + bytes(4))
 
 
-def looks_compressed(codec: int, data: bytes | bytearray | memoryview) -> bool:
-    """Whether the data begins as that of its codec does. Snappy without blocks has no mark of its own."""
-    magic = _MAGIC.get(codec)
-    return codec <= _LAST_CODEC and (magic is None or data[: len(magic)] == magic)
+def check_lz4_frame(data: Data, budget: Budget) -> None:
+    """Raise ProtocolError unless the data is one LZ4 frame of independent blocks: Java's client reads no other."""
+    if len(data) < len(_LZ4_HEADER) or data[: len(_LZ4_MAGIC)] != _LZ4_MAGIC:
+        raise ProtocolError("the records are not lz4")
+    flags = data[len(_LZ4_MAGIC)]
+    if not flags & _LZ4_INDEPENDENT or flags & _LZ4_DICTIONARY:
+        raise ProtocolError("the lz4 frame has linked blocks or a dictionary; compress with independent blocks")
+    position = len(_LZ4_HEADER) + (8 if flags & _LZ4_CONTENT_SIZE else 0)
+    overhead = 8 if flags & _LZ4_BLOCK_CHECKSUMS else 4
+    while size := int.from_bytes(data[position : position + 4], "little") & ~_LZ4_NOT_COMPRESSED:
+        budget.spend(_BLOCK_NS)
+        position += overhead + size
+    if position + (8 if flags & _LZ4_CONTENT_CHECKSUM else 4) != len(data):
+        raise ProtocolError("the records are not exactly one lz4 frame")
 
 
-def decompress(codec: int, data: bytes | memoryview, limit: int = LARGEST_RECORDS_BYTES) -> bytes:
+def decompress(codec: int, data: Data, limit: int = LARGEST_RECORDS_BYTES) -> bytes:
     """The records of a batch.
 
     Raises ProtocolError if the data is not compressed in this way, or expands to more than ``limit`` bytes.
     """
+    return bytes(decompress_view(codec, data, Budget(), limit))
+
+
+def decompress_view(codec: int, data: Data, budget: Budget, limit: int = LARGEST_RECORDS_BYTES) -> Data:
+    """As :func:`decompress`, without a copy of the result. Stops as soon as the limit or the budget is exceeded.
+
+    Raises ProtocolError, OverBudgetError.
+    """
+    if not codec:
+        return data
+    if codec >= len(_INPUT_NS):
+        raise ProtocolError(f"unknown compression {codec}")
+    budget.spend(len(data) * _INPUT_NS[codec])
+    room = min(limit, budget.left_ns // _OUTPUT_NS)
     try:
-        match codec:
-            case Codec.NONE:
-                return bytes(data)
-            case Codec.GZIP:
-                return _expand(cramjam.gzip.decompress_into, data, limit)
-            case Codec.SNAPPY:
-                return _decompress_snappy(bytes(data), limit)
-            case Codec.LZ4:
-                return _expand(cramjam.lz4.decompress_into, data, limit)
-            case Codec.ZSTD:
-                return _expand(cramjam.zstd.decompress_into, data, limit)
-    except cramjam.DecompressionError as error:
-        raise ProtocolError(f"the records are not {Codec(codec).name.lower()}: {error}") from None
-    raise ProtocolError(f"unknown compression {codec}")
+        plain = _DECOMPRESSORS[codec](data, room, budget)
+    except _FAILURES as error:
+        # The failure may have come at the very end.
+        budget.decompressed_bytes += room
+        budget.spend(min(room * _OUTPUT_NS, budget.left_ns))
+        if not isinstance(error, TooLargeError):
+            raise ProtocolError(f"the records are not {Codec(codec).name.lower()}: {error}") from None
+        if room < limit:
+            raise OverBudgetError from None
+        raise TooLargeError(f"the records of a batch expand to more than {limit} bytes") from None
+    budget.decompressed_bytes += len(plain)
+    budget.spend(len(plain) * _OUTPUT_NS)
+    return plain
 
 
-def _expand(
-    decompress_into: Callable[[bytes | memoryview, bytearray], int], data: bytes | memoryview, limit: int
-) -> bytes:
+def _expand(decompress_into: Callable[[Data, memoryview], int], data: Data, limit: int) -> Data:
     """Decompress into a buffer that grows, because the data need not say how much it holds."""
     room = min(limit, 8 * len(data) + 1024)
     while True:
-        buffer = bytearray(room)
+        # Mapped memory costs nothing until it is written to.
+        buffer = memoryview(bytearray(room) if room <= _CHUNK_BYTES else mmap.mmap(-1, room, mmap.MAP_PRIVATE))
         try:
-            size = decompress_into(data, buffer)
+            return buffer[: decompress_into(data, buffer)]
         except cramjam.DecompressionError as error:
             if "whole buffer" not in str(error):
                 raise
-            if room >= limit:
-                raise _too_large(limit) from None
-            room = min(limit, 8 * room)
-        else:
-            return bytes(memoryview(buffer)[:size])
+        if room >= limit:
+            raise TooLargeError
+        del buffer
+        room = min(limit, 8 * room)
 
 
-def _too_large(limit: int) -> ProtocolError:
-    return ProtocolError(f"the records of a batch expand to more than {limit} bytes")
-
-
-def _decompress_snappy(data: bytes, limit: int) -> bytes:
-    if not data.startswith(_SNAPPY_BLOCKS):
-        return _decompress_snappy_block(data, limit)
+def _join(chunks: Iterator[Data], limit: int) -> Data:
     out = bytearray()
+    for chunk in chunks:
+        if len(out) + len(chunk) > limit:
+            raise TooLargeError
+        out += chunk
+    return out
+
+
+def _gzip_chunks(data: Data, limit: int, budget: Budget) -> Iterator[Data]:
+    # Not cramjam: its inflater takes 10 µs for each block, and a block can have less than 4 bytes.
+    inflater = zlib.decompressobj(_GZIP_WINDOW_BITS)
+    for start in range(0, len(data), _GZIP_INPUT_BYTES):
+        rest = data[start : start + _GZIP_INPUT_BYTES]
+        while rest:
+            if inflater.eof:
+                budget.spend(_BLOCK_NS)
+                inflater = zlib.decompressobj(_GZIP_WINDOW_BITS)
+            yield inflater.decompress(rest, min(limit + 1, _CHUNK_BYTES))
+            rest = inflater.unused_data if inflater.eof else inflater.unconsumed_tail
+    if not inflater.eof:
+        raise ProtocolError("the data ends too early")
+
+
+def _decompress_snappy(data: Data, limit: int, budget: Budget) -> Data:
+    if data[: len(_SNAPPY_BLOCKS)] != _SNAPPY_BLOCKS:
+        return _decompress_snappy_block(data, limit)
+    return _join(_snappy_chunks(data, limit, budget), limit)
+
+
+def _snappy_chunks(data: Data, limit: int, budget: Budget) -> Iterator[Data]:
     position = len(_SNAPPY_BLOCKS) + 8
     while position < len(data):
+        budget.spend(_BLOCK_NS)
         size = int.from_bytes(data[position : position + 4])
         position += 4
         if position + size > len(data):
             raise ProtocolError("a block of snappy is larger than the data")
-        out += _decompress_snappy_block(data[position : position + size], limit)
-        if len(out) > limit:
-            raise _too_large(limit)
+        block = _decompress_snappy_block(data[position : position + size], limit)
+        limit -= len(block)
+        for start in range(0, len(block), _CHUNK_BYTES):
+            yield block[start : start + _CHUNK_BYTES]
         position += size
-    return bytes(out)
 
 
-def _decompress_snappy_block(block: bytes, limit: int) -> bytes:
+def _decompress_snappy_block(block: Data, limit: int) -> memoryview:
     if cramjam.snappy.decompress_raw_len(block) > limit:
-        raise _too_large(limit)
-    return bytes(cramjam.snappy.decompress_raw(block))
+        raise TooLargeError
+    return memoryview(cramjam.snappy.decompress_raw(block))
+
+
+_DECOMPRESSORS: Final[dict[int, Callable[[Data, int, Budget], Data]]] = {
+    Codec.GZIP: lambda data, limit, budget: _join(_gzip_chunks(data, limit, budget), limit),
+    Codec.SNAPPY: _decompress_snappy,
+    Codec.LZ4: lambda data, limit, _: _expand(cramjam.lz4.decompress_into, data, limit),
+    Codec.ZSTD: lambda data, limit, _: _expand(cramjam.zstd.decompress_into, data, limit),
+}

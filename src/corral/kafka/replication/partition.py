@@ -15,8 +15,10 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.followers import Followers
 
 if TYPE_CHECKING:
+    from corral.kafka.log.checks import Admitted
     from corral.kafka.log.producers import Producers
     from corral.kafka.protocol.messages.brokers import LeaderAndIsrPartitionState
+    from corral.kafka.records.budget import Budget
     from corral.system.filesystem import Data
 
 READ_COMMITTED: Final = 1
@@ -242,7 +244,15 @@ class Partition:
         """
         return len(self.isr) >= min(self.log.config.min_insync_replicas, len(self.replicas) - self._coming)
 
-    def append(self, batch: Data, now_ms: int, origin: Origin = _CLIENT, *, transaction_version: int = 0) -> Appended:
+    def append(
+        self,
+        batch: Data,
+        now_ms: int,
+        origin: Origin = _CLIENT,
+        *,
+        transaction_version: int = 0,
+        budget: Budget | None = None,
+    ) -> Appended:
         """Write a batch as the leader; see :meth:`PartitionLog.append`. Raises AppendError, StorageError."""
         appended = self.log.append(
             batch,
@@ -250,13 +260,20 @@ class Partition:
             now_ms=now_ms,
             origin=origin,
             transaction_version=transaction_version,
+            budget=budget,
         )
         self.appended()
         return appended
 
-    def append_copy(self, batch: Data, now_ms: int) -> Appended:
-        """Write a batch of a copied topic as the leader; see :meth:`PartitionLog.append_copy`. Raises AppendError."""
-        appended = self.log.append_copy(batch, leader_epoch=self.leader_epoch, now_ms=now_ms)
+    def append_admitted(self, admitted: Admitted, now_ms: int, transaction_version: int, *, is_copy: bool) -> Appended:
+        """Write a client's batch that the rules of the log have admitted. Raises AppendError, StorageError.
+
+        ``is_copy``: the batch belongs to a copied topic; see :meth:`PartitionLog.append_copy`.
+        """
+        if is_copy:
+            appended = self.log.append_admitted_copy(admitted, self.leader_epoch, now_ms)
+        else:
+            appended = self.log.append_admitted(admitted, self.leader_epoch, now_ms, _CLIENT, transaction_version)
         self.appended()
         return appended
 
@@ -385,7 +402,7 @@ class Partition:
             if self._watchers:
                 _notify(self._watchers)
         if start_offset > log.start_offset:
-            log.delete_before(min(start_offset, log.high_watermark))
+            log.delete_before(min(start_offset, log.high_watermark), "the leader's log begins after them")
 
     # The beginning of the log
 

@@ -15,6 +15,7 @@ from corral.system.errors import StorageError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.fetch_codec import FetchData, Wanted
@@ -74,6 +75,11 @@ def read_for_consumer(
     records = NOTHING
     aborted: Sequence[tuple[int, int]] | None = () if is_committed else None
     try:
+        diverging = find_divergence(log, wanted, partition.start_offset) if wanted.last_epoch >= 0 else None
+        if diverging is not None:
+            return FetchedPartition(
+                topic, topic_id, index, 0, log.high_watermark, stable, partition.start_offset, diverging_epoch=diverging
+            )
         if left > 0 or is_first:
             at_least_one = is_first and version >= _AT_LEAST_ONE_SINCE
             records = partition.read(offset, min(left, bytes_max), upper, at_least_one=at_least_one)
@@ -95,3 +101,24 @@ def read_for_consumer(
     return FetchedPartition(
         topic, topic_id, index, 0, log.high_watermark, stable, partition.start_offset, aborted, None, records
     )
+
+
+def find_divergence(log: PartitionLog, wanted: Wanted, start_offset: int | None = None) -> tuple[int, int] | None:
+    """Where the client's log diverges from this one (KIP-595): the newest common epoch, and its end. Mostly None.
+
+    ``start_offset`` is the start of the log with tiered storage. Raises OffsetOutOfRangeError if the client has to look
+    for another offset.
+    """
+    offset = wanted.offset
+    start = log.start_offset if start_offset is None else start_offset
+    if wanted.last_epoch >= 0 and not (
+        wanted.last_epoch == log.leader_epochs.latest and start <= offset <= log.end_offset
+    ):
+        epoch, end_offset = log.leader_epochs.end_of(wanted.last_epoch)
+        if end_offset < 0 or offset < start:
+            raise OffsetOutOfRangeError(offset, start, log.end_offset)
+        if epoch < wanted.last_epoch or end_offset < offset:
+            return epoch, end_offset
+    if not start <= offset <= log.end_offset:
+        raise OffsetOutOfRangeError(offset, start, log.end_offset)
+    return None

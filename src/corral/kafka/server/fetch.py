@@ -27,8 +27,16 @@ if TYPE_CHECKING:
 def fetch(broker: Broker, answer: Answer, data: memoryview, position: int, version: int, head: bytes) -> None:
     """Handle one request, whose body begins at ``position``. ``head`` is the header of its response."""
     request = fetch_codec.read_request(data, position, version)
-    answer.times = times = broker.request_times[FOLLOWER if request.replica_id >= 0 else CONSUMER]
+    is_follower = request.replica_id >= 0
+    is_refused = is_follower and broker.authorizer is not None and not _may_follow(broker.authorizer, answer)
+    answer.times = times = broker.request_times[FOLLOWER if is_follower and not is_refused else CONSUMER]
     times.count(version)
+    if is_refused:
+        # Before a session is opened: a follower's session evicts others, and tells the broker who is alive.
+        code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        refused = [refuse(wanted, code, aborted=()) for wanted in request.partitions]
+        answer.send(fetch_codec.build_response(head, refused, version, error_code=0 if refused else code))
+        return
     code, session = broker.fetch_sessions.open(request)
     if session is None:
         answer.send(fetch_codec.build_response(head, (), version, error_code=code))
@@ -36,6 +44,10 @@ def fetch(broker: Broker, answer: Answer, data: memoryview, position: int, versi
     if session.request is not None:
         session.request.give_way()
     _Fetch(broker, answer, version, head, request, session).start()
+
+
+def _may_follow(authorizer: Authorizer, answer: Answer) -> bool:
+    return authorizer.demand(answer.connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, api="Fetch")
 
 
 class _Fetch:
@@ -206,7 +218,7 @@ class _Fetch:
         """Whether the client has the right to a partition. That of a session may have been taken away meanwhile."""
         subject = self._answer.connection
         if self._request.replica_id >= 0:
-            return authorizer.demand(subject, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, api="Fetch")
+            return _may_follow(authorizer, self._answer)
         topic = position.wanted.topic or self._broker.metadata.topic_name(position.wanted.topic_id)
         return not topic or authorizer.demand(subject, Operation.READ, ResourceType.TOPIC, topic, api="Fetch")
 

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 FLEXIBLE: Final = 12
 TOPIC_IDS: Final = 13
+ELEMENTS_MAX: Final = 100_000
+"""Topics, partitions and tagged fields in one request."""
 _REPLICA_STATE: Final = 15
 """From this version on, only followers send their id."""
 
@@ -64,7 +66,7 @@ class Wanted(NamedTuple):
     leader_epoch: int = -1
     """The leader epoch that the client expects; -1 if it does not say."""
     last_epoch: int = -1
-    """The leader epoch of the record before ``offset``, if the client is a follower."""
+    """The leader epoch of the record before ``offset``; -1 if the client does not say."""
     start_offset: int = -1
     """Where the log of a follower begins."""
 
@@ -95,7 +97,7 @@ def read_request(data: memoryview, position: int, version: int) -> FetchData:
         if found is not None:
             return found
     try:
-        return _read_request(Reader(data, position), version)
+        return _read_request(Reader(data, position, ELEMENTS_MAX), version)
     except (struct.error, IndexError):
         raise ProtocolError("a Fetch request ends too early") from None
 
@@ -222,7 +224,7 @@ def _read_request(reader: Reader, version: int) -> FetchData:
 def _read_replica_state(reader: Reader) -> tuple[int, int]:
     """Id and epoch of a follower, from the tagged fields at the end of a request."""
     state = -1, -1
-    for _ in range(reader.read_varint()):
+    for _ in range(reader.read_tag_count()):
         tag, size = reader.read_varint(), reader.read_varint()
         field = reader.take(size)
         if tag == _REPLICA_STATE_TAG and size >= _REPLICA.size:

@@ -7,18 +7,17 @@ from typing import TYPE_CHECKING
 from corral.kafka.log.errors import OffsetOutOfRangeError
 from corral.kafka.log.results import NOTHING
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.server.consumer_fetch import find_partition, refuse
+from corral.kafka.server.consumer_fetch import find_divergence, find_partition, refuse
 from corral.kafka.server.fetch_codec import FetchedPartition
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.quotas import ReplicationQuota
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.fetch_codec import FetchData, Wanted
+    from corral.kafka.server.fetch_codec import FetchData
     from corral.kafka.server.fetch_sessions import Position
 
 
@@ -106,22 +105,3 @@ def charge_quota(quota: ReplicationQuota, results: Iterable[tuple[Position, Fetc
             and partition.is_listed(partition.log.config.leader_replication_throttled_replicas)
         ):
             quota.count(result.records.size)
-
-
-def find_divergence(log: PartitionLog, wanted: Wanted) -> tuple[int, int] | None:
-    """Where the follower's log parts from this one: the newest common epoch, and its end. None if it does not.
-
-    Raises OffsetOutOfRangeError if the follower has to look for another place to go on.
-    """
-    offset = wanted.offset
-    if wanted.last_epoch >= 0 and not (
-        wanted.last_epoch == log.leader_epochs.latest and log.start_offset <= offset <= log.end_offset
-    ):
-        epoch, end_offset = log.leader_epochs.end_of(wanted.last_epoch)
-        if end_offset < 0 or offset < log.start_offset:
-            raise OffsetOutOfRangeError(offset, log.start_offset, log.end_offset)
-        if epoch < wanted.last_epoch or end_offset < offset:
-            return epoch, end_offset
-    if not log.start_offset <= offset <= log.end_offset:
-        raise OffsetOutOfRangeError(offset, log.start_offset, log.end_offset)
-    return None

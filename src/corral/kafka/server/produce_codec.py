@@ -16,11 +16,15 @@ FLEXIBLE: Final = 9
 """The first flexible version."""
 TOPIC_IDS: Final = 13
 """The first version that names topics by id."""
+ELEMENTS_MAX: Final = 40_000
+"""Topics, partitions and tagged fields in one request. It is decoded in one turn of the event loop."""
 _TRANSACTIONAL: Final = 3
 _PATTERNS_SINCE: Final = 7
 """From this version on, results have the same layout, and all codecs are allowed."""
 _NO_TAGS: Final = bytes(3)
 """Ends a flexible request: no tagged fields of partition, topic and request."""
+_LAST_SHIFT: Final = 28
+"""A length has at most five bytes."""
 _MARK: Final = 0x0123456789ABCDEF
 """Stands for numbers that are not known yet."""
 
@@ -68,7 +72,7 @@ class PartitionResult(NamedTuple):
 
 def read_request(data: memoryview, position: int, version: int) -> ProduceData:
     """Read the body of a request. Raises ProtocolError."""
-    reader = Reader(data, position)
+    reader = Reader(data, position, ELEMENTS_MAX)
     try:
         return _read_flexible(reader, version) if version >= FLEXIBLE else _read_plain(reader, version)
     except struct.error:
@@ -146,6 +150,8 @@ class Pattern(NamedTuple):
             size = shift = 0
             byte = 0x80
             while byte & 0x80:
+                if shift > _LAST_SHIFT:
+                    return None
                 byte = data[position]
                 size |= (byte & 0x7F) << shift
                 shift += 7
@@ -153,7 +159,7 @@ class Pattern(NamedTuple):
         except (struct.error, IndexError):
             return None
         batch_end = position + size - 1
-        return data[position:batch_end] if data[batch_end:end] == _NO_TAGS else None
+        return data[position:batch_end] if size and data[batch_end:end] == _NO_TAGS else None
 
     def response_head(self, correlation_id: bytes) -> bytes:
         """The header of the response."""

@@ -51,3 +51,8 @@ class ReceiveBuffers:
 def is_worth_keeping(size: int) -> bool:
     """Whether a connection should keep the shared buffer for a frame of ``size`` bytes rather than copy it."""
     return size > _SMALL_BYTES
+
+
+def is_reused(request_bytes: int) -> bool:
+    """Whether the memory of a request may be overwritten after its handler returns. Larger buffers are used once."""
+    return request_bytes <= SHARED_BYTES

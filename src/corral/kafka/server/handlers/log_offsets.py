@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import enum
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.controller.log_ends import DEBUGGER
 from corral.kafka.log.results import TimestampAndOffset
@@ -24,9 +25,11 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.tiers.stores import StoreError
 from corral.system.errors import StorageError
+from corral.system.turns import Steps, Turn, gather_in_turns, in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
+    from corral.kafka.server.batch_work import BatchWork
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.request import Request
     from corral.kafka.tiers.tier import Tier
@@ -39,6 +42,10 @@ _CONSUMER: Final = -1
 _NOT_FOUND: Final = TimestampAndOffset(-1, -1, -1)
 _EPOCHS_SINCE: Final = 4
 _NOT_AVAILABLE_SINCE: Final = 5
+_PARTITION_US: Final = 15
+_SEARCH_US: Final = 100
+_CHECK_WAIT_S: Final = 10
+"""How long a request waits for the check of segments whose headers may be wrong. Clients wait 30 s by default."""
 
 
 class Time(enum.IntEnum):
@@ -56,48 +63,101 @@ class Time(enum.IntEnum):
     """The first record that is not there yet."""
 
 
+_FIRST_VERSION: Final[dict[int, int]] = {
+    Time.LATEST: 0,
+    Time.EARLIEST: 0,
+    Time.LARGEST: 7,
+    Time.EARLIEST_LOCAL: 8,
+    Time.LATEST_TIERED: 9,
+    Time.EARLIEST_PENDING: 11,
+}
+"""The version of ListOffsets that introduced each number (KIP-734, KIP-405, KIP-1005, KIP-1023)."""
+
+
 def list_offsets(broker: Broker, request: Request) -> Awaitable[None] | None:
-    """Look offsets up by time. It takes longer if the store of old segments has to be asked."""
+    """Look offsets up. A small request for the start or the end of logs is answered at once."""
     message = request.message
     assert isinstance(message, ListOffsetsRequest)
     response = ListOffsetsResponse()
-    searches = []
-    for topic in message.topics:
-        results: list[ListOffsetsPartitionResponse] = []
-        response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
-        for wanted in topic.partitions:
-            result = ListOffsetsPartitionResponse(partition_index=wanted.partition_index)
-            partition = broker.replicas.find(topic.name, wanted.partition_index)
-            if partition is None:
-                result.error_code = broker.absence_error(topic.name, wanted.partition_index)
-            else:
-                only_leader = message.replica_id != DEBUGGER
-                result.error_code = partition.reader_error(wanted.current_leader_epoch, only_leader=only_leader)
-            if partition is not None and not result.error_code:
-                search = _Search(partition, wanted, message, request.version)
-                tier = None if broker.tiers is None else broker.tiers.find(partition)
-                if tier is None or search.is_follower or wanted.timestamp in _OF_FILES:
-                    result = search.look_up()
-                else:
-                    searches.append(_search_store(broker.tiers, tier, search, results, len(results)))
-            results.append(result)
-    if searches:
-        return _answer_later(request, response, searches)
+    pending: list[_Pending] = []
+    steps = _begin(broker, message, request.version, response, pending)
+    turn = Turn()
+    if any(turn.is_over_after(cost_us) for cost_us in steps) or pending:
+        return _finish(broker, request, response, steps, pending)
     request.reply(response)
     return None
 
 
-async def _answer_later(
-    request: Request, response: ListOffsetsResponse, searches: Sequence[Coroutine[Any, Any, None]]
+class _Pending(NamedTuple):
+    """A look-up that reads records or asks tiered storage, and the position of its result."""
+
+    search: _Search
+    tier: Tier | None
+    results: list[ListOffsetsPartitionResponse]
+    position: int
+
+
+def _begin(
+    broker: Broker, message: ListOffsetsRequest, version: int, response: ListOffsetsResponse, pending: list[_Pending]
+) -> Steps[None]:
+    """Put the results that are known at once into the response, and the other look-ups into ``pending``."""
+    counts: Counter[tuple[str, int]] = Counter()
+    for topic in message.topics:
+        for wanted in topic.partitions:
+            counts[topic.name, wanted.partition_index] += 1
+            yield 1
+    for topic in message.topics:
+        results: list[ListOffsetsPartitionResponse] = []
+        response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
+        yield 2
+        for wanted in topic.partitions:
+            index, timestamp = wanted.partition_index, wanted.timestamp
+            result = ListOffsetsPartitionResponse(partition_index=index)
+            partition = broker.replicas.find(topic.name, index)
+            if version and counts[topic.name, index] > 1:
+                result.error_code = ErrorCode.INVALID_REQUEST
+            elif version and timestamp < 0 and version < _FIRST_VERSION.get(timestamp, version + 1):
+                result.error_code = ErrorCode.UNSUPPORTED_VERSION
+            elif partition is None:
+                result.error_code = broker.absence_error(topic.name, index)
+            else:
+                search = _Search(partition, wanted, message, version)
+                tier = None if broker.tiers is None else broker.tiers.find(partition)
+                if search.is_follower or timestamp in _OF_FILES:
+                    tier = None
+                result.error_code = search.replica_error()
+                if not result.error_code and (tier is not None or search.reads_records):
+                    pending.append(_Pending(search, tier, results, len(results)))
+                elif not result.error_code:
+                    result = search.look_up()
+            results.append(result)
+            yield _PARTITION_US
+
+
+async def _finish(
+    broker: Broker, request: Request, response: ListOffsetsResponse, steps: Steps[None], pending: list[_Pending]
 ) -> None:
-    await asyncio.gather(*searches)
+    await Turn().run(steps)
+    deadline = broker.loop.time() + _CHECK_WAIT_S
+
+    async def resolve(look_up: _Pending) -> None:
+        search, tier, results, position = look_up
+        result = None if tier is None else await _search_store(broker.tiers, tier, search)
+        if result is None:
+            result = (
+                await search.search_records(broker.batch_work, deadline) if search.reads_records else search.look_up()
+            )
+        results[position] = result
+
+    # The store is asked for several partitions at a time. Local searches hold a file open, so they follow each other.
+    await gather_in_turns(resolve, (each for each in pending if each.tier is not None), _PARTITION_US)
+    async for each in in_turns((each for each in pending if each.tier is None), _SEARCH_US):
+        await resolve(each)
     request.reply(response)
 
 
-async def _search_store(
-    tiers: Tiers | None, tier: Tier, search: _Search, results: list[ListOffsetsPartitionResponse], place: int
-) -> None:
-    """Look an offset up in the store first, and then in the files of this broker."""
+async def _search_store(tiers: Tiers | None, tier: Tier, search: _Search) -> ListOffsetsPartitionResponse | None:
+    """Look an offset up in the store. None if the files of this broker have to be searched."""
     assert tiers is not None
     timestamp = search.wanted.timestamp
     result = ListOffsetsPartitionResponse(partition_index=search.wanted.partition_index)
@@ -124,8 +184,8 @@ async def _search_store(
         elif found is not None or timestamp == Time.LATEST_TIERED:
             search.write(found or _NOT_FOUND, result)
         else:
-            result = search.look_up()
-    results[place] = result
+            return None
+    return result
 
 
 class _Search:
@@ -137,44 +197,83 @@ class _Search:
         self.partition = partition
         self.wanted = wanted
         self.is_follower = message.replica_id != _CONSUMER
+        self._only_leader = message.replica_id != DEBUGGER
         self._isolation_level = message.isolation_level
         self._version = version
 
+    @property
+    def reads_records(self) -> bool:
+        """Whether the client asks for a time, and this broker has records that it may see."""
+        is_time = self.wanted.timestamp >= 0 or self.wanted.timestamp == Time.LARGEST
+        return is_time and self._upper_offset() > self.partition.log.start_offset
+
+    def replica_error(self) -> ErrorCode:
+        """Why this replica cannot serve the client; NONE if it can."""
+        if self.partition.is_closed:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        return self.partition.reader_error(self.wanted.current_leader_epoch, only_leader=self._only_leader)
+
+    def _upper_offset(self) -> int:
+        partition = self.partition
+        return partition.log.end_offset if self.is_follower else partition.visible_end(self._isolation_level)
+
+    def _error(self, code: ErrorCode) -> ListOffsetsPartitionResponse:
+        return ListOffsetsPartitionResponse(partition_index=self.wanted.partition_index, error_code=code)
+
+    def _not_available(self) -> ListOffsetsPartitionResponse:
+        """Makes the client retry (KIP-207)."""
+        is_known = self._version >= _NOT_AVAILABLE_SINCE
+        return self._error(ErrorCode.OFFSET_NOT_AVAILABLE if is_known else ErrorCode.LEADER_NOT_AVAILABLE)
+
     def look_up(self) -> ListOffsetsPartitionResponse:
-        """Find the offset in the files of this broker."""
-        partition, wanted = self.partition, self.wanted
-        result = ListOffsetsPartitionResponse(partition_index=wanted.partition_index)
-        end = partition.log.end_offset if self.is_follower else partition.visible_end(self._isolation_level)
+        """The result on this broker, where no record has to be read."""
+        partition_log = self.partition.log
+        found = _NOT_FOUND
+        if self.wanted.timestamp == Time.LATEST:
+            epoch = self.partition.leader_epoch if self.partition.is_leader else partition_log.leader_epochs.latest
+            found = TimestampAndOffset(-1, self._upper_offset(), -1 if epoch is None else epoch)
+        elif self.wanted.timestamp in (Time.EARLIEST, Time.EARLIEST_LOCAL):
+            start = partition_log.start_offset
+            found = TimestampAndOffset(-1, start, partition_log.leader_epochs.epoch_at(start))
+        return self._result(found)
+
+    async def search_records(self, work: BatchWork, deadline: float) -> ListOffsetsPartitionResponse:
+        """Find a record by its time on this broker. Unchecked segments are waited for until the loop's ``deadline``."""
+        partition_log = self.partition.log
+        upper_offset = self._upper_offset()
+        found = None
         try:
-            self.write(self._find(end), result)
-        except StorageError as error:
-            log.warning("cannot look up an offset of %r: %s", partition, error)
-            result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-            return result
+            if not self.replica_error() and partition_log.next_unchecked_segment() is not None:
+                is_checked = asyncio.Event()
+                partition_log.check_timestamps(is_checked.set)
+                async with asyncio.timeout_at(deadline):
+                    await is_checked.wait()
+            timestamp, offset = self.wanted.timestamp, 0
+            if timestamp == Time.LARGEST and not self.replica_error():
+                timestamp = partition_log.largest_timestamp
+            while found is None and timestamp >= 0 and not self.replica_error():
+                search = partition_log.next_time_search(timestamp, offset, upper_offset)
+                if search is None:
+                    break
+                found, offset = await work.run(search.run), search.next_offset
+        except TimeoutError:
+            return self._not_available()
+        except (StorageError, OSError, MemoryError) as error:
+            log.warning("cannot look up an offset of %r: %s", self.partition, error)
+            return self._error(self.replica_error() or ErrorCode.KAFKA_STORAGE_ERROR)
+        code = self.replica_error()
+        return self._error(code) if code else self._result(found or _NOT_FOUND)
+
+    def _result(self, found: TimestampAndOffset) -> ListOffsetsPartitionResponse:
+        partition, wanted = self.partition, self.wanted
         is_start = wanted.timestamp in (Time.EARLIEST, Time.EARLIEST_LOCAL)
-        is_uncertain = wanted.timestamp == Time.LATEST or result.offset < 0
+        is_uncertain = wanted.timestamp == Time.LATEST or found.offset < 0
         if partition.is_behind_last_leader and is_uncertain and not self.is_follower and not is_start:
             # Consumers may have read more from the last leader, and an offset must not go back.
-            is_known = self._version >= _NOT_AVAILABLE_SINCE
-            code = ErrorCode.OFFSET_NOT_AVAILABLE if is_known else ErrorCode.LEADER_NOT_AVAILABLE
-            return ListOffsetsPartitionResponse(partition_index=wanted.partition_index, error_code=code)
+            return self._not_available()
+        result = ListOffsetsPartitionResponse(partition_index=wanted.partition_index)
+        self.write(found, result)
         return result
-
-    def _find(self, upper_offset: int) -> TimestampAndOffset:
-        partition_log = self.partition.log
-        match self.wanted.timestamp:
-            case Time.LATEST:
-                latest = partition_log.leader_epochs.latest
-                epoch = self.partition.leader_epoch if self.partition.is_leader else latest
-                return TimestampAndOffset(-1, upper_offset, -1 if epoch is None else epoch)
-            case Time.EARLIEST | Time.EARLIEST_LOCAL:
-                start = partition_log.start_offset
-                return TimestampAndOffset(-1, start, partition_log.leader_epochs.epoch_at(start))
-            case Time.LARGEST:
-                return partition_log.offset_of_largest_timestamp(upper_offset) or _NOT_FOUND
-            case timestamp if timestamp >= 0:
-                return partition_log.offset_for_time(timestamp, upper_offset) or _NOT_FOUND
-        return _NOT_FOUND
 
     def write(self, found: TimestampAndOffset, result: ListOffsetsPartitionResponse) -> None:
         """Put an offset into the response."""

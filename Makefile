@@ -17,7 +17,7 @@ export PYTHONDONTWRITEBYTECODE =
 # The first seed for `make soak`, different each time.
 SEED ?= $(shell date +%s)
 
-.PHONY: run test check slow soak endure bench wheels clean
+.PHONY: run test check sanitize slow soak endure bench wheels clean
 
 run: $(INSTALLED)
 	@$(BIN)/corral broker --free-ports --console-port 8090 --data-dir $(DATA) $(if $(PORT),--zookeeper-port $(PORT)) || { status=$$?; \
@@ -33,11 +33,15 @@ check: $(READY)
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
+sanitize: $(READY)
+	tools/sanitize.sh --numprocesses $(WORKERS) $(ARGS)
+
 slow: $(READY)
 	$(BIN)/pytest -m "slow or interop" --numprocesses $(SLOW_WORKERS) --dist loadgroup --no-loadscope-reorder $(ARGS)
 
 soak: MINUTES = 60
 soak: $(READY)
+	SIMULATION_SEEDS=1000 $(BIN)/pytest -m slow --numprocesses auto -k test_drawn_seeds tests/simulation
 	$(BIN)/corral simulate --seed $(SEED) --for $(MINUTES) --jobs $$(getconf _NPROCESSORS_ONLN) --keep-going --counts $(ARGS)
 
 endure: $(READY)

@@ -12,6 +12,8 @@ import pytest
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
+pytest_plugins = ["tests.ci_rules"]
+
 # No test asserts a time, not even through hypothesis: others may keep the machine busy.
 hypothesis.settings.register_profile("corral", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.load_profile("corral")

@@ -23,7 +23,8 @@ class Visitor:
         own |= {name.replace("_", "-"): value for name, value in headers.items()}
         connection = http.client.HTTPConnection(self.netloc, timeout=30)
         try:
-            connection.request(method, f"/api/{path}", None if body is None else json.dumps(body), own)
+            sent = body if body is None or isinstance(body, bytes) else json.dumps(body)
+            connection.request(method, f"/api/{path}", sent, own)
             answer = connection.getresponse()
             content = answer.read()
             if cookie := answer.getheader("Set-Cookie"):

@@ -15,6 +15,7 @@ import pytest
 from tests.e2e.test_quorum_peers import PATIENCE_S, Members, client
 from tests.e2e.test_quorum_reconfig import voters
 from tests.faulty_disk import FailingFileSystem
+from tests.interop.peers import free_port
 
 import corral
 from corral.system.host import Machine
@@ -378,13 +379,6 @@ def test_a_file_that_others_may_not_read_stays_so(tmp_path: Path) -> None:
             assert "dynamicConfigFile=" in elsewhere.read_text()
 
     asyncio.run(main())
-
-
-def free_port() -> int:
-    with socket.socket() as holder:
-        holder.bind(("127.0.0.1", 0))
-        port: int = holder.getsockname()[1]
-        return port
 
 
 def test_client_port_moves(tmp_path: Path) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import socket
 import time
 from pathlib import Path
 from urllib.error import URLError
@@ -12,6 +11,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 from tests.e2e.test_examples_services import PATIENCE_S, Program
+from tests.interop.peers import free_port
 
 DOCS = Path(__file__).parents[2] / "docs"
 
@@ -23,9 +23,7 @@ def test_the_index_has_each_change_once(tmp_path: Path) -> None:
     body = re.search(r"```json\n(.*?)```", manual, re.DOTALL)
     assert body is not None
     request = json.loads(body[1])
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        address = f"http://127.0.0.1:{probe.getsockname()[1]}/"
+    address = f"http://127.0.0.1:{free_port()}/"
 
     def ask(path: str = "", data: bytes | None = None) -> str:
         limit = time.monotonic() + PATIENCE_S

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 
 import pytest
+from tests.interop.peers import free_port
 
 from corral.system.program import run_on_fast_loop
 from corral.zookeeper.quorum.election_links import ElectionLinks
@@ -35,12 +36,7 @@ def play(scenario: Callable[[], Awaitable[None]]) -> None:
 
 def test_election_message_over_a_closed_link_dials_again() -> None:
     async def scenario() -> None:
-        ports = []
-        for _ in range(2):
-            with socket.socket() as holder:
-                holder.bind((HOST, 0))
-                ports.append(holder.getsockname()[1])
-        places = {sid: [PeerAddress(HOST, 0, port)] for sid, port in zip((1, 2), ports, strict=True)}
+        places = {sid: [PeerAddress(HOST, 0, free_port())] for sid in (1, 2)}
         arrived: asyncio.Queue[bytes] = asyncio.Queue()
         links = {
             sid: ElectionLinks(sid, places[sid], lambda to: places[to], lambda _, message: arrived.put_nowait(message))

@@ -6,6 +6,7 @@ what they print to one file. `tools/peers.sh` installs everything that is not ou
 
 from __future__ import annotations
 
+import itertools
 import os
 import random
 import shutil
@@ -54,7 +55,9 @@ PORTS: Final = (10_000, 32_000)
 _WORKERS: Final = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 _WORKER: Final = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 """Tests that run in several processes at once each have a part of the ports: one that is free may be taken soon."""
-_chance: Final = random.SystemRandom()
+_OWN_PORTS: Final = range(PORTS[0] + _WORKER, PORTS[1], _WORKERS)
+_next_ports: Final = itertools.cycle(random.SystemRandom().sample(_OWN_PORTS, len(_OWN_PORTS)))
+"""No port comes twice in a row: a test may take several before it listens on any."""
 
 START_LIMIT_S: Final = 90.0
 STOP_LIMIT_S: Final = 60.0
@@ -96,7 +99,7 @@ def free_port() -> int:
     test's client might have it.
     """
     while True:
-        port = _chance.randrange(PORTS[0] + _WORKER, PORTS[1], _WORKERS)
+        port = next(_next_ports)
         with closing(socket.socket()) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:

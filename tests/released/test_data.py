@@ -29,7 +29,7 @@ def test_znodes(release, tmp_path):
     data = unpack(release, tmp_path) / "zookeeper"
     with Server(data_dir=data) as server, corral.sync.connect(server.address) as zk:
         assert (zk.get("/app").data, zk.get("/app").stat.version) == (b"second", 1)
-        jobs = {name: zk.get(f"/app/{name}").data for name in zk.children("/app") if name != "private"}
+        jobs = {name: zk.get(f"/app/{name}").data for name in zk.get_children("/app") if name != "private"}
         assert jobs == {f"job-{number + 1:010}": b"%d" % number for number in range(1, 300)}
         with pytest.raises(corral.NoAuthError):
             zk.get("/app/private")

@@ -14,8 +14,13 @@ from corral.client.watches import Lasting
 from corral.testing import Server
 
 RELEASES = ("9f77803", "d506e1c")
-NEVER_WORKED = {"name corral.sync.Client.future()"}
-"""It waited for ever for the future that it had just made."""
+NEVER_WORKED = {
+    # It waited for ever for the future that it had just made.
+    "name corral.sync.Client.future()",
+    # No exported name gave a program the object that d506e1c wanted here in place of the client.
+    "name corral.client.Transaction(requests)",
+    "name corral.client.Watch(requests, path, table, callback)",
+}
 
 
 def parse(line: str) -> tuple[str, inspect.Signature | None]:

@@ -10,6 +10,7 @@ from concurrent.futures.process import BrokenProcessPool
 
 import pytest
 from click.testing import CliRunner
+from tests.simulation.seeds import BATCHES
 
 from corral.cli.main import corral
 from corral.simulation.zookeeper.run import Scenario, Verdict, simulate
@@ -18,8 +19,6 @@ from corral.simulation.zookeeper.series import Series
 
 QUICK = Scenario(seconds=6)
 DRAWN = draw_scenario(4, seconds=6)
-BATCHES = 40
-SEEDS_PER_BATCH = 25
 
 
 def test_without_faults_nothing_goes_wrong() -> None:
@@ -124,8 +123,8 @@ def test_a_process_that_is_killed_ends_a_search_with_what_it_has_reached(monkeyp
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_a_thousand_seeds(batch: int) -> None:
-    for seed in range(batch * SEEDS_PER_BATCH, (batch + 1) * SEEDS_PER_BATCH):
+@pytest.mark.parametrize("seeds", BATCHES, ids=str)
+def test_drawn_seeds(seeds: range) -> None:
+    for seed in seeds:
         verdict = simulate(seed, draw_scenario(seed, seconds=6))
         assert verdict.violations == [], verdict

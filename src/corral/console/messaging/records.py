@@ -12,6 +12,7 @@ from corral.kafka.protocol.messages.data import FetchPartition, FetchRequest, Fe
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, LENGTH_END, MAGIC, BatchHeader, Record, read_records
 from corral.kafka.records.compression import Codec
+from corral.kafka.records.legacy import read_message_set
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -110,10 +111,14 @@ def _unpack(answer: FetchPartitionData, wanted: int, *, only_committed: bool) ->
     try:
         while len(data) - position > _MAGIC_POSITION:
             if data[position + _MAGIC_POSITION] < MAGIC:
-                old = _read_old(data[position:], answer.partition_index)
-                records += old
-                next_offset = old[-1].record.offset + 1 if old else next_offset
-                break
+                size = LENGTH_END + int.from_bytes(data[position + 8 : position + LENGTH_END])
+                if len(data) - position < size:
+                    break
+                for record in read_message_set(data[position : position + size]):
+                    records.append(FoundRecord(answer.partition_index, record))
+                    next_offset = record.offset + 1
+                position += size
+                continue
             if len(data) - position < HEADER_BYTES:
                 break
             header = BatchHeader.at(data, position)
@@ -153,20 +158,6 @@ def _read_batch(batch: bytes, header: BatchHeader, partition: int) -> list[Found
         FoundRecord(partition, record, codec, header.producer_id, header.is_transactional, header.is_control)
         for record in read_records(batch, header)
     ]
-
-
-def _read_old(data: bytes, partition: int) -> list[FoundRecord]:
-    """Records in the formats that Kafka wrote before version 0.11."""
-    from kafka.record import MemoryRecords
-
-    found = []
-    batches = MemoryRecords(data)
-    while batches.has_next():
-        batch = batches.next_batch()
-        for each in batch or ():
-            record = Record(each.offset, each.timestamp or -1, each.key, each.value, tuple(each.headers or ()))
-            found.append(FoundRecord(partition, record))
-    return found
 
 
 def leaders_of(topic: MetadataResponseTopic, partitions: Sequence[int] | None) -> dict[int, int]:

@@ -1,0 +1,233 @@
+"""The wheel, installed without ``dev`` and with the lowest versions of its libraries that pyproject.toml allows."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import time
+import tomllib
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+from tests.console_visitor import Visitor
+from tests.interop.databases import PASSWORD, Database
+from tests.interop.peers import LOOPBACK, REPOSITORY, free_port
+
+import corral.sync
+from corral.cli.main import SECTIONS
+
+pytestmark = pytest.mark.timeout(900)
+PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text("utf-8"))["project"]
+EXTRAS = ("otel", "s3", "schemas", "timeline")
+LIMIT_S = 180
+
+
+class Installation:
+    """A virtual environment, and a directory in which its commands run."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.bin = directory / "venv" / "bin"
+        self.used = set()
+        self.environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+
+    def run(self, *command, stdin="", status=0) -> str:
+        done = subprocess.run(
+            command, input=stdin, cwd=self.directory, env=self.environment, capture_output=True, text=True, check=False
+        )
+        output = done.stdout + done.stderr
+        assert (done.returncode, "Traceback" in output) == (status, False), f"{command}:\n{output}"
+        return output
+
+    def install(self, wheel: Path, extras=()) -> None:
+        declared = [
+            *PROJECT["dependencies"],
+            *(line for extra in extras for line in PROJECT["optional-dependencies"][extra]),
+        ]
+        lowest = [re.sub(r">=([\w.]+)(,<[\w.]+)?", r"==\1", line) for line in declared]
+        wanted = f"{wheel}[{','.join(extras)}]" if extras else wheel
+        self.run(
+            sys.executable, "-m", "pip", "--python", self.bin / "python", "install", "--no-compile", wanted, *lowest
+        )
+
+    def corral(self, line: str, **options) -> str:
+        self.used.add(line.split()[0])
+        return self.run(self.bin / "corral", *shlex.split(line), **options)
+
+    @contextmanager
+    def running(self, line: str, ready: str):
+        """Run a command until the block ends; the block begins when its log has ``ready``."""
+        self.used.add(line.split()[0])
+        log = self.directory / f"{line.split()[0]}-{time.monotonic_ns()}.log"
+        with log.open("w") as output:
+            command = [self.bin / "corral", *shlex.split(line)]
+            process = subprocess.Popen(command, cwd=self.directory, env=self.environment, stdout=output, stderr=output)
+        try:
+            wait_until(lambda: ready in log.read_text() or process.poll() is not None)
+            assert process.poll() is None, log.read_text()
+            yield
+            process.terminate()
+            assert process.wait(LIMIT_S) == 0
+            assert "Traceback" not in log.read_text()
+        finally:
+            process.kill()
+            process.wait()
+            print(log.read_text())
+
+
+def wait_until(condition) -> None:
+    deadline = time.monotonic() + LIMIT_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def build_wheel(directory: Path) -> Path:
+    # From a copy: a build leaves files in the source, and takes up those of an earlier build.
+    source = directory / "source"
+    for folder in ("src/corral", "native"):
+        shutil.copytree(REPOSITORY / folder, source / folder, ignore=shutil.ignore_patterns("*.so", "__pycache__"))
+    for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE"):
+        shutil.copy(REPOSITORY / name, source)
+    subprocess.run([sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", directory, source], check=True)
+    return next(directory.glob("corral-*.whl"))
+
+
+def test_each_command_group_and_the_writes_of_the_console(tmp_path):
+    wheel = build_wheel(tmp_path)
+    plain = Installation(tmp_path)
+    plain.run(sys.executable, "-m", "venv", "--without-pip", "venv")
+    plain.install(wheel)
+    assert "with the compiled module" in plain.corral("--version")
+    kafka, zookeeper, console, other_kafka, other_zookeeper = (free_port() for _ in range(5))
+    brokers, other = f"{LOOPBACK}:{kafka}", f"{LOOPBACK}:{other_kafka}"
+    (tmp_path / "store").mkdir()
+    with ExitStack() as stack:
+        authorizer = "--override authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
+        first = f"--port {kafka} --zookeeper-port {zookeeper} {authorizer} --override super.users=User:ANONYMOUS"
+        stack.enter_context(plain.running(f"broker {first}", "ready for Kafka clients"))
+        second = f"--port {other_kafka} --zookeeper-port {other_zookeeper} --data-dir other"
+        stack.enter_context(plain.running(f"broker {second}", "ready for Kafka clients"))
+        use_messaging(plain, brokers, other, f"{LOOPBACK}:{zookeeper}")
+        use_coordination(plain)
+        use_replicator(plain, brokers, f"{LOOPBACK}:{zookeeper}")
+        assert "duckdb" in plain.corral("timeline list", status=1)
+        services = f"{LOOPBACK}:{zookeeper}"
+        with plain.running(f"console {services} --port {console}", f":{console}"):
+            use_console(plain, Visitor(f"http://{LOOPBACK}:{console}"), brokers, services)
+        plain.install(wheel, EXTRAS)
+        use_extras(plain, brokers)
+    assert plain.used >= {name for section in SECTIONS.values() for name in section}
+
+
+def use_messaging(plain, brokers, other, zookeeper):
+    plain.corral(f"topic create orders --partitions 2 -b {brokers}")
+    plain.corral(f"topic produce orders -b {brokers}", stdin='{"size": 3}\n{"size": 4}\n')
+    assert '{"size": 4}' in plain.corral(f"topic consume orders -g billing -b {brokers}")
+    assert "billing" in plain.corral(f"group list -b {brokers}")
+    plain.corral(f"backup saved --coordination {zookeeper} -b {brokers}")
+    plain.corral(f"topic delete orders -b {brokers}")
+    wait_until(lambda: "orders" not in plain.corral(f"shell --server {zookeeper} ls /brokers/topics"))
+    plain.corral(f"restore saved --yes -b {brokers}")
+    plain.corral(f"move run --once --from {brokers} --to {other} --topic orders --no-rights")
+    plain.corral(f"move verify --from {brokers} --to {other} --topic orders")
+    assert '{"size": 3}' in plain.corral(f"topic consume orders -b {other}")
+    plain.corral(f"tiers list file://{plain.directory}/store")
+    plain.corral("certs init certs")
+    assert plain.corral("simulate --kafka --seed 1 --minutes 0.01 --no-faults -q")
+
+
+def use_coordination(plain):
+    port = free_port()
+    lines = f"dataDir=data\nclientPort={port}\nclientPortAddress={LOOPBACK}\nadmin.enableServer=false\n"
+    (plain.directory / "zoo.cfg").write_text(lines)
+    plain.corral("initialize zoo.cfg")
+    with plain.running("server zoo.cfg", "ready for ZooKeeper clients on"):
+        plain.corral(f"shell --server {LOOPBACK}:{port} create /kept data")
+        plain.corral(f"doctor {LOOPBACK}:{port}")
+    try:
+        for command in ("start", "restart", "status"):
+            plain.corral(f"{command} zoo.cfg")
+    finally:
+        plain.corral("stop zoo.cfg")
+    assert "/kept" in plain.corral("log dump data/version-2/log.1")
+    plain.corral("snapshot verify data/version-2/snapshot.0")
+    plain.corral("purge data --count 3")
+    plain.corral("ensemble init ensemble --servers 3")
+    plain.corral("cluster init cluster --brokers 3")
+
+
+def use_replicator(plain, brokers, zookeeper):
+    with Database("mariadb", plain.directory / "mariadb", 1) as source:
+        source.run("CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (77)")
+        (plain.directory / "tasks.toml").write_text(
+            f'[tasks.shop]\ninclude = ["shop"]\ntopics = {{ brokers = "{brokers}", prefix = "db" }}\n'
+            f'source = {{ host = "{LOOPBACK}", port = {source.port}, user = "corral", password = "{PASSWORD}" }}\n'
+        )
+        plain.corral("replicator check tasks.toml")
+        with plain.running(f"replicator run tasks.toml --zookeeper {zookeeper}", "shop"):
+            wait_until(lambda: "db.shop.t" in plain.corral(f"topic list -b {brokers}"))
+            wait_until(lambda: "77" in plain.corral(f"topic consume db.shop.t -b {brokers}"))
+
+
+def use_console(plain, visitor, brokers, zookeeper):
+    cluster = visitor.look()["clusters"][0]["name"]
+
+    def write(method, path, body=None):
+        status, response = visitor.ask(method, f"{cluster}/{path}", body)
+        assert status == 200, f"{method} {path}: {response}"
+        assert '"error"' not in str(response), f"{method} {path}: {response}"
+        return response
+
+    write("POST", "topics", {"name": "made", "partitions": 3})
+    write("POST", "topic/partitions?name=made", {"count": 6})
+    wait_until(lambda: "6" in plain.corral(f"topic list -b {brokers}").partition("made")[2].partition("\n")[0])
+    assert write("POST", "messages?topic=made", {"key": "user0", "value": "keyed"})["partition"] == 3
+    assert "keyed" in plain.corral(f"topic consume made -b {brokers}")
+    write("POST", "topic/settings?name=made", {"changes": {"retention.ms": 3600000}})
+    write("POST", "topic/records/delete?name=made", {"offsets": {"3": 1}})
+    write("POST", "topic/move?name=made", {"brokers": [0]})
+    write("POST", "topic/move/cancel?name=made", {"partitions": []})
+    write("POST", "topic/elect?name=made")
+    acl = {"principal": "User:ada", "operation": "Read", "permission": "Allow", "resource": "made", "host": "*"}
+    write("POST", "topic/rules/add", acl)
+    write("POST", "topic/rules/delete", acl)
+    write("POST", "group/move?name=billing", {"topics": ["orders"], "to": "beginning"})
+    write("DELETE", "group?name=billing")
+    write("DELETE", "topic?name=made")
+    write("POST", "znode", {"path": "/made", "text": "a: 1"})
+    write("PUT", "znode", {"path": "/made", "text": "a: 2", "version": 0})
+    write(
+        "PUT",
+        "znode/acl",
+        {"path": "/made", "version": 0, "acl": [{"scheme": "world", "id": "anyone", "permissions": "cdrwa"}]},
+    )
+    write("PUT", "znode/quota", {"path": "/made", "limits": {"count": 5}})
+    write("POST", "subtree/copy", {"path": "/made", "to": "/copy"})
+    write("POST", "subtree/import?to=/imported", write("GET", "subtree/export?path=/made").encode())
+    write("GET", "subtree/deletion?path=/copy&plan=1")
+    write("POST", "subtree/deletion", {"plan": "1"})
+    with corral.sync.connect(zookeeper) as zk:
+        assert (zk.get("/imported").data, zk.exists("/copy")) == (b"a: 2", None)
+    write("POST", "replication/task", {"name": "shop", "action": "pause"})
+    assert visitor.ask("POST", "check", {"format": "yaml", "text": "a: ["})[1]["fault"]
+
+
+def use_extras(plain, brokers):
+    task = f'topic = "orders"\nservers = "{brokers}"\n[measures]\nsize = "sum(size) as long"\n'
+    (plain.directory / "orders.toml").write_text(task)
+    plain.corral("timeline run orders.toml --once")
+    assert json.loads(plain.corral("timeline query --json 'SELECT SUM(size) AS size FROM orders'")) == {"size": 7}
+    # Finds names that the lowest version of a library does not have.
+    every_module = (
+        "import corral, pkgutil, importlib\n"
+        "for module in pkgutil.walk_packages(corral.__path__, 'corral.'):\n"
+        "    if module.name not in ('corral.__main__', 'corral.testing.plugin'): importlib.import_module(module.name)"
+    )
+    plain.run(plain.bin / "python", "-c", every_module)

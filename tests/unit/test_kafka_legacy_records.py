@@ -1,0 +1,38 @@
+"""Message sets of Kafka before 0.11, as kafka-python writes them."""
+
+import struct
+
+import pytest
+from kafka.record.legacy_records import LegacyRecordBatchBuilder
+
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.legacy import read_message_set
+
+PAIRS = [(b"k", b"first"), (None, b""), (b"gone", None)]
+
+
+def message_set(magic, codec):
+    builder = LegacyRecordBatchBuilder(magic, codec, batch_size=1 << 20)
+    is_relative = magic and codec
+    for number, (key, value) in enumerate(PAIRS):
+        builder.append(number if is_relative else 40 + number, 1000 + number, key, value)
+    data = builder.build()
+    if codec:
+        struct.pack_into(">q", data, 0, 42)  # as a broker does
+    return bytes(data)
+
+
+@pytest.mark.parametrize(("magic", "codec"), [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (1, 2), (1, 3)])
+def test_records_are_read(magic, codec):
+    expected = [(40 + n, 1000 + n if magic else -1, key, value, ()) for n, (key, value) in enumerate(PAIRS)]
+    assert list(read_message_set(message_set(magic, codec))) == expected
+
+
+def test_damage_is_refused():
+    data = message_set(1, 1)
+    for position in range(8, len(data)):
+        with pytest.raises(ProtocolError):
+            list(read_message_set(data[:position]))
+    for position in range(12, len(data)):
+        with pytest.raises(ProtocolError):
+            list(read_message_set(data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]))

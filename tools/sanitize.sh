@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Runs the tests of the C extension under AddressSanitizer and UndefinedBehaviorSanitizer. Arguments go to pytest.
+# The extension is built with all warnings as errors, into a copy of the package, so the installed one stays as it is.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+python=.venv/bin/python
+build=$(mktemp -d)
+trap 'rm -rf "$build"' EXIT
+cp -a src/corral "$build/"
+rm -f "$build"/corral/_native*.so
+
+# <sys/ioctl.h> has macros that glibc 2.40 and later define through <sys/epoll.h>, too: no name may collide with them.
+gcc -shared -fPIC -std=c11 -O1 -g -fno-strict-aliasing -fvisibility=hidden \
+    -Wall -Wextra -Werror -Wno-missing-field-initializers \
+    -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
+    -D_GNU_SOURCE=1 -include sys/ioctl.h \
+    -isystem "$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')" \
+    native/*.c -o "$build/corral/_native.so"
+
+# Python's own allocator would hide overruns of small objects. CPython leaks on purpose when it exits. libstdc++ must
+# be loaded with the sanitizer, or it cannot intercept the exceptions of libraries in C++.
+export PYTHONPATH="$build" PYTHONMALLOC=malloc ASAN_OPTIONS=detect_leaks=0:abort_on_error=1 UBSAN_OPTIONS=print_stacktrace=1
+LD_PRELOAD="$(gcc -print-file-name=libasan.so) $(gcc -print-file-name=libstdc++.so)"
+export LD_PRELOAD
+"$python" -c 'import sys; from corral.system.native import NATIVE; assert NATIVE.__file__.startswith(sys.argv[1])' "$build"
+# Without capture, a sanitizer's report reaches the terminal although it ends the process.
+# shellcheck disable=SC2046
+"$python" -m pytest --capture=sys "$@" $(find tests -name "test_native_*.py" -not -path "tests/interop/*" | sort)

@@ -149,7 +149,9 @@ def test_https_verifies_the_server(caller, certified, monkeypatch):
     assert len(requests) == 1
 
 
-@pytest.mark.parametrize(("written", "meant"), [("a/b", "a/b"), ("a%2Fb", "a/b"), ("a@b", "a@b"), ("a#?b", "a#?b")])
+@pytest.mark.parametrize(
+    ("written", "meant"), [("a/b", "a/b"), ("a%2Fb", "a/b"), ("12/3", "12/3"), ("a@b/c", "a@b/c"), ("a#?b", "a#?b")]
+)
 def test_a_registry_password_may_have_any_character(written, meant):
     with web_server(ok({"schemaType": "JSON"})) as (url, requests):
         load_schema(check_registry(url.replace("://", f"://ada:{written}@") + "/apis/"), 1)

@@ -50,18 +50,27 @@ def _load_json(data: bytes) -> Any:
 def check_registry(address: str) -> str:
     """The address of a registry as it is used. Raises SchemaError."""
     try:
-        parse_url(address)
+        parse_url(_escape_user_info(address))
     except ValueError:
         shown = redact_url(address)
         raise SchemaError(f"{shown!r} is not the address of a schema registry, such as http://registry:8081") from None
     return address.rstrip("/")
 
 
+def _escape_user_info(address: str) -> str:
+    """A registry's path has no "@". So the last one ends the password, even one like ``123/x`` that resembles a port."""
+    scheme, separator, rest = address.partition("://")
+    user_info, at, location = rest.rpartition("@")
+    return f"{scheme}{separator}{urllib.parse.quote(user_info, safe='%:')}{at}{location}"
+
+
 def _ask_registry(registry: str, path: str) -> dict[str, Any]:
     """Only status 404 says that a schema does not exist. After any other failure, the records may still be valid."""
     name = f"the schema registry at {redact_url(registry)}"
     try:
-        response = fetch(f"{registry.rstrip('/')}/{path}", timeout_s=_ANSWER_S, max_bytes=_ANSWER_BYTES_MAX)
+        response = fetch(
+            f"{_escape_user_info(registry).rstrip('/')}/{path}", timeout_s=_ANSWER_S, max_bytes=_ANSWER_BYTES_MAX
+        )
         found = json.loads(response.body) if response.is_success else None
     except (OSError, ValueError) as error:
         raise RegistryUnreachableError(f"{name} does not answer: {error}") from None

@@ -51,7 +51,7 @@ class Sessions:
         self.can_log_in = users is not None
         # A user of this machine can also use the services' own ports. Others may only look.
         self._local = Session(None if self.can_log_in else Role.ADMIN)
-        self._remote = Session(None if self.can_log_in else Role.VIEWER, token=self._local.token)
+        self._remote = Session(None if self.can_log_in else Role.VIEWER)
         self._users = {} if users is None else users
         self._clock = clock
         self._by_id: dict[str, Session] = {}

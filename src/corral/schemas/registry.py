@@ -58,7 +58,7 @@ def check_registry(address: str) -> str:
 
 
 def _escape_user_info(address: str) -> str:
-    """A registry's path has no "@". So the last one ends the password, even one like ``123/x`` that resembles a port."""
+    """The last "@" ends the password, even one that resembles a port (``123/x``): a registry's path has none."""
     scheme, separator, rest = address.partition("://")
     user_info, at, location = rest.rpartition("@")
     return f"{scheme}{separator}{urllib.parse.quote(user_info, safe='%:')}{at}{location}"

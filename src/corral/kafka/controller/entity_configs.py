@@ -39,6 +39,8 @@ class EntityConfigs:
         self._zookeeper = zookeeper
         self._clock = clock
         self._configs: dict[str, dict[str, str]] = {}
+        self.unreadable: set[str] = set()
+        """Entities whose znode cannot be decoded. They keep the settings that were read last."""
         self._listeners: list[Listener] = []
         self.changing = asyncio.Lock()
         """Held while settings of an entity are read, changed and written."""
@@ -149,12 +151,15 @@ class EntityConfigs:
 
     async def _read(self, entity: str) -> dict[str, str]:
         try:
-            return decode_config(entity, (await self._zookeeper.get(config_path(entity))).data)
+            config = decode_config(entity, (await self._zookeeper.get(config_path(entity))).data)
         except NoNodeError:
-            return {}
+            config = {}
         except ZnodeDataError as error:
             log.warning("configuration ignored: %s", error)
-            return {}
+            self.unreadable.add(entity)
+            return dict(self[entity])
+        self.unreadable.discard(entity)
+        return config
 
     async def _read_changes(self, changed: asyncio.Event) -> None:
         names = in_sequence(await self._zookeeper.get_children(CONFIG_CHANGES, watch=_setter(changed)))

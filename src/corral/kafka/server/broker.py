@@ -56,6 +56,7 @@ from corral.kafka.server.fetch_sessions import FetchSessions
 from corral.kafka.server.group_configs import group_entity
 from corral.kafka.server.isolation import Isolation
 from corral.kafka.server.listener_security import ListenerSecurity
+from corral.kafka.server.log_ownership import LogOwnership
 from corral.kafka.server.logins import Logins
 from corral.kafka.server.metrics.requests import RequestMetrics
 from corral.kafka.server.metrics.traffic import Traffic
@@ -352,6 +353,7 @@ class Broker:
             stored.broker_id if stored else None,
             stored.cluster_id if stored else None,
             config.reserved_broker_max_id,
+            is_kraft=stored is not None and stored.is_kraft,
         )
         if self.acls is not None:
             await self.acls.start()
@@ -368,6 +370,7 @@ class Broker:
                 config.zookeeper.zookeeper_session_timeout_ms / 1000,
             )
         await self._machine.run_aside(lambda: self.logs.open(self.node_id, self.member.cluster_id))
+        self._ownership = LogOwnership(self)
         if config.tiers.remote_log_storage_system_enable:
             # Imported here because most brokers start sooner without it.
             from corral.kafka.tiers.tiers import Tiers
@@ -382,6 +385,7 @@ class Broker:
                 self.complaints,
                 self._describe_topic,
             )
+            await self.tiers.start(self.logs, self.member.zookeeper)
         elif any(opened.config.remote_storage_enable for _, opened in self.logs):
             log.error(
                 "topics have tiered storage, but this broker does not (remote.log.storage.system.enable): consumers "
@@ -389,6 +393,8 @@ class Broker:
             )
         self.logs.on_flushed = self.replicas.log_flushed
         self.logs.on_shortened = self.replicas.log_shortened
+        self.logs.on_closed = self.replicas.log_closed
+        self.logs.on_available = self._request_roles
         self.logs.start(self.loop)
         self.member.topic_configs.on_change(self._configure_logs)
         self.member.entity_configs.on_change(self.throttling.configure)
@@ -437,7 +443,11 @@ class Broker:
             self.failed = failures[0]
             self.stopped.set()
         else:
-            self._report = self.loop.create_task(self.member.report_failed_directory())
+            self._request_roles()
+
+    def _request_roles(self) -> None:
+        """Let the controller send the roles of all replicas again. It learns from the responses which are offline."""
+        self._report = self.loop.create_task(self.member.report_failed_directory())
 
     def _find_endpoints(self) -> list[Endpoint]:
         network = self.config.network
@@ -466,10 +476,13 @@ class Broker:
                 self.groups.topics_deleted(deleted)
                 self.share_groups.topics_deleted()
             if self.tiers is not None:
-                self.tiers.topics_deleted(deleted_topics(request))
+                topic_ids = {topic.topic_name: topic.topic_id for topic in request.topic_states}
+                self.tiers.metadata_received(topic_ids, deleted_topics(request))
+            if request.type == COMPLETE:
+                self._ownership.review()
             done(UpdateMetadataResponse())
         elif isinstance(request, StopReplicaRequest):
-            done(self.replicas.apply_stop_replica(request))
+            self._ownership.stop_replicas(request, done)
 
     async def stop(self) -> None:
         """End cleanly, after other brokers have taken over."""
@@ -499,6 +512,7 @@ class Broker:
         if self.tiers is not None:
             await self.tiers.stop()
         await self.member.leave()
+        self._ownership.close()
         if self.acls is not None:
             await self.acls.stop()
         if self.tokens is not None:

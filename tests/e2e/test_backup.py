@@ -15,6 +15,7 @@ from tests.certificates import write_pem, write_trust
 from tests.interop.peers import free_port
 
 from corral.cli.backup import records
+from corral.cli.backup.archive import Archive
 from corral.cli.main import corral
 from corral.testing import Broker, Server
 
@@ -81,22 +82,22 @@ def test_interrupted_ones_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         old.create_topic("orders", 2)
         fill(old, "orders", 20_000)
         monkeypatch.setattr(records, "_OBJECT_BYTES", 1000)
-        monkeypatch.setattr(records, "_BATCH_RECORDS", 500)
+        monkeypatch.setattr("corral.move.reading._PARTITION_BYTES", 1000)
 
         class StoppedError(Exception):
             pass
 
-        left = 12
-        put = records.object_name
+        left = 3
+        put = Archive.put
 
-        def put_some(prefix: str, start: int, end: int) -> str:
+        def put_some(archive: Archive, name: str, data: bytes) -> None:
             nonlocal left
             left -= 1
             if not left:
                 raise StoppedError
-            return put(prefix, start, end)
+            put(archive, name, data)
 
-        monkeypatch.setattr(records, "object_name", put_some)
+        monkeypatch.setattr(Archive, "put", put_some)
         run("backup", place, "-b", old.address, status=1)
         with Server() as other:
             assert "other services" in run("backup", place, "--coordination", other.address, status=1)

@@ -16,11 +16,11 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.cli.move import move
-from corral.move import estate, turnover
+from corral.move import group_offsets, turnover
 from corral.move.endpoints import Endpoint
+from corral.move.fetching import walk
 from corral.move.links import Links
 from corral.move.progress import PROGRESS_TOPIC, SLOTS, slot_of
-from corral.move.reading import walk
 from corral.testing import Broker
 
 if TYPE_CHECKING:
@@ -147,7 +147,7 @@ def test_a_group_goes_on_at_the_right_record_and_can_return(brokers: tuple[Broke
     assert "shop-orders" in shown
     assert "elsewhere" not in shown
     assert "`corral move run` is not running with --name shop" in shown
-    assert "nothing was copied" not in run(brokers, "shop", "verify", has_topic=False)
+    assert "not compared: elsewhere" in run(brokers, "shop", "verify", has_topic=False)
 
 
 def test_killed_runs_lose_and_repeat_nothing(brokers: tuple[Broker, Broker]) -> None:
@@ -203,17 +203,17 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
 
     def kill_source(*arguments: Any, **more: Any) -> Any:
         monkeypatch.undo()
-        monkeypatch.setattr(estate, "TIMEOUT_S", 0.5)
+        monkeypatch.setattr("corral.move.links.TIMEOUT_S", 0.5)
         source.kill()
         try:
-            return estate.read_groups(*arguments, **more)
+            return group_offsets.read_groups(*arguments, **more)
         finally:
             monkeypatch.undo()
             source.start()
 
     monkeypatch.setattr(turnover, "read_groups", kill_source)
     output = run(brokers, "turn", "cutover", "turner", "--dry-run", "--wait", str(LIMIT_S))
-    assert "Waiting: local: " in output
+    assert "Waiting: no connection" in output
     assert " from 20 to " in output
 
     for entered, options in ((target, []), (source, ["--back"])):

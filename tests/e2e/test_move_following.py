@@ -209,7 +209,7 @@ def test_both_directions_do_not_loop(brokers: tuple[Broker, Broker]) -> None:
         assert "5 records copied" in run(back, "both", "run", "--once")
     assert "0 records copied" in run(brokers, "both", "run", "--once")
     for direction in (brokers, back):
-        assert "15 and 15 records" in run(direction, "both", "verify")
+        assert "the same, 30 and 30 records" in run(direction, "both", "verify")
     seen = read(source, "reader", "both", 12)
     run(brokers, "both", "cutover", "reader")
     everything = {turn * 100 + number for turn in range(3) for number in (*range(0, 10, 2), *range(50, 60, 2))}

@@ -4,41 +4,39 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections import defaultdict
-from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from corral.cli.doctor.machine import in_words
 from corral.cli.foreground import LEVELS, log_to_stderr
 from corral.cli.messaging.output import json_option, print_rows
-from corral.cli.move_clusters import ALL_TOPICS, MOVE, two_clusters
+from corral.cli.move_clusters import ALL_TOPICS, MOVE, two_clusters, wait_option
 from corral.cli.move_cutover import cutover
 from corral.cli.move_progress import copying_bar
 from corral.cli.move_promote import promote
 from corral.cli.options import print_json
-from corral.move.checking import compare
+from corral.move.bindings import read_conflicts
 from corral.move.endpoints import MoveError
-from corral.move.estate import read_ends, read_groups, read_topics
 from corral.move.estimate import make_estimate
-from corral.move.opposite import read_opposite
+from corral.move.group_offsets import read_groups
+from corral.move.links import with_links
 from corral.move.plan import make_plan
-from corral.move.progress import read_progress
+from corral.move.progress import read_notes, read_progress
 from corral.move.quotas import read_quotas
-from corral.move.ranges import OffsetMap
-from corral.move.reports import read_reports
 from corral.move.rights import read_rights
+from corral.move.status import Status
+from corral.move.time_rules import suspended_rules
+from corral.move.verifying import verify_topics
 from corral.move.worker import Worker
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable
 
     from corral.move.endpoints import Endpoint
-    from corral.move.estate import Topic
     from corral.move.estimate import Estimate
-    from corral.move.plan import Plan
-    from corral.move.reports import Report
 
 _SHOW_S: Final = 1.0
 _MINUTE_S: Final = 60
@@ -62,7 +60,13 @@ move.add_command(promote)
 @two_clusters
 def plan(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
     """Say what moves, how much it is and how long it takes, and what does not move. Nothing is changed."""
-    found = make_plan(source, target, patterns, is_begun=bool(read_progress(target, name)))
+    created = suspended_rules(with_links(target, read_notes).entries, name)
+    found = make_plan(source, target, patterns, is_begun=bool(read_progress(target, name)), created=created)
+    found.obstacles |= read_conflicts(source, target, name, found.topics)
+    inherited = {
+        topic: {key: value for key, value in new.settings.items() if key not in found.topics[topic].settings}
+        for topic, new in found.new.items()
+    }
     estimate = make_estimate(source, {place: first for place, (first, _) in found.ends.items()})
     rows = [
         (
@@ -75,7 +79,7 @@ def plan(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: st
         for topic in found.topics.values()
     ]
     groups = read_groups(source, found.topics)
-    rights = read_rights(source, found.topics.keys(), groups.keys())
+    rights = read_rights(source, found.topics.keys(), groups.keys)
     quotas = read_quotas(source)
     size = sum(estimate.sizes.values())
     seconds = size / estimate.bytes_per_s if size and estimate.bytes_per_s else None
@@ -84,6 +88,7 @@ def plan(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: st
         print_json(
             {
                 "topics": [dict(zip(titles, row, strict=True)) for row in rows],
+                "inherited_settings": inherited,
                 "groups": sorted(groups),
                 "rights": None if rights is None else len(rights),
                 "quotas": None if quotas is None else len(quotas),
@@ -93,14 +98,18 @@ def plan(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: st
             }
         )
         raise click.exceptions.Exit(1 if found.obstacles else 0)
-    print_rows(("TOPIC", "PARTITIONS", "RECORDS", "SIZE", "AT THE TARGET"), rows, as_json=False)
+    print_rows(("TOPIC", "PARTITIONS", "RECORDS AT MOST", "SIZE", "AT THE TARGET"), rows, as_json=False)
     if seconds is not None:
         click.echo(_duration(seconds, estimate))
+    for topic, settings in inherited.items():
+        if settings:
+            values = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))
+            click.echo(f"{topic} gets values that it has from its broker: {values}")
     click.echo(f"Groups that can move: {', '.join(groups) or 'none'}")
     click.echo(f"Access rules to copy: {'none, the cluster has no authorizer' if rights is None else len(rights)}")
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
     click.echo("Not copied: users and their passwords, and schemas outside of the topics.")
-    _report(found)
+    _report(found.warnings, found.obstacles.values())
 
 
 def _size(size: int | None) -> str | None:
@@ -121,12 +130,13 @@ def in_time(seconds: float) -> str:
     return f"{minutes} min" if minutes < 2 * _MINUTE_S else f"{minutes / _MINUTE_S:.0f} h"
 
 
-def _report(found: Plan) -> None:
-    for warning in found.warnings:
+def _report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
+    """Print messages. The exit status is 1 if there is an error."""
+    for warning in warnings:
         click.echo(f"Warning: {warning}", err=True)
-    for obstacle in found.obstacles.values():
-        click.echo(f"Error: {obstacle}", err=True)
-    if found.obstacles:
+    lines = [f"Error: {error}" for error in errors]
+    if lines:
+        click.echo("\n".join(lines), err=True)
         raise click.exceptions.Exit(1)
 
 
@@ -157,6 +167,14 @@ def _report(found: Plan) -> None:
     metavar="HOST:PORT,…",
     help="Share the work with all runs of this move that use the same coordination service.",
 )
+@click.option(
+    "--client-configuration",
+    "client_properties",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="TLS and authentication for --zookeeper, as zkCli takes them.",
+)
+@wait_option
 @click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
 @two_clusters
 def run(
@@ -171,9 +189,16 @@ def run(
     refresh: float,
     keep_offsets: bool,
     zookeeper: str | None,
+    client_properties: Path | None,
+    wait: float,
     log_level: str,
 ) -> None:
-    """Copy records, and follow until SIGTERM or SIGINT. It continues where an earlier run was stopped or killed."""
+    """Copy records, and follow until SIGTERM or SIGINT. It continues where an earlier run was stopped or killed.
+
+    The exit status is 1 if records are missing that it should have copied.
+    """
+    if client_properties is not None and zookeeper is None:
+        raise click.UsageError("--client-configuration needs --zookeeper")
     worker = Worker(
         source,
         target,
@@ -185,15 +210,19 @@ def run(
         bytes_per_s=None if limit is None else limit * 1_000_000,
         refresh_s=refresh,
         keeps_offsets=keep_offsets,
+        wait_s=wait,
     )
     with copying_bar() as show:
         log_to_stderr(log_level)
-        asyncio.run(_run(worker, zookeeper, show))
+        asyncio.run(_run(worker, zookeeper, client_properties, show))
     copied = sum(worker.counts.records.values())
     click.echo(f"{copied:,} record{'' if copied == 1 else 's'} copied")
+    _report((), worker.missing())
 
 
-async def _run(worker: Worker, zookeeper: str | None, show: Callable[[int, int | None], None] | None) -> None:
+async def _run(
+    worker: Worker, zookeeper: str | None, properties: Path | None, show: Callable[[int, int | None], None] | None
+) -> None:
     from corral import client
 
     loop = asyncio.get_running_loop()
@@ -204,10 +233,13 @@ async def _run(worker: Worker, zookeeper: str | None, show: Callable[[int, int |
         if zookeeper is None:
             await worker.run()
         else:
-            async with client.connect(zookeeper) as zk:
-                await worker.run(zk)
+            async with client.connect(zookeeper, properties=properties) as zk:
+                identities = [] if properties is None else await zk.who_am_i()
+                await worker.run(zk, is_private=any(identity.scheme != "ip" for identity in identities))
     except client.ConnectionLoss as error:
         raise MoveError(f"no connection to the coordination service: {error}") from error
+    except (client.KeeperError, ConfigError) as error:
+        raise MoveError(f"the coordination service at {zookeeper}: {error}; see --client-configuration") from error
     finally:
         if showing is not None:
             showing.cancel()
@@ -219,81 +251,46 @@ async def _keep_showing(worker: Worker, show: Callable[[int, int | None], None])
         show(sum(worker.counts.records.values()), worker.left())
 
 
-def _topics_of_move(
-    found: Mapping[str, Topic],
-    patterns: Sequence[str],
-    maps: Iterable[tuple[str, int]],
-    workers: Iterable[Report],
-) -> dict[str, Topic]:
-    """Without --topic: only topics that this move copies or has copied. Before it begins, all."""
-    if patterns == ALL_TOPICS:
-        copied = {topic for topic, _ in maps}
-        copying = [pattern for worker in workers for pattern in worker.patterns]
-        ours = {
-            name: topic
-            for name, topic in found.items()
-            if name in copied or any(fnmatchcase(name, pattern) for pattern in copying)
-        }
-        if ours:
-            return ours
-    return dict(found)
-
-
 @move.command()
 @json_option
 @two_clusters
 def status(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
     """Show for each topic how many records are missing at the target, how fast they come, and why not."""
-    maps = read_progress(target, name)
-    workers = read_reports(target, name)
-    topics = _topics_of_move(read_topics(source, patterns), patterns, maps, workers)
-    ends = read_ends(source, topics.values())
-    rows: dict[str, list[Any]] = {topic: [0, 0] for topic in topics}
-    for (topic, partition), (first, end) in ends.items():
-        known = maps.get((topic, partition))
-        rows[topic][0] += 0 if known is None else len(known)
-        rows[topic][1] += max(0, end - max(first, -1 if known is None else known.copied_until))
-    rates: defaultdict[str, float] = defaultdict(float)
-    for worker in workers:
-        for topic, rate in worker.rates.items():
-            rates[topic] += rate
-    for topic, row in rows.items():
-        rate = round(rates[topic])
-        left_s = row[1] / rate if rate and row[1] else None
-        row += [rate, left_s if as_json or left_s is None else in_time(left_s)]
+    state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
+    topics, problems = state.measure()
+    rows: list[tuple[object, ...]] = []
+    for topic, row in topics.items():
+        rate = round(row.rate)
+        left_s = row.lag / rate if rate and row.lag else None
+        if as_json:
+            rows.append((topic, row.copied, row.lag, rate, left_s, row.is_exact))
+        else:
+            lag = row.lag if row.is_exact else f"at most {row.lag}"
+            rows.append((topic, row.copied, lag, rate, None if left_s is None else in_time(left_s)))
     titles = ("TOPIC", "COPIED", "LAG", "PER SECOND", "TIME LEFT")
-    print_rows(titles, [(topic, *row) for topic, row in rows.items()], as_json=as_json)
-    problems = sorted({problem for worker in workers for problem in worker.problems})
-    if not workers:
+    print_rows((*titles, "LAG IS EXACT") if as_json else titles, rows, as_json=as_json)
+    if not state.workers:
         problems.append("`corral move run` is not running" + ("" if name == MOVE else f" with --name {name}"))
-    for problem in problems:
-        click.echo(f"Warning: {problem}", err=True)
+    _report([*state.history(), *problems])
 
 
 @move.command()
+@wait_option
 @two_clusters
-def verify(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str) -> None:
-    """Read what was copied on both sides, and compare numbers and checksums."""
-    maps = read_progress(target, name)
-    opposite = read_opposite(source, target)
-    topics = _topics_of_move(read_topics(source, patterns), patterns, maps, read_reports(target, name))
-    ends = read_ends(source, topics.values())
-    there = read_ends(target, read_topics(target, topics).values())
+def verify(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, wait: float) -> None:
+    """Read both clusters as a consumer does, and check that the target has every record of the source.
+
+    The exit status is 1 if it lacks any, also if they are only not copied yet.
+    """
+    state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
+    if not state.topics:
+        raise MoveError(f"no topic of {source.address} matches")
     different = 0
-    for place, (first, _) in ends.items():
-        known = maps.get(place)
-        if known is None or place not in there:
-            click.echo(f"{place[0]}-{place[1]}: nothing was copied yet")
-            continue
-        is_compacted = "compact" in topics[place[0]].all_settings.get("cleanup.policy", "")
-        # Either side may have deleted its oldest records since then.
-        deleted = there[place][0]
-        start = max(first, known.to_source(deleted)) if deleted else first
-        ours, theirs = asyncio.run(
-            compare(source, target, place, start, known, opposite.get(place, OffsetMap()), newest=is_compacted)
-        )
-        different += ours != theirs
-        result = "the same" if ours == theirs else "DIFFERENT"
-        click.echo(f"{place[0]}-{place[1]}: {result}, {ours.records} and {theirs.records} records")
-    if different:
-        raise click.exceptions.Exit(1)
+    for verdict in verify_topics(source, target, state.topics, wait):
+        click.echo(verdict.text)
+        _report(verdict.warnings)
+        different += not verdict.is_same
+    warnings = state.history()
+    if state.other_topics:
+        warnings.append(f"not part of this move, and not compared: {', '.join(state.other_topics)}")
+    _report(warnings, [f"partitions that are not the same: {different}"] if different else [])

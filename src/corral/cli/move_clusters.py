@@ -12,17 +12,27 @@ from corral.cli.messaging.client_properties import read_client_properties
 from corral.cli.messaging.cluster import check_reachable, explain
 from corral.cli.messaging.direct import security
 from corral.move.endpoints import Endpoint, MoveError
+from corral.move.estate import OPEN_WAIT_S
 from corral.move.links import LinkError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-__all__ = ["ALL_TOPICS", "MOVE", "two_clusters"]
+__all__ = ["ALL_TOPICS", "MOVE", "two_clusters", "wait_option"]
 
 ALL_TOPICS: Final = ("*",)
 """The patterns if none are given."""
 MOVE: Final = "move"
 """The name of a move if none is given."""
+
+wait_option: Final = click.option(
+    "--wait",
+    type=click.FloatRange(0),
+    default=OPEN_WAIT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for open transactions, which hide all later records.",
+)
 
 
 def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:

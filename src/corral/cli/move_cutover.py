@@ -16,7 +16,7 @@ from corral.move.turnover import NotYetError, Turnover
 
 if TYPE_CHECKING:
     from corral.move.endpoints import Endpoint
-    from corral.move.estate import Group
+    from corral.move.group_offsets import Group
     from corral.move.turnover import Step
 
 __all__ = ["cutover"]
@@ -65,7 +65,7 @@ def cutover(
             if step.has_left:
                 click.echo(f"{group}: {topic}-{partition} has moved before, and is at {step.after}")
                 continue
-            deleted = f"; {step.deleted} records before that were deleted there" if step.deleted else ""
+            deleted = f"; {step.deleted} offsets before that were deleted there" if step.deleted else ""
             click.echo(f"{group}: {topic}-{partition} from {step.before} to {step.after}{deleted}")
 
 

@@ -26,7 +26,7 @@ def promote(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name:
 
     Stop the producers at the old cluster first.
     """
-    promoted = promote_topics(source, target, patterns, force=force)
+    promoted = promote_topics(source, target, name, patterns, force=force)
     if not promoted:
         raise MoveError(f"{target.address} has no such topic that keeps offsets")
     for topic in promoted:

@@ -2,7 +2,8 @@
 
 Most batches stay as they are, compressed: only the fields of their producer change. So a copy costs little more than
 its checksum. Batches that a broker would refuse are written again: those with gaps that compaction has left, and those
-whose times the broker has set. Small ones are joined, because each needs a request of its own.
+whose times the broker has set. Small ones are joined, because each needs a request of its own. Batches above the
+target's size limit are split.
 """
 
 from __future__ import annotations
@@ -33,8 +34,10 @@ from corral.move.ranges import Stretch
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
 
-__all__ = ["Copied", "Selection", "select", "stamp", "transactional_producers"]
+__all__ = ["NO_LIMIT", "Copied", "Selection", "select", "stamp", "transactional_producers", "whole_batches"]
 
+NO_LIMIT: Final = (1 << 31) - 1
+"""The largest size and the largest offset delta that a batch can have."""
 _SMALL_BYTES: Final = 4096
 _FEW_RECORDS: Final = 100
 """A batch that is smaller in both ways is joined with its neighbours."""
@@ -79,7 +82,7 @@ class Selection(NamedTuple):
     """The next offset to read."""
 
 
-def _headers(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
+def whole_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
     """Where each whole batch begins, and its header. The last batch of an answer may be cut off."""
     start, size = 0, len(data)
     while size - start >= HEADER_BYTES:
@@ -94,7 +97,7 @@ def _headers(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
 
 def transactional_producers(data: bytes) -> set[int]:
     """The ids of producers that have written in transactions."""
-    return {header.producer_id for _, header in _headers(data) if header.attributes & TRANSACTIONAL}
+    return {header.producer_id for _, header in whole_batches(data) if header.attributes & TRANSACTIONAL}
 
 
 def select(
@@ -104,6 +107,8 @@ def select(
     returning: Collection[int] = (),
     *,
     keeps_offsets: bool = False,
+    stop: int | None = None,
+    max_bytes: int = NO_LIMIT,
 ) -> Selection:
     """The committed records in an answer, from an offset on.
 
@@ -113,6 +118,8 @@ def select(
         aborted: producer ids and first offsets of the aborted transactions in it, as the source names them.
         returning: ids of producers whose records are passed over, because they come from the target.
         keeps_offsets: the target stores records at their offsets.
+        stop: batches that begin at this offset or later are not wanted.
+        max_bytes: the largest batch that the target accepts. Only a batch with a single record can be larger.
 
     Raises ProtocolError if the data is damaged.
     """
@@ -124,17 +131,25 @@ def select(
     waiting = sorted(aborted, key=lambda each: each[1], reverse=True)
     aborting: set[int] = set()
     view = memoryview(data)
-    for start, header in _headers(data):
+    joined_max = min(_JOINED_BYTES, max_bytes)
+    for start, header in whole_batches(data):
         last = header.last_offset
         if last < first:
             continue
+        if stop is not None and header.base_offset >= stop:
+            position = max(position, stop)
+            break
         position = last + 1
         while waiting and waiting[-1][1] <= last:
             aborting.add(waiting.pop()[0])
         producer, count, size = header.producer_id, header.record_count, header.size
         batch = view[start : start + size]
+        if checksum(batch) != header.crc:
+            # The copy gets a new checksum, which would hide the damage.
+            raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
         if header.attributes & CONTROL:
-            if producer in aborting and _marker(batch, header) == _ABORT_MARKER:
+            # Compaction leaves a marker's batch without its record.
+            if count and producer in aborting and _marker(batch, header) == _ABORT_MARKER:
                 aborting.discard(producer)
             continue
         if not count or (header.attributes & TRANSACTIONAL and (producer in aborting or producer in returning)):
@@ -143,9 +158,10 @@ def select(
         if (
             is_small
             and joined_bytes
-            and joined_bytes + size <= _JOINED_BYTES
+            and joined_bytes + size <= joined_max
             and joined_records + count <= _JOINED_RECORDS
             and groups[-1][0][0].codec == header.codec
+            and last - groups[-1][0][0].base_offset <= NO_LIMIT
         ):
             groups[-1].append((header, batch))
         else:
@@ -155,23 +171,21 @@ def select(
             joined_bytes += size
             joined_records += count
     copy = _keep if keeps_offsets else _copy
-    return Selection([found for group in groups if (found := copy(group, first)) is not None], position)
+    return Selection([batch for group in groups for batch in copy(group, first, max_bytes)], position)
 
 
-def _keep(group: list[tuple[BatchHeader, memoryview]], _: int) -> Copied | None:
-    """One batch with the records of a group at their offsets."""
+def _keep(group: list[tuple[BatchHeader, memoryview]], first: int, max_bytes: int) -> Iterator[Copied]:
+    """Batches with the records of a group from an offset on, at their offsets."""
     header, batch = group[0]
-    count = sum(each.record_count for each, _ in group)
-    if len(group) == 1:
-        return Copied(as_copy(batch), count, ((header.base_offset, count),))
-    records = [record for each, data in group for record in read_records(data, each)]
-    last = group[-1][0].last_offset
-    data = build_batch(records, base_offset=header.base_offset, last_offset=last, codec=Codec(header.codec))
-    return Copied(bytearray(data), count, ((header.base_offset, count),))
+    if len(group) == 1 and header.base_offset >= first and header.size <= max_bytes:
+        yield Copied(as_copy(batch), header.record_count, ((header.base_offset, header.record_count),))
+        return
+    for records, data in _fit(_records(group, first), Codec(header.codec), max_bytes, renumber=False):
+        yield Copied(bytearray(data), len(records), ((records[0].offset, len(records)),))
 
 
-def _copy(group: list[tuple[BatchHeader, memoryview]], first: int) -> Copied | None:
-    """One batch with the records of a group from an offset on; None if there are none."""
+def _copy(group: list[tuple[BatchHeader, memoryview]], first: int, max_bytes: int) -> Iterator[Copied]:
+    """Batches with the records of a group from an offset on, without gaps between their offsets."""
     header, batch = group[0]
     count = header.record_count
     if (
@@ -179,23 +193,41 @@ def _copy(group: list[tuple[BatchHeader, memoryview]], first: int) -> Copied | N
         and not header.attributes & _REBUILT
         and count == header.last_offset_delta + 1
         and header.base_offset >= first
+        and header.size <= max_bytes
     ):
-        return Copied(bytearray(batch), count, ((header.base_offset, count),))
-    records: list[Record] = []
-    sources: list[tuple[int, int]] = []
-    for header, batch in group:
-        for record in read_records(batch, header):
-            offset = record.offset
-            if offset < first:
-                continue
-            if sources and sources[-1][0] + sources[-1][1] == offset:
+        yield Copied(bytearray(batch), count, ((header.base_offset, count),))
+        return
+    for records, data in _fit(_records(group, first), Codec(header.codec), max_bytes, renumber=True):
+        sources: list[tuple[int, int]] = []
+        for record in records:
+            if sources and sources[-1][0] + sources[-1][1] == record.offset:
                 sources[-1] = sources[-1][0], sources[-1][1] + 1
             else:
-                sources.append((offset, 1))
-            records.append(record._replace(offset=len(records)))
+                sources.append((record.offset, 1))
+        yield Copied(bytearray(data), len(records), sources)
+
+
+def _records(group: list[tuple[BatchHeader, memoryview]], first: int) -> list[Record]:
+    return [record for header, batch in group for record in read_records(batch, header) if record.offset >= first]
+
+
+def _fit(
+    records: list[Record], codec: Codec, max_bytes: int, *, renumber: bool
+) -> Iterator[tuple[list[Record], bytes]]:
+    """Encode records in batches of at most ``max_bytes``. Yields each batch with its records."""
     if not records:
-        return None
-    return Copied(bytearray(build_batch(records, codec=Codec(header.codec))), len(records), sources)
+        return
+    numbered = [record._replace(offset=index) for index, record in enumerate(records)] if renumber else records
+    data = build_batch(numbered, codec=codec)
+    if len(data) <= max_bytes:
+        yield records, data
+    elif len(records) == 1:
+        # The record fitted as its producer compressed it. Every broker since 0.11 accepts these two codecs.
+        yield records, min(data, build_batch(numbered), build_batch(numbered, codec=Codec.GZIP, level=9), key=len)
+    else:
+        length = max(1, len(records) // (len(data) // max(max_bytes, 1) + 1))
+        for start in range(0, len(records), length):
+            yield from _fit(records[start : start + length], codec, max_bytes, renumber=renumber)
 
 
 def _marker(batch: memoryview, header: BatchHeader) -> int:
@@ -204,10 +236,12 @@ def _marker(batch: memoryview, header: BatchHeader) -> int:
     return int.from_bytes(key[2:4])
 
 
-def stamp(batch: bytearray, producer_id: int, epoch: int, sequence: int) -> None:
-    """Make a batch one of a transaction."""
+def stamp(batch: bytearray, producer_id: int, epoch: int, sequence: int, *, transactional: bool = True) -> None:
+    """Make a batch one of an idempotent producer, and by default of its transaction."""
     (attributes,) = _ATTRIBUTES.unpack_from(batch, _ATTRIBUTES_AT)
-    _ATTRIBUTES.pack_into(batch, _ATTRIBUTES_AT, attributes | TRANSACTIONAL)
+    _ATTRIBUTES.pack_into(
+        batch, _ATTRIBUTES_AT, attributes | TRANSACTIONAL if transactional else attributes & ~TRANSACTIONAL
+    )
     _PRODUCER.pack_into(batch, _PRODUCER_AT, producer_id, epoch, sequence)
     # Base offset and leader epoch are the target's, and not part of the checksum.
     batch[:8] = bytes(8)

@@ -13,20 +13,22 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.batches import Copied
 from corral.move.bounds import fetch_firsts
-from corral.move.endpoints import MoveError, PartitionError
+from corral.move.endpoints import TIMEOUT_S, MoveError, PartitionError
 from corral.move.ledger import Ledger
 from corral.move.links import LinkError, Links
 from corral.move.progress import PROGRESS_TOPIC, fetch_entries, maps_of
-from corral.move.reading import Reader
+from corral.move.reading import ReadOptions, reading
+from corral.move.reports import Loss, write_losses
 from corral.move.returning import note_producer
-from corral.move.writing import Writer
+from corral.move.writing import TimeRuleError, Writer
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Container, Mapping
 
     from corral.move.endpoints import Endpoint
+    from corral.move.identity import Identity
     from corral.move.pace import Pace
-    from corral.move.reading import Chunk
+    from corral.move.reading import Chunk, Reader
     from corral.move.returning import Returning
 
 __all__ = ["Copier", "Counts", "Journey"]
@@ -54,7 +56,14 @@ class Journey:
     """The id of the source's cluster."""
     returning: Returning
     pace: Pace
-    keeps_offsets: bool = False
+    copied_ends: Mapping[tuple[str, int], int]
+    """Below these offsets the source has copies from the target, which must not return."""
+    identities: Mapping[str, Identity]
+    """The topics of the source that the checkpoints belong to. The worker keeps this and the next two up to date."""
+    max_bytes: Mapping[str, int]
+    """The largest batch that each topic accepts at the target."""
+    keeps_times: Container[str]
+    """The topics whose timestamp rules are suspended."""
 
 
 @dataclass(slots=True)
@@ -64,7 +73,9 @@ class Counts:
     records: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     bytes: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     left: dict[tuple[str, int], int] = field(default_factory=dict)
-    """About how many records of each partition are not at the target yet."""
+    """How many offsets of each partition are not at the target yet."""
+    losses: dict[tuple[tuple[str, int], int], Loss] = field(default_factory=dict)
+    """By partition and first offset, because a failed transaction finds a loss again."""
 
 
 class Copier:
@@ -108,6 +119,7 @@ class Copier:
     async def run(self) -> None:
         """Copy. Begin again after faults that pass. Raises MoveError, TakenOverError."""
         wait_s = _AGAIN_S
+        refused_s: dict[str, float] = {}
         while not self._stopped.is_set():
             before = sum(self._counts.records.values())
             try:
@@ -117,6 +129,11 @@ class Copier:
                 if error.place not in self.starts:
                     # Without the progress topic, nothing can be copied.
                     raise
+                if isinstance(error, TimeRuleError):
+                    since_s = refused_s.setdefault(error.place[0], time.monotonic())
+                    if time.monotonic() < since_s + TIMEOUT_S:
+                        await asyncio.sleep(_AGAIN_S)
+                        continue
                 log.error("%s", error)  # noqa: TRY400
                 self.failed[error.place] = error
             except LinkError as error:
@@ -140,7 +157,7 @@ class Copier:
 
     async def _copy_places(self, wanted: Mapping[tuple[str, int], int]) -> None:
         journey = self._journey
-        writer = Writer(journey.target, f"corral-move-{journey.name}-{self._slot}")
+        writer = Writer(journey.target, f"corral-move-{journey.name}-{self._slot}", journey.keeps_times)
         notes = Links(journey.target)
         try:
             # Transactions of a worker before this one are complete or gone afterwards, so what is read next is final.
@@ -149,21 +166,35 @@ class Copier:
             entries = await fetch_entries(notes, [self._slot])
             ledger = Ledger(journey.name, entries)
             done = maps_of(entries, journey.name)
+            # If the source has deleted the records at a checkpoint, the reader finds and reports that.
             self._positions = {
-                place: max(first, done[place].copied_until if place in done else first)
+                place: max(done[place].copied_until, journey.copied_ends.get(place, 0)) if place in done else first
                 for place, first in wanted.items()
             }
-            reader = Reader(journey.source, self._positions, journey.returning, journey.pace)
             self._noted = done.keys() & wanted.keys()
-            reading = asyncio.create_task(reader.run())
-            try:
+            async with reading(journey.source, self._positions, self._read_options()) as reader:
                 await self._write_all(writer, reader, ledger)
-            finally:
-                reading.cancel()
-                await asyncio.wait([reading])
         finally:
             notes.close()
             writer.close()
+
+    def _read_options(self, *, keeps_offsets: bool = False) -> ReadOptions:
+        journey = self._journey
+        return ReadOptions(
+            self._until, journey.identities, journey.max_bytes, journey.returning, journey.pace, keeps_offsets
+        )
+
+    async def _note_losses(self, chunks: list[Chunk]) -> None:
+        losses = [Loss(chunk.place, chunk.deleted) for chunk in chunks if chunk.deleted]
+        if losses:
+            links = Links(self._journey.target)
+            try:
+                await write_losses(links, self._journey.name, losses)
+            finally:
+                links.close()
+        for loss in losses:
+            log.error("%s", loss)
+            self._counts.losses[loss.place, loss.offsets.start] = loss
 
     async def _write_all(self, writer: Writer, reader: Reader, ledger: Ledger) -> None:
         forget_at_s = 0.0
@@ -201,6 +232,7 @@ class Copier:
         sizes: defaultdict[str, int] = defaultdict(int)
         size = 0
         while chunks:
+            await self._note_losses(chunks)
             batches = {chunk.place: chunk.batches for chunk in chunks if chunk.batches}
             positions |= {chunk.place: chunk.position for chunk in chunks}
             ends |= {chunk.place: chunk.end for chunk in chunks}

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from corral.kafka.replication.broker_connection import OwnLogin
     from corral.system.tls import Contexts
 
-__all__ = ["TIMEOUT_S", "Endpoint", "MoveError", "PartitionError"]
+__all__ = ["TIMEOUT_S", "Endpoint", "MoveError", "PartitionError", "silent_logger"]
 
 TIMEOUT_S: Final = 30.0
 
@@ -28,9 +28,10 @@ class PartitionError(MoveError):
     def __init__(self, place: tuple[str, int], reason: str) -> None:
         super().__init__(f"{place[0]}-{place[1]}: {reason}")
         self.place = place
+        self.reason = reason
 
 
-def _silent() -> logging.Logger:
+def silent_logger() -> logging.Logger:
     """The library logs what also comes as an error."""
     logger = logging.getLogger("corral.move.library")
     logger.addHandler(logging.NullHandler())
@@ -56,4 +57,4 @@ class Endpoint:
         """The client for everything but records."""
         from confluent_kafka.admin import AdminClient
 
-        return AdminClient(self.settings, logger=_silent())
+        return AdminClient(self.settings, logger=silent_logger())

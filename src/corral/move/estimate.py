@@ -12,9 +12,7 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeLogDirsResponse,
 )
 from corral.move.links import LinkError, Links
-from corral.move.pace import Pace
-from corral.move.reading import Reader
-from corral.move.returning import Returning
+from corral.move.reading import ReadOptions, reading
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -44,7 +42,7 @@ def make_estimate(source: Endpoint, starts: Mapping[tuple[str, int], int]) -> Es
     async def measure() -> Estimate:
         links = Links(source)
         try:
-            return Estimate(await _sizes(links, starts), await _try_reading(source, links, starts))
+            return Estimate(await _sizes(links, starts), await _try_reading(source, starts))
         except LinkError:
             return Estimate({}, 0.0)
         finally:
@@ -68,19 +66,14 @@ async def _sizes(links: Links, starts: Mapping[tuple[str, int], int]) -> dict[st
     return dict(sizes)
 
 
-async def _try_reading(source: Endpoint, links: Links, starts: Mapping[tuple[str, int], int]) -> float:
-    reader = Reader(source, starts, Returning(links, None), Pace())
-    reading = asyncio.create_task(reader.run())
+async def _try_reading(source: Endpoint, starts: Mapping[tuple[str, int], int]) -> float:
     loop = asyncio.get_running_loop()
     size = 0
     began_s = loop.time()
-    try:
+    async with reading(source, starts, ReadOptions()) as reader:
         while loop.time() < began_s + _TRIAL_S:
             chunks = await reader.next(_WAIT_S if not size else _TRIAL_S)
             size += sum(len(batch.data) for chunk in chunks for batch in chunk.batches)
             if all(chunk.position >= chunk.end for chunk in chunks):
                 break
         return size / max(loop.time() - began_s, 0.001)
-    finally:
-        reading.cancel()
-        await asyncio.wait([reading])

@@ -10,11 +10,13 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any
 
-from corral.move.estate import NOT_COPIED, change_settings, read_groups
+from corral.move.estate import change_settings
+from corral.move.group_offsets import read_groups
 from corral.move.links import Links
 from corral.move.progress import read_notes, write_notes
 from corral.move.quotas import apply_quotas, fetch_quotas
 from corral.move.rights import copy_rights, read_rights
+from corral.move.topic_settings import NOT_COPIED
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -43,28 +45,35 @@ class Following:
         self._has_quotas = quotas
         self._rights: list[object] = []
 
-    async def look(self, links: Links, plan: Plan) -> None:
-        """Copy what has changed. ``links`` lead to the target. Raises LinkError, MoveError, KafkaException."""
+    async def look(self, links: Links, plan: Plan) -> dict[str, list[str]]:
+        """Copy what has changed. Returns the changed settings of each topic. ``links`` lead to the target.
+
+        Raises LinkError, MoveError, KafkaException.
+        """
         notes, _ = await read_notes(links)
         news: dict[tuple[str, ...], Any] = {}
+        copied = {}
         for name, topic in plan.topics.items():
             if name in plan.obstacles:
                 continue
-            key = "settings", self._name, name
-            now = {setting: value for setting, value in topic.settings.items() if setting not in NOT_COPIED}
-            before = notes.get(key)
-            changed = {} if before is None else changes(before, now)
+            own_key, inherited_key = ("settings", self._name, name), ("inherited", self._name, name)
+            own = {setting: value for setting, value in topic.settings.items() if setting not in NOT_COPIED}
+            inherited = dict(topic.inherited)
+            # A setting that the source's topic drops gets the value of the source's broker, not of the target's.
+            changed = changes(notes.get(inherited_key, inherited) | notes.get(own_key, own), inherited | own)
+            known = plan.existing[name].all_settings if name in plan.existing else {}
+            changed = {key: value for key, value in changed.items() if key in known or key in own}
             if changed:
                 await asyncio.to_thread(change_settings, self._target, name, changed)
-                log.info("%s: changed settings copied: %s", name, ", ".join(sorted(changed)))
-            if before is None or changed:
-                news[key] = now
+                copied[name] = sorted(changed)
+                log.info("%s: changed settings copied: %s", name, ", ".join(copied[name]))
+            news |= {key: now for key, now in ((own_key, own), (inherited_key, inherited)) if notes.get(key) != now}
         if self._has_quotas:
             await self._copy_quotas(links, notes, news)
-        if news:
-            await write_notes(links, news)
+        await write_notes(links, news)
         if self._has_rights:
             await asyncio.to_thread(self._copy_rights, plan)
+        return copied
 
     async def _copy_quotas(
         self, links: Links, notes: Mapping[tuple[str, ...], Any], news: dict[tuple[str, ...], Any]
@@ -91,7 +100,7 @@ class Following:
             news[key] = now
 
     def _copy_rights(self, plan: Plan) -> None:
-        rules = read_rights(self._source, plan.topics.keys(), read_groups(self._source, plan.topics).keys())
+        rules = read_rights(self._source, plan.topics.keys(), lambda: read_groups(self._source, plan.topics))
         new = [rule for rule in rules or () if rule not in self._rights]
         if new:
             copy_rights(self._target, new)

@@ -1,28 +1,15 @@
-"""Moves the progress of consumer groups, forwards and back."""
+"""Translates the offset of a group from one cluster to the other. This has no I/O."""
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.offsets import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-)
-from corral.move.endpoints import MoveError
-from corral.move.links import GROUP, PASSING, LinkError, Links, patiently, say
-
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable
 
-    from corral.move.endpoints import Endpoint
-    from corral.move.estate import Group
     from corral.move.ranges import OffsetMap
 
-__all__ = ["NotCopiedError", "commit", "resume"]
+__all__ = ["NotCopiedError", "resume"]
 
 
 class NotCopiedError(Exception):
@@ -67,37 +54,3 @@ def resume(
             if own is not None:
                 return own
     return found
-
-
-def commit(endpoint: Endpoint, group: Group, offsets: Mapping[tuple[str, int], int]) -> None:
-    """Store offsets for a group without members, with what its consumers have noted beside them.
-
-    Raises LinkError, MoveError.
-    """
-    topics: dict[str, OffsetCommitRequestTopic] = {}
-    for place, offset in offsets.items():
-        topic, partition = place
-        topics.setdefault(topic, OffsetCommitRequestTopic(name=topic)).partitions.append(
-            OffsetCommitRequestPartition(
-                partition_index=partition, committed_offset=offset, committed_metadata=group.notes.get(place, "")
-            )
-        )
-    asyncio.run(_commit(endpoint, group.name, OffsetCommitRequest(group_id=group.name, topics=list(topics.values()))))
-
-
-async def _commit(endpoint: Endpoint, group: str, request: OffsetCommitRequest) -> None:
-    async def store() -> None:
-        links = Links(endpoint)
-        try:
-            answer = await links.ask(await links.coordinator(GROUP, group), request, OffsetCommitResponse)
-        finally:
-            links.close()
-        codes = {each.error_code for topic in answer.topics for each in topic.partitions if each.error_code}
-        if not codes:
-            return
-        if ErrorCode.UNKNOWN_MEMBER_ID in codes:
-            raise MoveError(f"{group} has members at {endpoint.address}: stop its consumers first")
-        kind = LinkError if codes & PASSING else MoveError
-        raise kind(f"cannot store the offsets of {group} at {endpoint.address}: {say(codes.pop())}")
-
-    await patiently(store)

@@ -11,21 +11,16 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.protocol.messages.data import (
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.bounds import fetch_ends
 from corral.move.copier import Copier
-from corral.move.endpoints import TIMEOUT_S
+from corral.move.endpoints import PartitionError
 from corral.move.links import LinkError, Links, say
-from corral.move.progress import PROGRESS_TOPIC, entry
+from corral.move.progress import PROGRESS_TOPIC, entry, fetch_progress
 from corral.move.ranges import Stretch
-from corral.move.reading import Reader
+from corral.move.reading import reading
 from corral.move.returning import note_copies
+from corral.move.writing import REFUSED, produce
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -36,7 +31,6 @@ if TYPE_CHECKING:
 __all__ = ["KeepingCopier"]
 
 _AGAIN_S: Final = 0.5
-_ALL_REPLICAS: Final = -1
 
 
 class KeepingCopier(Copier):
@@ -49,25 +43,27 @@ class KeepingCopier(Copier):
             leaders = await links.leaders({PROGRESS_TOPIC, *(topic for topic, _ in wanted)})
             await note_copies(links, journey.source_id, journey.name)
             ends = await fetch_ends(links, wanted)
-            self._positions = {place: max(first, ends[place]) for place, first in wanted.items()}
+            done = await fetch_progress(links, journey.name, [self._slot])
+            self._positions = {}
+            for place, first in wanted.items():
+                reached = max(ends[place], done[place].copied_until if place in done else 0)
+                # If the source has deleted records after the last copy, the reader finds and reports that.
+                is_behind = (place in done or ends[place] > 0) and reached < first
+                self._positions[place] = reached if is_behind else max(first, ends[place])
             self._noted = set()
-            reader = Reader(journey.source, self._positions, journey.returning, journey.pace, keeps_offsets=True)
-            reading = asyncio.create_task(reader.run())
-            try:
+            async with reading(journey.source, self._positions, self._read_options(keeps_offsets=True)) as reader:
                 while not self.is_stopped and not self._is_done():
                     chunks = await reader.next(_AGAIN_S)
                     if chunks:
                         await self._write_in_order(links, leaders, chunks)
                     self.problem = None
-            finally:
-                reading.cancel()
-                await asyncio.wait([reading])
         finally:
             links.close()
 
     async def _write_in_order(
         self, links: Links, leaders: Mapping[tuple[str, int], Place], chunks: list[Chunk]
     ) -> None:
+        await self._note_losses(chunks)
         writing = [asyncio.create_task(self._write_one(links, leaders, chunk)) for chunk in chunks]
         try:
             await asyncio.gather(*writing)
@@ -77,7 +73,7 @@ class KeepingCopier(Copier):
         now_ms = time.time_ns() // 1_000_000
         notes = []
         for chunk in chunks:
-            first = self.starts[chunk.place]
+            first = min(self.starts[chunk.place], chunk.position)
             notes.append(
                 entry(
                     self._journey.name, *chunk.place, [[Stretch(first, first, chunk.position - first)]], chunk.position
@@ -104,16 +100,10 @@ async def _produce(
     links: Links, leaders: Mapping[tuple[str, int], Place], place: tuple[str, int], batch: bytes | bytearray
 ) -> int:
     """Write one batch. Returns its first offset. Raises LinkError, MoveError."""
-    if place not in leaders:
-        raise LinkError(f"{place[0]}-{place[1]} has no leader at the moment")
-    partition = PartitionProduceData(index=place[1], records=memoryview(batch))
-    request = ProduceRequest(
-        acks=_ALL_REPLICAS,
-        timeout_ms=int(TIMEOUT_S * 1000),
-        topic_data=[TopicProduceData(name=place[0], partition_data=[partition])],
-    )
-    answer = await links.ask(leaders[place], request, ProduceResponse)
-    found = answer.responses[0].partition_responses[0]
-    if found.error_code:
-        raise LinkError(f"cannot write to {place[0]}-{place[1]}: {say(found.error_code, found.error_message)}")
-    return found.base_offset
+    result = await produce(links, leaders, place, batch)
+    reason = say(result.error_code, result.error_message)
+    if result.error_code in REFUSED:
+        raise PartitionError(place, f"{links.address} refuses records: {reason}")
+    if result.error_code:
+        raise LinkError(f"cannot write to {place[0]}-{place[1]}: {reason}")
+    return result.base_offset

@@ -10,7 +10,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from corral.kafka.protocol.messages.data import FetchRequest, ProduceRequest
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCoordinatorResponse
-from corral.kafka.protocol.messages.offsets import OffsetCommitRequest
+from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetFetchRequest
 from corral.kafka.protocol.messages.transactions import AddPartitionsToTxnRequest, EndTxnRequest
 from corral.kafka.replication.broker_connection import BrokerConnection, LoginRefusedError
 from corral.move.endpoints import TIMEOUT_S, MoveError
@@ -21,7 +21,18 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
     from corral.move.endpoints import Endpoint
 
-__all__ = ["CLIENT_ID", "GROUP", "PASSING", "TRANSACTION", "LinkError", "Links", "Place", "patiently", "say"]
+__all__ = [
+    "CLIENT_ID",
+    "GROUP",
+    "PASSING",
+    "TRANSACTION",
+    "LinkError",
+    "Links",
+    "Place",
+    "patiently",
+    "say",
+    "with_links",
+]
 
 A = TypeVar("A", bound="Message")
 T = TypeVar("T")
@@ -38,6 +49,8 @@ _VERSIONS_MAX: Final = {
     # Later versions name topics by their ids.
     FetchRequest: 12,
     OffsetCommitRequest: 9,
+    # Later versions ask for several groups at once.
+    OffsetFetchRequest: 7,
     # From version 12 on the broker would add partitions to the transaction by itself, and change the epoch at its end.
     ProduceRequest: 11,
     EndTxnRequest: 4,
@@ -80,6 +93,19 @@ async def patiently(work: Callable[[], Awaitable[T]]) -> T:
         await asyncio.sleep(_AGAIN_S)
 
 
+def with_links(endpoint: Endpoint, work: Callable[[Links], Awaitable[T]]) -> T:
+    """Run idempotent work from blocking code, with retries while brokers are away. Raises LinkError, MoveError."""
+
+    async def attempt() -> T:
+        links = Links(endpoint)
+        try:
+            return await work(links)
+        finally:
+            links.close()
+
+    return asyncio.run(patiently(attempt))
+
+
 def say(code: int, message: str | None = None) -> str:
     """An error of a broker as a text."""
     try:
@@ -95,6 +121,11 @@ class Links:
     def __init__(self, endpoint: Endpoint) -> None:
         self._endpoint = endpoint
         self._connections: dict[Place, BrokerConnection] = {}
+
+    @property
+    def address(self) -> str:
+        """The bootstrap servers, for messages."""
+        return self._endpoint.address
 
     def close(self) -> None:
         """End all connections."""
@@ -135,11 +166,11 @@ class Links:
             raise LinkError(f"the connection to the broker {place} was lost")
         return found
 
-    async def metadata(self, topics: Iterable[str] | None = ()) -> MetadataResponse:
+    async def metadata(self, topics: Iterable[str] | None = (), broker: Place | None = None) -> MetadataResponse:
         """The brokers, the cluster's id, and some topics with their leaders; None: all topics."""
         asked = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         request = MetadataRequest(topics=asked, allow_auto_topic_creation=False)
-        return await self.ask(await self._first(), request, MetadataResponse)
+        return await self.ask(broker or await self._first(), request, MetadataResponse)
 
     async def ask_controller(self, request: Message, answer: type[A]) -> A:
         """The answer of the controller. With KRaft, any broker passes the request on."""

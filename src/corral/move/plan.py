@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from corral.move.endpoints import TIMEOUT_S
-from corral.move.estate import COPIED_BY, NOT_COPIED, read_ends, read_topics
+from corral.move.estate import NewTopic, add_partitions, create_topics, read_ends, read_topics
 from corral.move.links import CLIENT_ID
+from corral.move.topic_settings import COPIED_BY, TargetDefaults, batch_limit, losses, time_rules
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-    from concurrent.futures import Future
+    from collections.abc import Collection, Iterable, Mapping
 
     from corral.move.endpoints import Endpoint
     from corral.move.estate import Topic
@@ -20,10 +19,6 @@ if TYPE_CHECKING:
 __all__ = ["Plan", "make_plan", "prepare_target"]
 
 _DAY_MS: Final = 86_400_000
-_YEAR_MS: Final = 365 * _DAY_MS
-_LONG_MAX: Final = (1 << 63) - 1
-_NEEDS_SPACE: Final = "max.message.bytes"
-_OLDEST: Final = "message.timestamp.before.max.ms"
 
 
 @dataclass(slots=True)
@@ -32,8 +27,12 @@ class Plan:
 
     topics: dict[str, Topic]
     ends: Mapping[tuple[str, int], tuple[int, int]]
-    new: list[str] = field(default_factory=list)
+    existing: dict[str, Topic]
+    """Those of the topics that the target has, as it has them."""
+    new: dict[str, NewTopic] = field(default_factory=dict)
     """Topics that the target does not have."""
+    max_bytes: dict[str, int] = field(default_factory=dict)
+    """The largest batch that each topic accepts at the target."""
     copies: list[str] = field(default_factory=list)
     """Topics of the target whose records keep their offsets."""
     more_partitions: list[str] = field(default_factory=list)
@@ -42,44 +41,39 @@ class Plan:
     """Why a topic cannot be copied."""
     warnings: list[str] = field(default_factory=list)
 
+    def block(self, obstacles: Mapping[str, str]) -> None:
+        """Add obstacles. The target is not prepared for their topics."""
+        self.obstacles |= obstacles
+        self.new = {name: topic for name, topic in self.new.items() if name not in obstacles}
+        self.more_partitions = [name for name in self.more_partitions if name not in obstacles]
+
     def records(self, topic: str) -> int:
-        """About how many records a topic has."""
+        """At most how many records a topic has: transaction markers and compaction leave offsets without one."""
         return sum(end - first for (name, _), (first, end) in self.ends.items() if name == topic)
 
 
-def make_plan(source: Endpoint, target: Endpoint, patterns: Iterable[str], *, is_begun: bool = False) -> Plan:
-    """Compare both clusters. ``is_begun``: records at the target may come from an earlier run."""
+def make_plan(
+    source: Endpoint,
+    target: Endpoint,
+    patterns: Iterable[str],
+    *,
+    is_begun: bool = False,
+    created: Collection[str] = (),
+) -> Plan:
+    """Compare both clusters. Raises LinkError, MoveError, KafkaException.
+
+    ``is_begun``: records at the target may come from an earlier run. ``created`` has the topics that it created.
+    """
     topics = read_topics(source, patterns)
-    plan = Plan(topics, read_ends(source, topics.values()))
-    existing = read_topics(target, topics) if topics else {}
-    written = read_ends(target, existing.values())
+    plan = Plan(topics, read_ends(source, topics.values()), read_topics(target, topics))
+    written = {} if is_begun else read_ends(target, plan.existing.values())
+    for name in sorted({topic for (topic, _), (first, end) in written.items() if end > first}):
+        plan.warnings.append(f"{name} has records at the target already; the copies come after them")
+    _plan_new(plan, target, [topic for name, topic in topics.items() if name not in plan.existing])
+    for name, there in plan.existing.items():
+        _plan_existing(plan, topics[name], there, is_created=name in created)
     for name, topic in topics.items():
-        there = existing.get(name)
-        settings = topic.all_settings if there is None else there.all_settings
-        if there is None:
-            plan.new.append(name)
-        else:
-            if there.all_settings.get(COPIED_BY) == CLIENT_ID:
-                plan.copies.append(name)
-            if there.partitions < topic.partitions:
-                plan.more_partitions.append(name)
-                plan.warnings.append(
-                    f"{name} gets {topic.partitions} partitions at the target, as at the source; "
-                    f"it has {there.partitions} there"
-                )
-            elif there.partitions > topic.partitions:
-                plan.obstacles[name] = (
-                    f"{name} has {there.partitions} partitions at the target and {topic.partitions} at the source: "
-                    "records with the same key would lie in different ones"
-                )
-            if int(there.all_settings.get(_NEEDS_SPACE, "0")) < int(topic.all_settings.get(_NEEDS_SPACE, "0")):
-                plan.warnings.append(f"{name} takes only smaller records at the target ({_NEEDS_SPACE})")
-            if not is_begun and any(end > first for (each, _), (first, end) in written.items() if each == name):
-                plan.warnings.append(f"{name} has records at the target already; the copies come after them")
-        if settings.get("message.timestamp.type") == "LogAppendTime":
-            plan.warnings.append(f"{name} gives records the time at which they are copied (message.timestamp.type)")
-        if int(settings.get(_OLDEST, _LONG_MAX)) < _YEAR_MS:
-            plan.warnings.append(f"{name} refuses old records at the target ({_OLDEST})")
+        settings = plan.existing.get(name, topic).all_settings
         retention_ms = int(settings.get("retention.ms", "-1"))
         if "delete" in settings.get("cleanup.policy", "delete") and 0 <= retention_ms < _DAY_MS:
             plan.warnings.append(
@@ -88,53 +82,49 @@ def make_plan(source: Endpoint, target: Endpoint, patterns: Iterable[str], *, is
     return plan
 
 
+def _plan_new(plan: Plan, target: Endpoint, topics: list[Topic]) -> None:
+    if not topics:
+        return
+    brokers = len(target.admin.list_topics(timeout=TIMEOUT_S).brokers)
+    defaults = TargetDefaults(target, topics[0].name, min(topics[0].replicas, brokers))
+    for topic in topics:
+        replicas = min(topic.replicas, brokers)
+        settings, warnings = defaults.settings_for(topic.name, topic.settings, topic.inherited, replicas)
+        plan.new[topic.name] = NewTopic(topic.partitions, replicas, settings)
+        plan.max_bytes[topic.name] = batch_limit(defaults.values | settings)
+        plan.warnings += warnings
+
+
+def _plan_existing(plan: Plan, topic: Topic, there: Topic, *, is_created: bool) -> None:
+    name = topic.name
+    plan.max_bytes[name] = batch_limit(there.all_settings)
+    if there.all_settings.get(COPIED_BY) == CLIENT_ID:
+        plan.copies.append(name)
+    elif not is_created:
+        plan.warnings += [
+            f"{name} replaces or refuses the timestamps of copies at the target ({key}={value}): "
+            "change this setting for the time of the move"
+            for key, value in time_rules(there.all_settings).items()
+        ]
+    if there.partitions < topic.partitions:
+        plan.more_partitions.append(name)
+        plan.warnings.append(
+            f"{name} gets {topic.partitions} partitions at the target, as at the source; "
+            f"it has {there.partitions} there"
+        )
+    elif there.partitions > topic.partitions:
+        plan.obstacles[name] = (
+            f"{name} has {there.partitions} partitions at the target and {topic.partitions} at the source: "
+            "records with the same key would lie in different ones"
+        )
+    plan.warnings += losses(name, topic.all_settings, there.all_settings)
+
+
 def prepare_target(target: Endpoint, plan: Plan, *, keeps_offsets: bool = False) -> None:
     """Create the topics that are missing, with their settings, and add partitions.
 
     With ``keeps_offsets``, only this program can write to new topics. Raises KafkaException.
     """
-    from confluent_kafka import KafkaError
-    from confluent_kafka.admin import NewPartitions, NewTopic
-
     mark = {COPIED_BY: CLIENT_ID} if keeps_offsets else {}
-    brokers = len(target.admin.list_topics(timeout=TIMEOUT_S).brokers)
-    new = [
-        NewTopic(
-            name,
-            plan.topics[name].partitions,
-            min(plan.topics[name].replicas, brokers),
-            config={key: value for key, value in plan.topics[name].settings.items() if key not in NOT_COPIED} | mark,
-        )
-        for name in plan.new
-    ]
-    if new:
-        _wait_for_all(target.admin.create_topics(new, operation_timeout=TIMEOUT_S), KafkaError.TOPIC_ALREADY_EXISTS)
-    if plan.more_partitions:
-        more = [NewPartitions(name, plan.topics[name].partitions) for name in plan.more_partitions]
-        _wait_for_all(target.admin.create_partitions(more, operation_timeout=TIMEOUT_S), KafkaError.INVALID_PARTITIONS)
-    if new or plan.more_partitions:
-        _wait_for(target, [*plan.new, *plan.more_partitions], plan)
-
-
-def _wait_for_all(futures: Mapping[str, Future[None]], done_already: int) -> None:
-    """Another worker may have been faster. Raises KafkaException."""
-    from confluent_kafka import KafkaException
-
-    for future in futures.values():
-        try:
-            future.result()
-        except KafkaException as error:
-            if error.args[0].code() != done_already:
-                raise
-
-
-def _wait_for(target: Endpoint, names: Iterable[str], plan: Plan) -> None:
-    """New partitions are led by nobody for a moment."""
-    limit_s = time.monotonic() + TIMEOUT_S
-    for name in names:
-        while time.monotonic() < limit_s:
-            topic = target.admin.list_topics(name, timeout=TIMEOUT_S).topics[name]
-            led = [each for each in topic.partitions.values() if each.leader >= 0]
-            if len(led) == plan.topics[name].partitions:
-                break
-            time.sleep(0.1)
+    create_topics(target, {name: new._replace(settings={**new.settings, **mark}) for name, new in plan.new.items()})
+    add_partitions(target, {name: plan.topics[name].partitions for name in plan.more_partitions})

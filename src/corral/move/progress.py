@@ -4,13 +4,13 @@ The topic has a partition for each slot, a fixed share of the source's partition
 transactions as the copies. So after a crash nothing is missing or there twice. Only one producer writes to such a
 partition, so that the open transaction of a worker that died hides nothing from the successor of another one.
 
-The last partition has notes, written without transactions: which producers copy, how the workers are, and which
-settings were copied last.
+The last partition has notes, written without transactions: the format's version, the identities of the topics, which
+producers copy, how the workers are, and which settings were copied last. Readers ignore notes of kinds that they do not
+know, so a new kind needs no new version.
 """
 
 from __future__ import annotations
 
-import asyncio
 import json
 import time
 import zlib
@@ -23,10 +23,11 @@ from corral.kafka.protocol.messages.data import (
     TopicProduceData,
 )
 from corral.kafka.records.batch import Record, build_batch
-from corral.move.endpoints import TIMEOUT_S
-from corral.move.links import LinkError, Links, say
+from corral.move.endpoints import TIMEOUT_S, MoveError
+from corral.move.estate import PROGRESS_TOPIC
+from corral.move.fetching import walk
+from corral.move.links import LinkError, Links, say, with_links
 from corral.move.ranges import OffsetMap, Stretch
-from corral.move.reading import walk
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -44,13 +45,17 @@ __all__ = [
     "fetch_entries",
     "fetch_progress",
     "maps_of",
+    "note_format",
+    "notes_of",
     "read_notes",
     "read_progress",
     "slot_of",
     "write_notes",
 ]
 
-PROGRESS_TOPIC: Final = "__corral_move"
+_FORMAT_KEY: Final = ("format",)
+_VERSION: Final = 1
+"""Covers the keys and values of checkpoints, the number of slots and :func:`slot_of`. Without the note it is 1."""
 SLOTS: Final = 8
 """Workers share the partitions of the source by slots. A slot has always the same partitions and the same transactional
 id, so that a new worker fences the one before."""
@@ -132,15 +137,7 @@ def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[tuple[str, int], 
 
 def read_progress(target: Endpoint, move: str, *, settled: bool = False) -> dict[tuple[str, int], OffsetMap]:
     """As :func:`fetch_progress`, for all slots."""
-
-    async def fetch() -> dict[tuple[str, int], OffsetMap]:
-        links = Links(target)
-        try:
-            return await fetch_progress(links, move, range(SLOTS), settled=settled)
-        finally:
-            links.close()
-
-    return asyncio.run(fetch())
+    return with_links(target, lambda links: fetch_progress(links, move, range(SLOTS), settled=settled))
 
 
 class Notes(NamedTuple):
@@ -157,11 +154,30 @@ async def read_notes(links: Links, position: int = 0) -> Notes:
     async for offset, record in walk(links, PROGRESS_TOPIC, NOTES, position):
         entries[tuple(json.loads(record.key or b""))] = json.loads(record.value or b"null")
         position = offset + 1
+    version = entries.get(_FORMAT_KEY, {}).get("version", _VERSION)
+    if version != _VERSION:
+        raise MoveError(
+            f"{PROGRESS_TOPIC} at {links.address} has format {version}, and this version of Corral knows {_VERSION}: "
+            "use the version that began the move"
+        )
     return Notes(entries, position)
+
+
+def notes_of(notes: Mapping[tuple[str, ...], Any], kind: str, move: str) -> dict[tuple[str, ...], Any]:
+    """The notes of one kind and one move, by the rest of their keys."""
+    return {key[2:]: note for key, note in notes.items() if key[:2] == (kind, move) and note is not None}
+
+
+async def note_format(links: Links) -> None:
+    """Check the version of the progress topic, or store it. Raises LinkError, MoveError."""
+    if _FORMAT_KEY not in (await read_notes(links)).entries:
+        await write_notes(links, {_FORMAT_KEY: {"version": _VERSION}})
 
 
 async def write_notes(links: Links, entries: Mapping[tuple[str, ...], Any]) -> None:
     """Write notes that all can read when this returns. Raises LinkError, MoveError."""
+    if not entries:
+        return
     leader = (await links.leaders([PROGRESS_TOPIC])).get((PROGRESS_TOPIC, NOTES))
     if leader is None:
         raise LinkError(f"{PROGRESS_TOPIC} has no leader")

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
-from corral.move.checking import find_other
+from corral.move.bindings import read_conflicts
 from corral.move.endpoints import MoveError
-from corral.move.estate import COPIED_BY, change_settings, read_ends, read_topics
+from corral.move.estate import change_settings, read_ends, read_topics
+from corral.move.fetching import find_other
 from corral.move.links import CLIENT_ID
+from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,13 +25,15 @@ _KNOWN_S: Final = 1.0
 """All brokers know a changed setting after this time."""
 
 
-def promote_topics(source: Endpoint, target: Endpoint, patterns: Sequence[str], *, force: bool) -> list[str]:
+def promote_topics(source: Endpoint, target: Endpoint, move: str, patterns: Sequence[str], *, force: bool) -> list[str]:
     """Let everybody write to the topics that match. Returns their names.
 
     If records are missing, nothing changes, unless it is forced. Raises LinkError, MoveError, KafkaException.
     """
     there = read_topics(target, patterns)
     copies = {name: topic for name, topic in there.items() if topic.all_settings.get(COPIED_BY)}
+    if not force and (conflicts := read_conflicts(source, target, move, copies)):
+        raise MoveError("; ".join(conflicts.values()))
     for name in copies:
         change_settings(target, name, {COPIED_BY: _HELD_BACK})
     if copies:
@@ -50,14 +53,15 @@ def promote_topics(source: Endpoint, target: Endpoint, patterns: Sequence[str], 
 
 
 def _missing(source: Endpoint, target: Endpoint, names: Sequence[str]) -> list[str]:
-    """Topics of the source with records behind the target's end."""
-    ends = read_ends(source, read_topics(source, names).values())
+    """Topics of the source with records behind the target's end, or with an open transaction."""
+    topics = read_topics(source, names).values()
+    written, ends = read_ends(source, topics, committed=False), read_ends(source, topics)
     copied = read_ends(target, read_topics(target, names).values())
     return sorted(
         {
             place[0]
             for place, (first, end) in ends.items()
-            if asyncio.run(find_other(source, place, max(first, copied.get(place, (0, 0))[1]), end, lambda _: False))
-            is not None
+            if end < written[place][1]
+            or find_other(source, place, max(first, copied.get(place, (0, 0))[1]), end, lambda _: False) is not None
         }
     )

@@ -1,51 +1,52 @@
-"""Reads record batches from the source, as they are stored."""
+"""Reads record batches from the source, as they are stored, and accounts for every offset.
+
+The position in a partition only moves over batches that the broker has sent, over offsets that it reports as deleted,
+and over the end of a compacted log (see ``move/fetching.py``).
+"""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import defaultdict
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.data import (
-    FetchPartition,
-    FetchPartitionData,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
+from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import Record, read_records
-from corral.move.batches import select, transactional_producers
+from corral.move.batches import NO_LIMIT, select, transactional_producers
+from corral.move.bounds import EARLIEST, fetch_offset
 from corral.move.endpoints import PartitionError
+from corral.move.fetching import (
+    COMMITTED,
+    FETCH_BYTES,
+    PAUSE_S,
+    Silence,
+    aborted_of,
+    decode_fetch,
+    is_compacted_away,
+    stable_end,
+)
+from corral.move.identity import fetch_identities
 from corral.move.links import LinkError, Links, say
+from corral.move.pace import Pace
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping, Sequence
 
     from corral.move.batches import Copied
     from corral.move.endpoints import Endpoint
+    from corral.move.identity import Identity
     from corral.move.links import Place
-    from corral.move.pace import Pace
     from corral.move.returning import Returning
 
-__all__ = ["Chunk", "Reader", "walk"]
+__all__ = ["Chunk", "ReadOptions", "Reader", "reading"]
 
 _WAIT_MS: Final = 500
-_FETCH_BYTES: Final = 4 << 20
 _PARTITION_BYTES: Final = 2 << 20
 _ANSWERS_AHEAD: Final = 2
-_SETTLING_S: Final = 0.02
-_COMMITTED: Final = 1
-_EARLIEST: Final = -2
-_REFUSED: Final = {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR}
-
-log = logging.getLogger("corral.move")
+_REFUSED: Final = {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSAGE}
 
 
 class Chunk(NamedTuple):
@@ -56,28 +57,51 @@ class Chunk(NamedTuple):
     position: int
     """The next offset."""
     end: int
-    """The offset after the last committed record of the partition."""
+    """The high watermark of the partition."""
+    deleted: range = range(0)
+    """Offsets before ``position`` that the source deleted before they were read."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOptions:
+    """Where a reader stops, and how it prepares the batches."""
+
+    until: Mapping[tuple[str, int], int] | None = None
+    """The offset at which to stop in each partition. None: follow."""
+    identities: Mapping[str, Identity] = field(default_factory=dict)
+    """The topics that the positions belong to. Records of another topic with the same name are refused."""
+    max_bytes: Mapping[str, int] = field(default_factory=dict)
+    """The largest batch, by topic."""
+    returning: Returning | None = None
+    pace: Pace = field(default_factory=Pace)
+    keeps_offsets: bool = False
+
+
+@asynccontextmanager
+async def reading(
+    source: Endpoint, positions: Mapping[tuple[str, int], int], options: ReadOptions
+) -> AsyncIterator[Reader]:
+    """A reader that fetches from these offsets on while the block runs."""
+    reader = Reader(source, positions, options)
+    task = asyncio.create_task(reader.run())
+    try:
+        yield reader
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
 
 
 class Reader:
     """Reads partitions, with one request at a time to each broker that leads some of them."""
 
-    def __init__(
-        self,
-        source: Endpoint,
-        positions: Mapping[tuple[str, int], int],
-        returning: Returning,
-        pace: Pace,
-        *,
-        keeps_offsets: bool = False,
-    ) -> None:
+    def __init__(self, source: Endpoint, positions: Mapping[tuple[str, int], int], options: ReadOptions) -> None:
         self._links = Links(source)
         self._address = source.address
         self._positions = dict(positions)
-        self._returning = returning
-        self._pace = pace
-        self._keeps_offsets = keeps_offsets
+        self._options = options
         self._ends: dict[tuple[str, int], int] = {}
+        """The last stable offset of each partition that the broker has responded for."""
+        self._silences: dict[tuple[str, int], Silence] = {}
         self._chunks: asyncio.Queue[list[Chunk]] = asyncio.Queue(_ANSWERS_AHEAD)
         self._failure: Exception | None = None
 
@@ -91,12 +115,12 @@ class Reader:
                 chunks = await self._chunks.get()
         except TimeoutError:
             return []
-        if self._failure is not None:
+        if not chunks and self._failure is not None:
             raise self._failure
         return chunks
 
     async def run(self) -> None:
-        """Read until this is cancelled. :meth:`next` raises what goes wrong."""
+        """Read until this is cancelled or all partitions are finished. :meth:`next` raises what goes wrong."""
         try:
             await self._run()
         except Exception as error:
@@ -110,6 +134,7 @@ class Reader:
             by_leader: defaultdict[Place, list[tuple[str, int]]] = defaultdict(list)
             for place in self._positions:
                 if place not in leaders:
+                    await self._check_identities(None, [place])
                     raise LinkError(f"{place[0]}-{place[1]} has no leader at {self._address}")
                 by_leader[leaders[place]].append(place)
             jobs = [asyncio.create_task(self._follow(leader, places)) for leader, places in by_leader.items()]
@@ -120,145 +145,140 @@ class Reader:
             self._links.close()
 
     async def _follow(self, leader: Place, places: list[tuple[str, int]]) -> None:
-        while True:
-            request = FetchRequest(
-                max_wait_ms=_WAIT_MS,
-                min_bytes=1,
-                max_bytes=_FETCH_BYTES,
-                isolation_level=_COMMITTED,
-                topics=[
-                    # One entry for each partition keeps their order.
-                    FetchTopic(
-                        topic=topic,
-                        partitions=[
-                            FetchPartition(
-                                partition=partition,
-                                fetch_offset=self._positions[topic, partition],
-                                partition_max_bytes=_PARTITION_BYTES,
-                            )
-                        ],
-                    )
-                    for topic, partition in places
-                ],
-            )
-            answer = await self._links.ask_encoded(leader, request, _read_answer)
+        until = self._options.until
+        while places:
+            answer = await self._links.ask_encoded(leader, self._request(places), decode_fetch)
             if answer.error_code:
                 raise LinkError(f"{self._address}: {say(answer.error_code)}")
-            chunks = []
-            size = sum(len(data.records or b"") for topic in answer.responses for data in topic.partitions)
-            for topic in answer.responses:
-                for data in topic.partitions:
-                    chunk = await self._take(leader, (topic.topic, data.partition_index), data, is_all=not size)
-                    if chunk is not None:
-                        chunks.append(chunk)
-            if chunks:
-                # The broker fills its answer in the order of the request: the others come first next time.
-                served = {chunk.place for chunk in chunks}
-                places.sort(key=served.__contains__)
-                await self._pace.spend(size)
-                await self._chunks.put(chunks)
+            results = {
+                (topic.topic, data.partition_index): data for topic in answer.responses for data in topic.partitions
+            }
+            size = sum(len(data.records or b"") for data in results.values())
+            # After the response, so that the records in it are known to be of the right topic.
+            news = [place for place, data in results.items() if data.records or data.error_code]
+            await self._check_identities(leader, news)
+            chunks = [
+                chunk for place, data in results.items() if (chunk := await self._take(leader, place, data, size))
+            ]
+            if not chunks:
+                await asyncio.sleep(PAUSE_S)
+                continue
+            # The broker fills its answer in the order of the request: the others come first next time.
+            served = {chunk.place for chunk in chunks}
+            places.sort(key=served.__contains__)
+            if until is not None:
+                places = [place for place in places if place not in served or self._positions[place] < until[place]]
+            await self._options.pace.spend(size)
+            await self._chunks.put(chunks)
 
-    async def _take(
-        self, leader: Place, place: tuple[str, int], data: FetchPartitionData, *, is_all: bool
-    ) -> Chunk | None:
-        """Use the answer for one partition. None if it says nothing new.
+    def _request(self, places: Sequence[tuple[str, int]]) -> FetchRequest:
+        # The first response tells the ends, so it must not wait for new records.
+        is_first = any(place not in self._ends for place in places)
+        return FetchRequest(
+            max_wait_ms=_WAIT_MS,
+            min_bytes=0 if is_first else 1,
+            max_bytes=FETCH_BYTES,
+            isolation_level=COMMITTED,
+            topics=[
+                # One entry for each partition keeps their order.
+                FetchTopic(
+                    topic=topic,
+                    partitions=[
+                        FetchPartition(
+                            partition=partition,
+                            fetch_offset=self._positions[topic, partition],
+                            partition_max_bytes=_PARTITION_BYTES,
+                        )
+                    ],
+                )
+                for topic, partition in places
+            ],
+        )
 
-        ``is_all``: there was room for records of this partition, so there are no others.
-        """
-        name = f"{place[0]}-{place[1]}"
+    async def _check_identities(self, broker: Place | None, places: Sequence[tuple[str, int]]) -> None:
+        """Raise PartitionError if a topic is not the one that the position belongs to."""
+        expected = self._options.identities
+        known = [place for place in places if place[0] in expected]
+        if known:
+            identities = await fetch_identities(self._links, (topic for topic, _ in known), broker)
+            for place in known:
+                if place[0] not in identities:
+                    # A broker that has just started knows no topic yet.
+                    raise LinkError(f"{self._address} does not have the topic {place[0]}")
+                if conflict := expected[place[0]].conflict(identities[place[0]], self._address):
+                    raise PartitionError(place, conflict)
+
+    async def _take(self, leader: Place, place: tuple[str, int], data: FetchPartitionData, size: int) -> Chunk | None:
+        """Use the response for one partition. None if it says nothing new. ``size`` counts all its partitions."""
         before = self._positions[place]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return await self._pass_over_deleted(leader, place)
+        if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and await self._leads(leader, place):
+            # The remote store may come back.
+            self._silences.setdefault(place, Silence()).check(self._address, place, before, -1, data.error_code)
+            return None
         if data.error_code in _REFUSED:
             raise PartitionError(place, f"cannot read from {self._address}: {say(data.error_code)}")
         if data.error_code:
-            raise LinkError(f"cannot read {name} from {self._address}: {say(data.error_code)}")
-        records = data.records
-        batches: Sequence[Copied] = ()
-        if records:
-            assert isinstance(records, bytes)
-            aborted = [(each.producer_id, each.first_offset) for each in data.aborted_transactions or ()]
-            try:
-                await self._returning.learn(transactional_producers(records))
-                batches, self._positions[place] = select(
-                    records, before, aborted, self._returning.producers, keeps_offsets=self._keeps_offsets
-                )
-            except ProtocolError as error:
-                raise PartitionError(place, f"cannot read from {self._address}: {error}") from error
-        end = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
-        if is_all and before < data.last_stable_offset:
-            # Compaction has removed the last records.
-            self._positions[place] = end
+            raise LinkError(f"cannot read {place[0]}-{place[1]} from {self._address}: {say(data.error_code)}")
+        batches = await self._select(place, data) if data.records else ()
+        end = stable_end(data)
+        if self._options.until is not None:
+            end = min(end, self._options.until[place])
+        if self._positions[place] == before < end:
+            await self._bear_silence(leader, place, end, has_room=not size)
+        else:
+            self._silences.pop(place, None)
         is_news = self._positions[place] != before or place not in self._ends
         self._ends[place] = end
-        return Chunk(place, batches, self._positions[place], end) if is_news else None
+        return Chunk(place, batches, self._positions[place], data.high_watermark) if is_news else None
 
-    async def _pass_over_deleted(self, leader: Place, place: tuple[str, int]) -> Chunk | None:
-        """The source does not have the next record: it was deleted there, or the whole log was replaced."""
-        wanted = ListOffsetsPartition(partition_index=place[1], timestamp=_EARLIEST)
-        request = ListOffsetsRequest(
-            replica_id=-1, topics=[ListOffsetsTopic(name=place[0], partitions=[wanted])], isolation_level=_COMMITTED
-        )
-        answer = await self._links.ask(leader, request, ListOffsetsResponse)
-        found = answer.topics[0].partitions[0]
+    async def _leads(self, broker: Place, place: tuple[str, int]) -> bool:
+        return (await self._links.leaders([place[0]])).get(place) == broker
+
+    async def _select(self, place: tuple[str, int], data: FetchPartitionData) -> Sequence[Copied]:
+        """The batches to copy. Moves the position."""
+        options, records = self._options, data.records
+        assert isinstance(records, bytes)
+        try:
+            if options.returning is not None:
+                await options.returning.learn(transactional_producers(records))
+            batches, self._positions[place] = select(
+                records,
+                self._positions[place],
+                aborted_of(data),
+                () if options.returning is None else options.returning.producers,
+                keeps_offsets=options.keeps_offsets,
+                stop=None if options.until is None else options.until[place],
+                max_bytes=options.max_bytes.get(place[0], NO_LIMIT),
+            )
+        except ProtocolError as error:
+            raise PartitionError(place, f"cannot read from {self._address}: {error}") from error
+        return batches
+
+    async def _bear_silence(self, leader: Place, place: tuple[str, int], end: int, *, has_room: bool) -> None:
+        """The broker has offsets up to ``end``, and has sent nothing of them."""
         position = self._positions[place]
-        if found.error_code:
-            raise LinkError(f"cannot read {place[0]}-{place[1]} from {self._address}: {say(found.error_code)}")
-        if position >= found.offset:
-            reason = f"{self._address} has fewer records than were copied"
-            raise PartitionError(place, f"{reason}: if the topic was created again, begin another move with --name")
-        log.warning("%s-%d: the source has deleted the records from %d to %d", *place, position, found.offset - 1)
-        self._positions[place] = found.offset
-        return None
+        silence = self._silences.setdefault(place, Silence())
+        if silence.is_test_due() and await is_compacted_away(self._links, leader, place, position):
+            self._positions[place] = end
+            del self._silences[place]
+        elif has_room:
+            silence.check(self._address, place, position, end)
+        else:
+            # Other partitions have filled the response, so this one has only waited for its turn.
+            silence.excuse()
 
-
-def _read_answer(data: memoryview, version: int, position: int) -> FetchResponse:
-    """Copy the records: the buffer is used again."""
-    answer = FetchResponse.decode(data, version, position)
-    for topic in answer.responses:
-        for each in topic.partitions:
-            each.records = bytes(each.records or b"")
-    return answer
-
-
-async def walk(
-    links: Links, topic: str, partition: int, first: int = 0, stop: int | None = None, *, settled: bool = False
-) -> AsyncIterator[tuple[int, Record]]:
-    """The committed records between two offsets, each with its offset. Without ``stop`` it goes to the end.
-
-    ``settled``: wait for transactions that are not complete yet. A partition that does not exist has no records. Raises
-    LinkError, MoveError.
-    """
-    leader = (await links.leaders([topic])).get((topic, partition))
-    position = first
-    written = 0
-    while leader is not None and (stop is None or position < stop):
-        wanted = FetchPartition(partition=partition, fetch_offset=position, partition_max_bytes=_FETCH_BYTES)
-        request = FetchRequest(
-            min_bytes=1,
-            max_bytes=_FETCH_BYTES,
-            isolation_level=_COMMITTED,
-            topics=[FetchTopic(topic=topic, partitions=[wanted])],
-        )
-        answer = await links.ask_encoded(leader, request, _read_answer)
-        if not answer.responses:
-            # A quota holds this client back.
-            await asyncio.sleep(max(answer.throttle_time_ms / 1000, _SETTLING_S))
-            continue
-        data = answer.responses[0].partitions[0]
-        if data.error_code:
-            raise LinkError(f"cannot read {topic}-{partition}: {say(data.error_code)}")
-        assert isinstance(data.records, bytes)
-        aborted = [(each.producer_id, each.first_offset) for each in data.aborted_transactions or ()]
-        batches, position = select(data.records, position, aborted)
-        for batch in batches:
-            for offset, record in zip(batch.offsets(), read_records(bytes(batch.data)), strict=True):
-                if stop is not None and offset >= stop:
-                    return
-                yield offset, record
-        # Compaction may have removed the last records.
-        if position >= data.last_stable_offset or not data.records:
-            written = written or data.high_watermark
-            if not settled or data.last_stable_offset >= written:
-                return
-            await asyncio.sleep(_SETTLING_S)
+    async def _pass_over_deleted(self, leader: Place, place: tuple[str, int]) -> Chunk:
+        """The source does not have the next record: it was deleted there, or the whole log was replaced."""
+        position = self._positions[place]
+        first = await fetch_offset(self._links, leader, place, EARLIEST)
+        if position >= first:
+            raise PartitionError(
+                place,
+                f"{self._address} has no offset {position}: the log was truncated, or the topic was created again",
+            )
+        if self._options.until is not None:
+            first = max(position, min(first, self._options.until[place]))
+        self._positions[place] = first
+        return Chunk(place, (), first, first, range(position, first))

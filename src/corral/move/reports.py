@@ -2,25 +2,35 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.move.links import Links
-from corral.move.progress import read_notes, write_notes
+from corral.move.progress import notes_of, write_notes
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
-    from corral.move.endpoints import Endpoint
+    from corral.move.links import Links
 
-__all__ = ["REPORT_S", "Report", "read_reports", "write_report"]
+__all__ = [
+    "REPORT_S",
+    "Loss",
+    "Report",
+    "losses_in",
+    "patterns_in",
+    "reports_in",
+    "write_losses",
+    "write_patterns",
+    "write_report",
+]
 
 REPORT_S: Final = 5.0
 """How often a worker reports."""
 _SILENT_S: Final = 4 * REPORT_S
 """A worker without a report for this long does not run any more."""
 _WORKER: Final = "worker"
+_LOSS: Final = "loss"
+_PATTERN: Final = "pattern"
 
 
 class Report(NamedTuple):
@@ -42,19 +52,47 @@ async def write_report(target: Links, move: str, worker: str, report: Report | N
     await write_notes(target, {(_WORKER, move, worker): note})
 
 
-def read_reports(target: Endpoint, move: str) -> list[Report]:
-    """The reports of workers that run. Raises LinkError, MoveError."""
-
-    async def read() -> dict[tuple[str, ...], Any]:
-        links = Links(target)
-        try:
-            return (await read_notes(links)).entries
-        finally:
-            links.close()
-
+def reports_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[Report]:
+    """The reports of workers that run."""
     since_ms = time.time_ns() // 1_000_000 - _SILENT_S * 1000
     return [
         Report(note["slots"], note["rates"], note["problems"], note.get("patterns", ()))
-        for key, note in asyncio.run(read()).items()
-        if key[:2] == (_WORKER, move) and note is not None and note["at_ms"] >= since_ms
+        for note in notes_of(notes, _WORKER, move).values()
+        if note["at_ms"] >= since_ms
+    ]
+
+
+async def write_patterns(target: Links, move: str, patterns: Iterable[str]) -> None:
+    """Store which topics a run was given. Raises LinkError, MoveError."""
+    await write_notes(target, {(_PATTERN, move, pattern): True for pattern in patterns})
+
+
+def patterns_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[str]:
+    """The names and patterns of topics that the runs of a move were given."""
+    return [pattern for (pattern,) in notes_of(notes, _PATTERN, move)]
+
+
+class Loss(NamedTuple):
+    """Offsets that the source deleted before they were copied."""
+
+    place: tuple[str, int]
+    offsets: range
+
+    def __str__(self) -> str:
+        span = f"{self.offsets[0]} to {self.offsets[-1]}"
+        return f"{self.place[0]}-{self.place[1]}: the source deleted offsets {span} before they were copied"
+
+
+async def write_losses(target: Links, move: str, losses: Iterable[Loss]) -> None:
+    """Store losses, before a checkpoint passes over them. Raises LinkError, MoveError."""
+    await write_notes(
+        target, {(_LOSS, move, topic, str(index), str(span.start)): span.stop for (topic, index), span in losses}
+    )
+
+
+def losses_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[Loss]:
+    """The losses of all runs of a move."""
+    return [
+        Loss((topic, int(partition)), range(int(start), stop))
+        for (topic, partition, start), stop in notes_of(notes, _LOSS, move).items()
     ]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from corral.move.endpoints import TIMEOUT_S
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
 
     from confluent_kafka.admin import AclBinding
 
@@ -16,8 +16,13 @@ if TYPE_CHECKING:
 __all__ = ["copy_rights", "read_rights"]
 
 
-def read_rights(source: Endpoint, topics: Collection[str], groups: Collection[str]) -> list[AclBinding] | None:
-    """The rules for these topics and groups, and those for names that begin alike. None: the cluster has no rules."""
+def read_rights(
+    source: Endpoint, topics: Collection[str], groups: Callable[[], Collection[str]]
+) -> list[AclBinding] | None:
+    """The rules for these topics and groups, and those for names that begin alike. None: the cluster has no rules.
+
+    ``groups`` is only called if the cluster has rules.
+    """
     from confluent_kafka import KafkaError, KafkaException
     from confluent_kafka.admin import (
         AclBindingFilter,
@@ -38,7 +43,7 @@ def read_rights(source: Endpoint, topics: Collection[str], groups: Collection[st
         if error.args[0].code() == KafkaError.SECURITY_DISABLED:
             return None
         raise
-    names = {ResourceType.TOPIC: topics, ResourceType.GROUP: groups}
+    names = {ResourceType.TOPIC: topics, ResourceType.GROUP: groups()}
 
     def concerns(rule: AclBinding) -> bool:
         if rule.restype not in names or rule.name == "*":

@@ -12,6 +12,7 @@ import socket
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final, Protocol, Self
 
+from corral.client import CREATOR, OPEN
 from corral.recipes import Lock, Members, Registration
 
 if TYPE_CHECKING:
@@ -57,13 +58,17 @@ class Alone:
 class Shared:
     """One of several workers. Use it with ``async with``."""
 
-    def __init__(self, zk: Client, move: str, changed: Callable[[], None]) -> None:
-        """``changed`` is called when other slots may belong to this worker."""
+    def __init__(self, zk: Client, move: str, changed: Callable[[], None], *, is_private: bool = False) -> None:
+        """``changed`` is called when other slots may belong to this worker.
+
+        ``is_private``: only clients with the identity of ``zk`` get access to the znodes that it creates.
+        """
+        self._acl = CREATOR if is_private else OPEN
         self._zk = zk
         self._path = f"{_ROOT}/{move}"
         self._name = worker_name()
         self._members = Members(zk, f"{self._path}/workers")
-        self._registration = Registration(zk, f"{self._path}/workers", self._name)
+        self._registration = Registration(zk, f"{self._path}/workers", self._name, acl=self._acl)
         self._changed = changed
 
     async def __aenter__(self) -> Self:
@@ -76,6 +81,11 @@ class Shared:
         await self._registration.close()
         await self._members.close()
 
+    async def has_workers(self) -> bool:
+        """Whether any worker is registered now."""
+        await self._zk.sync(self._path)
+        return bool(await self._zk.get_children(f"{self._path}/workers"))
+
     def is_mine(self, slot: int) -> bool:
         """See :class:`Sharing`."""
         # The order is by name. A worker that is not in the list yet gets nothing.
@@ -85,5 +95,5 @@ class Shared:
     @asynccontextmanager
     async def holding(self, slot: int) -> AsyncIterator[None]:
         """See :class:`Sharing`."""
-        async with Lock(self._zk, f"{self._path}/slots/{slot}", self._name).hold(cancel_when_lost=True):
+        async with Lock(self._zk, f"{self._path}/slots/{slot}", self._name, acl=self._acl).hold(cancel_when_lost=True):
             yield

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.move.checking import find_other
+from corral.move.bindings import read_conflicts
 from corral.move.departures import read_departures, write_departures
 from corral.move.endpoints import MoveError
-from corral.move.estate import read_ends, read_groups, read_topics
-from corral.move.groups import NotCopiedError, commit, resume
+from corral.move.estate import read_ends, read_topics
+from corral.move.fetching import find_other
+from corral.move.group_offsets import commit, read_groups
+from corral.move.groups import NotCopiedError, resume
 from corral.move.opposite import read_opposite
 from corral.move.progress import read_progress
 from corral.move.ranges import OffsetMap
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.move.endpoints import Endpoint
-    from corral.move.estate import Group
+    from corral.move.group_offsets import Group
 
 __all__ = ["NotYetError", "Step", "Turnover"]
 
@@ -35,7 +36,7 @@ class Step(NamedTuple):
     """Its offset in the cluster that it leaves."""
     after: int
     deleted: int
-    """Records that the group has not read, and that the entered cluster has deleted already."""
+    """Offsets that the group has not read, and that the entered cluster has deleted already."""
     has_left: bool = False
     """An earlier command has moved it, and the group has read nothing since then in the cluster that it left."""
 
@@ -78,6 +79,8 @@ class Turnover:
         # Copying goes on meanwhile. So the maps come after the ends of what the group could read, which they must
         # cover, and before the ends of what it will read, which must cover them.
         read = {topic for topic, _ in group.offsets}
+        if conflicts := read_conflicts(self._source, self._target, self._name, read):
+            raise MoveError("; ".join(conflicts.values()))
         left_ends = read_ends(self.leaving, [topics[topic] for topic in read])
         forth = read_progress(self._target, self._name, settled=True)
         back = read_opposite(self._source, self._target, settled=True)
@@ -126,7 +129,7 @@ class Turnover:
     ) -> int | None:
         """The first record of a range that is not a copy."""
         copies = copies or OffsetMap()
-        return asyncio.run(find_other(endpoint, place, start, stop, copies.has_target))
+        return find_other(endpoint, place, start, stop, copies.has_target)
 
     def _check_left_behind(
         self,

@@ -5,29 +5,33 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Final
 
+from corral.move.bindings import bind, find_conflicts
 from corral.move.copier import Copier, Counts, Journey
 from corral.move.endpoints import TIMEOUT_S, MoveError
+from corral.move.estate import OPEN_WAIT_S, describe_open, read_settled_ends
 from corral.move.following import Following
 from corral.move.keeping import KeepingCopier
-from corral.move.links import LinkError, Links
+from corral.move.links import LinkError, Links, patiently
 from corral.move.opposite import fetch_copied_ends
 from corral.move.pace import Pace
 from corral.move.plan import make_plan, prepare_target
-from corral.move.progress import SLOTS, create_progress_topic, fetch_progress, slot_of
-from corral.move.reports import REPORT_S, Report, write_report
+from corral.move.progress import SLOTS, create_progress_topic, fetch_progress, note_format, read_notes, slot_of
+from corral.move.reports import REPORT_S, Report, losses_in, write_patterns, write_report
 from corral.move.returning import Returning
 from corral.move.sharing import Alone, Shared, worker_name
+from corral.move.time_rules import TimeRules, suspended_rules
 from corral.move.writing import TakenOverError
 from corral.recipes import OwnershipLostError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Container, Sequence
 
     from corral.client import Client
     from corral.move.endpoints import Endpoint
+    from corral.move.identity import Identity
     from corral.move.plan import Plan
     from corral.move.sharing import Sharing
 
@@ -56,6 +60,7 @@ class Worker:
         bytes_per_s: float | None = None,
         refresh_s: float = 10.0,
         keeps_offsets: bool = False,
+        wait_s: float = OPEN_WAIT_S,
     ) -> None:
         """Prepare it.
 
@@ -70,6 +75,7 @@ class Worker:
             bytes_per_s: copy at most this much.
             refresh_s: how often to look for new topics and changed settings.
             keeps_offsets: create topics whose records keep their offsets. A move goes on as it began.
+            wait_s: with ``once``, how long to wait for open transactions at the source.
         """
         self.counts = Counts()
         self._source = source
@@ -80,6 +86,19 @@ class Worker:
         self._pace = Pace(bytes_per_s)
         self._refresh_s = refresh_s
         self._keeps_offsets = keeps_offsets
+        self._wait_s = wait_s
+        self._identities: dict[str, Identity] = {}
+        self._max_bytes: dict[str, int] = {}
+        self._time_rules = TimeRules(target, name)
+        self._conflicts: dict[str, str] = {}
+        """Why a topic cannot continue from its checkpoints."""
+        self._obstacles: dict[str, str] = {}
+        """Why a topic is not copied now."""
+        self._failures: dict[tuple[str, int], str] = {}
+        """Why a partition is not complete."""
+        self._unread: list[str] = []
+        """Messages about offsets that this run cannot read."""
+        self._is_complete = False
         self._copied_ends: dict[tuple[str, int], int] = {}
         """Records of the source that begin here are not copies from the target."""
         self._following = Following(source, target, name, rights=rights, quotas=quotas)
@@ -101,15 +120,23 @@ class Worker:
         known = self.counts.left
         return sum(known[place] for place in places) if places and all(place in known for place in places) else None
 
+    def missing(self) -> list[str]:
+        """After :meth:`run`: a message for everything that it should have copied and has not."""
+        messages = [*self._obstacles.values(), *self._failures.values(), *map(str, self.counts.losses.values())]
+        if self._once and not self._is_complete:
+            messages.append("the run was stopped before its end: run it again")
+        return [*messages, *self._unread]
+
     def stop(self) -> None:
         """End after the open transactions."""
         self._stopped.set()
         self._tell()
 
-    async def run(self, zk: Client | None = None) -> None:
+    async def run(self, zk: Client | None = None, *, is_private: bool = False) -> None:
         """Copy until this is stopped or, with ``once``, everything is there.
 
-        Several workers with the same coordination service ``zk`` share the work. Raises MoveError, KafkaException.
+        Several workers with the same coordination service ``zk`` share the work; for ``is_private`` see
+        :class:`Shared`. Raises MoveError, KafkaException.
         """
         source, target = Links(self._source), Links(self._target)
         try:
@@ -117,31 +144,35 @@ class Worker:
             if source_id is not None and source_id == target_id:
                 raise MoveError(f"{self._source.address} and {self._target.address} are the same cluster")
             await asyncio.to_thread(create_progress_topic, self._target)
+            await patiently(lambda: note_format(target))
             self._copied_ends = await fetch_copied_ends(source, target_id)
-            await self._look(target, is_first=True)
-            returning = Returning(source, target_id)
-            journey = Journey(self._name, self._source, self._target, source_id, returning, self._pace)
-            self._copier = KeepingCopier if self._keeps_offsets else Copier
-            if zk is None:
-                await self._work(journey, target)
-            else:
-                async with Shared(zk, self._name, self._tell) as sharing:
-                    self._sharing = sharing
-                    await self._work(journey, target)
+            journey = Journey(
+                *(self._name, self._source, self._target, source_id, Returning(source, target_id), self._pace),
+                *(self._copied_ends, self._identities, self._max_bytes, self._time_rules.topics),
+            )
+            shared = None if zk is None else Shared(zk, self._name, self._tell, is_private=is_private)
+            # The worker registers first, so that one that ends meanwhile leaves the timestamp rules suspended.
+            async with shared or nullcontext():
+                self._sharing = shared or self._sharing
+                await self._look(source, target, is_first=True)
+                self._copier = KeepingCopier if self._keeps_offsets else Copier
+                await self._work(journey, source, target)
+            if shared is None or not await shared.has_workers():
+                await patiently(lambda: self._time_rules.restore(target))
         except LinkError as error:
             raise MoveError(str(error)) from error
         finally:
             source.close()
             target.close()
 
-    async def _work(self, journey: Journey, target: Links) -> None:
+    async def _work(self, journey: Journey, source: Links, target: Links) -> None:
         serving = [asyncio.create_task(self._serve(slot, journey)) for slot in range(SLOTS)]
         others = [asyncio.create_task(self._keep_reporting(target))]
         ending: list[asyncio.Task[object]] = [asyncio.create_task(self._stopped.wait())]
         if self._once:
             ending.append(asyncio.create_task(self._wait_for_end(target)))
         else:
-            others.append(asyncio.create_task(self._keep_looking(target)))
+            others.append(asyncio.create_task(self._keep_looking(source, target)))
         try:
             done, _ = await asyncio.wait([*serving, *others, *ending], return_when=asyncio.FIRST_COMPLETED)
             for task in done:
@@ -200,9 +231,10 @@ class Worker:
             await copier.run()
         finally:
             del self._copiers[slot]
+        for place in copier.starts:
+            self._failures.pop(place, None)
+        self._failures |= {place: str(error) for place, error in copier.failed.items()}
         if self._once and not copier.is_stopped:
-            if copier.failed:
-                raise next(iter(copier.failed.values()))
             self._finished.add(slot)
 
     async def _wait_for_end(self, target: Links) -> None:
@@ -221,34 +253,72 @@ class Worker:
                     )
                 ]
             if not left:
+                self._is_complete = True
                 return
             await asyncio.sleep(0.1)
 
     # Topics and settings
 
-    async def _look(self, target: Links, *, is_first: bool = False) -> None:
+    async def _look(self, source: Links, target: Links, *, is_first: bool = False) -> None:
         """Prepare the target for what the source has now. Raises MoveError, LinkError, KafkaException."""
-        is_begun = not is_first or bool(await fetch_progress(target, self._name, range(SLOTS)))
-        plan = await asyncio.to_thread(make_plan, self._source, self._target, self._patterns, is_begun=is_begun)
+        maps = await fetch_progress(target, self._name, range(SLOTS)) if is_first else {}
+        is_begun = not is_first or bool(maps)
+        notes, _ = await read_notes(target)
+        created = suspended_rules(notes, self._name).keys()
+        plan = await asyncio.to_thread(
+            make_plan, self._source, self._target, self._patterns, is_begun=is_begun, created=created
+        )
         if is_first:
             self._keeps_offsets |= bool(plan.copies)
         others = plan.topics.keys() - {*plan.copies, *plan.new} if self._keeps_offsets else set()
         if others and not is_begun:
             raise MoveError(f"{', '.join(sorted(others))}: topics that exist at the target cannot keep offsets")
         if is_first:
-            for warning in plan.warnings:
+            for warning in (*plan.warnings, *losses_in(notes, self._name)):
                 log.warning("%s", warning)
             if plan.obstacles:
                 raise MoveError("; ".join(plan.obstacles.values()))
             if not plan.topics and self._once:
                 raise MoveError(f"no topic of {self._source.address} matches")
+        conflicts = await find_conflicts(source, target, self._name, plan.topics, maps)
+        for topic in conflicts.keys() - self._conflicts.keys():
+            log.error("%s", conflicts[topic])
+        # Only the first look compares the checkpoints of topics without ids, so its findings stay.
+        self._conflicts |= conflicts
+        plan.block({topic: reason for topic, reason in self._conflicts.items() if topic in plan.topics})
+        self._obstacles = dict(plan.obstacles)
         # They were promoted: the target's own producers write to them now.
-        plan.obstacles |= dict.fromkeys(others, "it is not a copy any more")
-        await asyncio.to_thread(self._prepare, plan)
-        await self._following.look(target, plan)
+        plan.block(dict.fromkeys(others, "it is not a copy any more"))
+        try:
+            if is_first:
+                await write_patterns(target, self._name, self._patterns)
+            await self._update_target(source, target, plan)
+        except BaseException:
+            # Copying must end for these topics even if the rest has to wait for the next look.
+            self._drop(plan.obstacles.keys())
+            raise
         if self._once:
-            self._until = {place: end for place, (_, end) in plan.ends.items()}
+            topics = [topic for name, topic in plan.topics.items() if name not in plan.obstacles]
+            ends, hidden = await asyncio.to_thread(read_settled_ends, self._source, topics, self._wait_s)
+            self._until = {place: end for place, (_, end) in ends.items()}
+            self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
         self._place(plan)
+
+    async def _update_target(self, source: Links, target: Links, plan: Plan) -> None:
+        if not self._keeps_offsets:
+            # A topic that keeps offsets stores batches as they come, whatever its rules.
+            await self._time_rules.claim(target, plan.new)
+        await asyncio.to_thread(self._prepare, plan)
+        self._identities |= await bind(source, target, self._name, plan.topics.keys() - plan.obstacles.keys())
+        self._max_bytes |= plan.max_bytes
+        await self._time_rules.suspend(target, plan, await self._following.look(target, plan))
+
+    def _drop(self, topics: Container[str]) -> None:
+        self._places = {
+            slot: {place: first for place, first in places.items() if place[0] not in topics}
+            for slot, places in self._places.items()
+        }
+        self._tell()
 
     def _prepare(self, plan: Plan) -> None:
         from confluent_kafka import KafkaError, KafkaException
@@ -267,12 +337,17 @@ class Worker:
                 slot = slot_of(*place)
                 # The first offset moves on with retention, which changes nothing for a copier.
                 places[slot][place] = self._places[slot].get(place, max(first, self._copied_ends.get(place, 0)))
+        for place, left in list(self.counts.left.items()):
+            if place not in plan.ends and self.counts.left.pop(place) > 0:
+                self._unread.append(f"{place[0]}-{place[1]} was deleted at the source with {left} offsets left to copy")
+                log.error("%s", self._unread[-1])
+        self._failures = {place: reason for place, reason in self._failures.items() if place in places[slot_of(*place)]}
         if places != self._places:
             log.info("partitions to copy: %d", sum(map(len, places.values())))
         self._places = places
         self._tell()
 
-    async def _keep_looking(self, target: Links) -> None:
+    async def _keep_looking(self, source: Links, target: Links) -> None:
         from confluent_kafka import KafkaException
 
         looks = 0
@@ -280,7 +355,7 @@ class Worker:
             await asyncio.sleep(self._refresh_s)
             looks += 1
             try:
-                await self._look(target)
+                await self._look(source, target)
                 self._problem = None
             except (LinkError, KafkaException, MoveError) as error:
                 self._problem = str(error)
@@ -309,6 +384,7 @@ class Worker:
     async def _report(self, target: Links, rates: dict[str, float] | None = None, *, is_last: bool = False) -> None:
         problems = [str(error) for copier in self._copiers.values() for error in copier.failed.values()]
         problems += [copier.problem for copier in self._copiers.values() if copier.problem is not None]
+        problems += self._obstacles.values()
         if self._problem is not None:
             problems.append(self._problem)
         report = Report(sorted(self._copiers), rates or {}, sorted(set(problems)), tuple(self._patterns))

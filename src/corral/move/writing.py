@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     PartitionProduceData,
+    PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
     TopicProduceData,
@@ -27,13 +28,13 @@ from corral.move.endpoints import TIMEOUT_S, MoveError, PartitionError
 from corral.move.links import PASSING, TRANSACTION, LinkError, Links, Place, say
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 
     from corral.move.batches import Copied
     from corral.move.endpoints import Endpoint
     from corral.move.ranges import Stretch
 
-__all__ = ["TakenOverError", "Writer"]
+__all__ = ["REFUSED", "TakenOverError", "TimeRuleError", "Writer", "produce"]
 
 A = TypeVar("A")
 
@@ -47,7 +48,7 @@ _REPLACED: Final = {
     ErrorCode.PRODUCER_FENCED,
     ErrorCode.INVALID_PRODUCER_ID_MAPPING,
 }
-_REFUSED: Final = {
+REFUSED: Final = {
     ErrorCode.MESSAGE_TOO_LARGE,
     ErrorCode.RECORD_LIST_TOO_LARGE,
     ErrorCode.INVALID_TIMESTAMP,
@@ -69,6 +70,25 @@ class TakenOverError(Exception):
     """Another worker copies the same partitions."""
 
 
+class TimeRuleError(PartitionError):
+    """A topic replaces or refuses timestamps although its rules are suspended. A broker may not know that yet."""
+
+
+async def produce(
+    links: Links, leaders: Mapping[tuple[str, int], Place], place: tuple[str, int], batch: bytes | bytearray
+) -> PartitionProduceResponse:
+    """Write one batch without a transaction. The caller checks the result. Raises LinkError, MoveError."""
+    if place not in leaders:
+        raise LinkError(f"{place[0]}-{place[1]} has no leader at {links.address}")
+    partition = PartitionProduceData(index=place[1], records=memoryview(batch))
+    request = ProduceRequest(
+        acks=_ALL_REPLICAS,
+        timeout_ms=int(TIMEOUT_S * 1000),
+        topic_data=[TopicProduceData(name=place[0], partition_data=[partition])],
+    )
+    return (await links.ask(leaders[place], request, ProduceResponse)).responses[0].partition_responses[0]
+
+
 class Writer:
     """A producer with transactions, one after the other.
 
@@ -76,7 +96,9 @@ class Writer:
     again where the last one was committed.
     """
 
-    def __init__(self, target: Endpoint, transactional_id: str) -> None:
+    def __init__(self, target: Endpoint, transactional_id: str, keeps_times: Container[str] = ()) -> None:
+        """``keeps_times`` has the topics that must keep the timestamps of their records."""
+        self._keeps_times = keeps_times
         self._links = Links(target)
         self._coordination = Links(target)
         """Answers of the coordinator must not wait behind large requests."""
@@ -161,7 +183,10 @@ class Writer:
         copied: list[tuple[tuple[str, int], Stretch]] = []
         for place, batch in parts:
             result = found[place]
-            if result.error_code in _REFUSED:
+            is_replaced = not result.error_code and result.log_append_time_ms >= 0
+            if place[0] in self._keeps_times and (is_replaced or result.error_code == ErrorCode.INVALID_TIMESTAMP):
+                raise TimeRuleError(place, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
+            if result.error_code in REFUSED:
                 reason = say(result.error_code, result.error_message)
                 raise PartitionError(place, f"{self._address} refuses records: {reason}")
             self._check(result.error_code, result.error_message)

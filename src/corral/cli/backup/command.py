@@ -2,39 +2,34 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections import defaultdict
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
 from click.core import ParameterSource
 
-from corral import client
-from corral.cli.backup.plan import COMPLETE, PLAN, RECORDS, ZNODES, CheckedObjects, Plan, checksum, encode_sums
-from corral.cli.backup.records import (
-    create_topics,
-    make_plan,
-    read_object,
-    restore_groups,
-    restore_topic,
-    save_partition,
-)
-from corral.cli.backup.stores import open_store
-from corral.cli.backup.znodes import restore_znodes, save_znodes
-from corral.cli.messaging.cluster import cluster_options
-from corral.cli.messaging.output import progress
-from corral.cli.messaging.replicas import read_state
-from corral.system.settings.errors import ConfigError
+from corral.cli.backup.archive import PLAN, ZNODES, Archive, BackupError
+from corral.cli.backup.plan import Plan
+from corral.cli.backup.restoring import TopicRestore
+from corral.cli.backup.saving import Backup
+from corral.cli.backup.znodes import SavedZnodes, Service
+from corral.cli.messaging.cluster import cluster_options, explain_errors
+from corral.cli.messaging.direct import security
+from corral.cli.messaging.output import printable, progress
+from corral.cli.move_clusters import wait_option
+from corral.client import Acl
+from corral.kafka.tiers.stores import StoreError
+from corral.move.endpoints import Endpoint, MoveError
+from corral.move.links import LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Iterator, Sequence
 
-    from corral.cli.backup.plan import Topic
-    from corral.cli.backup.stores import Store
     from corral.cli.messaging.cluster import Cluster
+
+_INCOMPLETE: Final = 3
+"""The exit status when everything possible was done, and something is missing."""
 
 _COORDINATION: Final = click.option(
     "--coordination",
@@ -51,12 +46,13 @@ _CLIENT: Final = click.option(
 
 
 @contextmanager
-def _explained(address: str) -> Iterator[None]:
-    """Turn errors of the coordination service into messages."""
+def _explained(cluster: Cluster) -> Iterator[None]:
+    """Turn errors into a message and exit status 1."""
     try:
-        yield
-    except (client.KeeperError, ConfigError, OSError, ValueError) as error:
-        raise click.ClickException(f"the coordination service at {address}: {error}") from None
+        with explain_errors(cluster):
+            yield
+    except (BackupError, LinkError, MoveError, StoreError) as error:
+        raise click.ClickException(str(error)) from None
 
 
 def _wants_topics() -> bool:
@@ -67,80 +63,74 @@ def _wants_topics() -> bool:
     )
 
 
+def _endpoint(cluster: Cluster) -> Endpoint:
+    cluster.check_access()
+    return Endpoint(cluster.settings, *security(cluster.settings))
+
+
+def _print_missing(messages: Sequence[str]) -> None:
+    for message in messages:
+        click.echo(f"Missing: {printable(message)}", err=True)
+
+
+def _parse_settings(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
+    if not all("=" in text for text in texts):
+        raise click.BadParameter("write it as NAME=VALUE")
+    return dict(text.split("=", 1) for text in texts)
+
+
+def _parse_acl(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> list[Acl]:
+    try:
+        return [Acl.parse(text) for text in texts]
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
 @click.command()
 @click.argument("destination", metavar="FOLDER | s3://BUCKET/PREFIX")
 @_COORDINATION
 @_CLIENT
 @cluster_options
 @click.option("--topic", "topics", multiple=True, metavar="NAME", help="Only this topic; may be given several times.")
+@wait_option
 def backup(
     cluster: Cluster,
     destination: str,
     coordination: str | None,
     client_properties: Path | None,
     topics: tuple[str, ...],
+    wait: float,
 ) -> None:
     """Save the znodes of a coordination service, and the topics and groups of brokers, while clients go on working.
 
     Name the services with --coordination, with --bootstrap-server, or with both. Everything that was written is read
-    again and checked. If a backup is interrupted, the same command goes on with it.
+    again and checked. If a backup is interrupted, the same command goes on with it. The exit status is 3 if the backup
+    can be restored but lacks something, which is then named.
     """
     has_topics = _wants_topics()
     if not has_topics and coordination is None:
         raise click.UsageError("name what to save: --coordination HOST:PORT, --bootstrap-server HOST:PORT, or both")
-    store = open_store(destination)
-    present = store.names()
-    if COMPLETE in present:
-        raise click.ClickException(f"{destination} has a complete backup; choose another place")
-    znodes: bytes | None = None
-    if coordination is not None and ZNODES not in present:
-        with _explained(coordination):
-            znodes, count = asyncio.run(save_znodes(coordination, client_properties))
-        click.echo(f"Read {count} znodes.")
-    if PLAN in present:
-        plan = Plan.read(store)
-        if (plan.has_topics, plan.has_znodes) != (has_topics, coordination is not None):
-            raise click.ClickException(f"the backup in {destination} was begun with other services; name the same ones")
-        click.echo(f"Going on with the backup of {plan.made}.")
-    elif present:
-        raise click.ClickException(f"{destination} is not empty, and has no backup")
-    else:
-        now, has_znodes = datetime.now(UTC), coordination is not None
-        if has_topics:
-            plan = make_plan(cluster, topics, now, has_znodes=has_znodes)
-        else:
-            plan = Plan(now.isoformat(timespec="seconds"), has_znodes)
-        store.put(PLAN, plan.encode())
-    if znodes is not None:
-        store.put(ZNODES, znodes)
-    if plan.topics:
-        total = sum(end - first for topic in plan.topics for first, end in topic.partitions)
-        with progress("saving records", total) as advance:
-            for topic in plan.topics:
-                for index, span in enumerate(topic.partitions):
-                    save_partition(cluster, store, topic.name, index, span, advance)
-    records = _verify(store)
-    if plan.topics:
+    service = None if coordination is None else Service(coordination, client_properties)
+    with _explained(cluster):
+        job = Backup(destination, _endpoint(cluster) if has_topics else None, service, topics, wait)
+        plan = job.plan
+        if job.znode_count is not None:
+            click.echo(f"Read {job.znode_count} znodes.")
+        if job.is_continued:
+            click.echo(f"Going on with the backup of {plan.made}.")
+        with progress("saving records", job.offset_count, is_alone=True) as advance:
+            job.save_records(advance)
+        with progress("checking", job.offset_count, is_alone=True) as advance:
+            records, missing = job.finish(advance)
+    if plan.has_topics:
         click.echo(
             f"Saved {records} records. Topics: {len(plan.topics)}; groups with their offsets: {len(plan.groups)}."
         )
+    if missing:
+        _print_missing(missing)
+        click.echo(f"The backup is INCOMPLETE. What it has can be restored with: corral restore {destination}")
+        raise click.exceptions.Exit(_INCOMPLETE)
     click.echo(f"Every object was read again and is intact. Restore with: corral restore {destination}")
-
-
-def _verify(store: Store) -> int:
-    """Read everything, and write the checksums that make the backup complete. Returns the number of records."""
-    names = [name for name in store.names() if name != COMPLETE]
-    sums: dict[str, tuple[int, str]] = {}
-    records = 0
-    with progress("checking", len(names)) as advance:
-        for name in names:
-            data = store.get(name)
-            if name.startswith(RECORDS):
-                records += sum(1 for _ in read_object(name, data))
-            sums[name] = len(data), checksum(data)
-            advance(1)
-    store.put(COMPLETE, encode_sums(sums))
-    return records
 
 
 @click.command()
@@ -152,6 +142,21 @@ def _verify(store: Store) -> int:
 @click.option(
     "--overwrite", is_flag=True, help="Replace the data of znodes that exist. Otherwise they stay as they are."
 )
+@click.option(
+    "--config",
+    "settings",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=_parse_settings,
+    help="A setting for all restored topics, in place of the saved one; may be given several times.",
+)
+@click.option(
+    "--acl",
+    multiple=True,
+    metavar="SCHEME:ID:PERMISSIONS",
+    callback=_parse_acl,
+    help="The ACL for znodes whose password hashes the backup lacks; may be given several times.",
+)
 @click.option("--resume", is_flag=True, help="Go on with topics that an interrupted restore has begun.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
@@ -162,6 +167,8 @@ def restore(
     client_properties: Path | None,
     topics: tuple[str, ...],
     overwrite: bool,
+    settings: dict[str, str],
+    acl: list[Acl],
     resume: bool,
     dry_run: bool,
     yes: bool,
@@ -169,75 +176,60 @@ def restore(
     """Write a backup into an empty or another cluster, after showing what that changes.
 
     Name the services with --coordination, with --bootstrap-server, or with both. Topics must not exist yet. Records get
-    new offsets if the first ones were deleted; the committed offsets of groups are changed accordingly.
+    new offsets if the first ones were deleted; the committed offsets of groups are changed accordingly. The exit
+    status is 3 if the backup is incomplete or a group is refused.
     """
-    objects = CheckedObjects(open_store(source))
-    plan = Plan.read(open_store(source))
-    chosen = [each for each in plan.topics if not topics or each.name in topics] if _wants_topics() else []
-    has_znodes = coordination is not None and plan.has_znodes
-    if not chosen and not has_znodes:
-        raise click.UsageError("nothing to restore: name the services with --coordination and --bootstrap-server")
-    existing = {each.topic for each in read_state(cluster).partitions} if chosen else set()
-    click.echo(f"Backup of {plan.made}")
-    in_the_way = [each.name for each in chosen if each.name in existing]
-    if in_the_way and not resume:
-        raise click.ClickException(
-            f"these topics exist at {cluster.address}: {', '.join(in_the_way)};"
-            " delete them, or choose others with --topic"
-        )
-    for each in chosen:
-        count = sum(end - first for first, end in each.partitions)
-        verb = "go on with" if each.name in existing else "create"
-        click.echo(f"  {verb} topic {each.name}: {len(each.partitions)} partitions, up to {count} records")
-    groups = _groups_of(plan, {each.name for each in chosen})
-    for group in groups:
-        click.echo(f"  commit the offsets of group {group}")
+    with _explained(cluster):
+        archive = Archive(source)
+        archive.open_finished()
+        plan = Plan.decode(archive.get(PLAN))
+        if unknown := sorted(set(topics) - {topic.name for topic in plan.topics}):
+            raise click.ClickException(f"the backup has no topic {', '.join(unknown)}")
+        chosen = [topic for topic in plan.topics if not topics or topic.name in topics] if _wants_topics() else []
+        znodes = SavedZnodes(archive.get(ZNODES)) if coordination is not None and plan.has_znodes else None
+        if not chosen and znodes is None:
+            raise click.UsageError("nothing to restore: name the services with --coordination and --bootstrap-server")
+        click.echo(f"Backup of {plan.made}")
+        total = sum(end - first for topic in chosen for first, end in topic.partitions)
+        job = None
+        missing = [] if znodes is None else znodes.missing(has_acl=bool(acl))
+        if chosen:
+            with progress("checking", total, is_alone=True) as advance:
+                job = TopicRestore(archive, _endpoint(cluster), chosen, plan.groups, settings, advance, resume=resume)
+            _preview(job)
+            missing += [message for topic in job.topics for message in topic.contents.missing]
 
-    def write_znodes(*, only_count: bool) -> str:
-        assert coordination is not None
-        with _explained(coordination):
-            content = objects.get(ZNODES)
-            options = {"overwrite": overwrite, "without_brokers": bool(plan.topics), "dry_run": only_count}
-            return str(asyncio.run(restore_znodes(coordination, client_properties, content, **options)))
+        def write_znodes(title: str, *, dry_run: bool) -> None:
+            if znodes is not None and coordination is not None:
+                service, is_joint = Service(coordination, client_properties), bool(plan.topics)
+                tally = znodes.restore(service, acl, overwrite=overwrite, without_brokers=is_joint, dry_run=dry_run)
+                click.echo(f"{title}: {tally}")
 
-    if has_znodes:
-        click.echo(f"  znodes: {write_znodes(only_count=True)}")
-    if dry_run:
-        return
-    if not yes:
-        click.confirm("Write this?", abort=True)
-    if has_znodes:
-        click.echo(f"Znodes: {write_znodes(only_count=False)}")
-    if chosen:
-        create_topics(cluster, [each for each in chosen if each.name not in existing])
-        _restore_records(cluster, objects, chosen, groups)
-
-
-def _groups_of(plan: Plan, topics: Collection[str]) -> dict[str, list[tuple[str, int, int]]]:
-    """The committed offsets for some topics, by group."""
-    found = {group: [each for each in offsets if each[0] in topics] for group, offsets in plan.groups.items()}
-    return {group: offsets for group, offsets in found.items() if offsets}
+        write_znodes("  znodes", dry_run=True)
+        _print_missing(missing)
+        if dry_run:
+            return
+        if not yes:
+            click.confirm("Write this?", abort=True)
+        write_znodes("Znodes", dry_run=False)
+        refused = []
+        if job is not None:
+            with progress("restoring", total, is_alone=True) as advance:
+                refused = job.write(advance)
+            _print_missing(refused)
+            groups = len(job.groups) - len(refused)
+            click.echo(f"Restored. Topics: {len(job.topics)}; groups with their offsets: {groups}.")
+    if missing or refused:
+        click.echo("The restore is INCOMPLETE: see what is missing above.")
+        raise click.exceptions.Exit(_INCOMPLETE)
 
 
-def _restore_records(
-    cluster: Cluster,
-    objects: CheckedObjects,
-    topics: Collection[Topic],
-    groups: Mapping[str, list[tuple[str, int, int]]],
-) -> None:
-    """Write the records, and then the offsets that groups have committed."""
-    committed: dict[str, dict[int, set[int]]] = defaultdict(lambda: defaultdict(set))
-    for offsets in groups.values():
-        for topic, index, offset in offsets:
-            committed[topic][index].add(offset)
-    translated: dict[tuple[str, int, int], int] = {}
-    with progress("restoring", len(objects.names(RECORDS)), is_alone=True) as advance:
-        for each in topics:
-            new = restore_topic(cluster, objects, each, committed[each.name], advance)
-            translated |= {(each.name, *place): offset for place, offset in new.items()}
-    moved = {
-        group: [(topic, index, translated[topic, index, offset]) for topic, index, offset in offsets]
-        for group, offsets in groups.items()
-    }
-    restore_groups(cluster, moved)
-    click.echo(f"Restored. Topics: {len(topics)}; groups with their offsets: {len(groups)}.")
+def _preview(job: TopicRestore) -> None:
+    for topic in job.topics:
+        name = topic.saved.name
+        verb = "go on with" if name in job.existing else "create"
+        click.echo(f"  {verb} topic {name}: {topic.new.partitions} partitions, up to {topic.contents.records} records")
+    for group in job.groups:
+        click.echo(f"  commit the offsets of group {printable(group.name)}")
+    for warning in job.warnings:
+        click.echo(f"Warning: {warning}", err=True)

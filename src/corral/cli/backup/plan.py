@@ -1,32 +1,24 @@
-"""What belongs to a backup. It is written first, so that an interrupted backup goes on with the same moment.
-
-::
-
-    plan.json                                       what is to be saved
-    znodes.jsonl.gz                                 as `corral shell export` writes it
-    records/TOPIC/PARTITION/FIRST-NEXT.batches      record batches in Kafka's format, with their old offsets
-    complete.json                                   size and SHA-256 of each other object; written last
-"""
+"""What belongs to a backup. It is written first, so that an interrupted backup continues with the same moment."""
 
 from __future__ import annotations
 
-import hashlib
 import json
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-import click
+from corral.cli.backup.archive import PLAN, BackupError
+from corral.move.estate import read_settled_ends, read_topics
+from corral.move.group_offsets import CLASSIC, Group, read_groups
+from corral.move.identity import Identity, fetch_identities
+from corral.move.links import with_links
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection
 
-    from corral.cli.backup.stores import Store
+    from corral.move.endpoints import Endpoint
 
-PLAN: Final = "plan.json"
-COMPLETE: Final = "complete.json"
-ZNODES: Final = "znodes.jsonl.gz"
-RECORDS: Final = "records/"
-_FORMAT: Final = 1
+_FORMAT: Final = 2
+"""Format 1 has no identities, inherited settings or hidden offsets, and only the offsets of groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,9 +28,14 @@ class Topic:
     name: str
     replication_factor: int
     settings: dict[str, str]
-    """Those that differ from the defaults."""
+    """Those that were given to the topic."""
     partitions: list[tuple[int, int]]
     """First and next offset of each partition."""
+    inherited: dict[str, str] = field(default_factory=dict)
+    """Settings that it had from its broker."""
+    identity: Identity = field(default_factory=lambda: Identity(None, None))
+    hidden: list[tuple[int, int, int]] = field(default_factory=list)
+    """Partition, first and next offset of what an open transaction kept out of the backup."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,55 +47,82 @@ class Plan:
     has_znodes: bool
     has_topics: bool = False
     topics: list[Topic] = field(default_factory=list)
-    groups: dict[str, list[tuple[str, int, int]]] = field(default_factory=dict)
-    """Topic, partition and committed offset, by consumer group."""
+    groups: list[Group] = field(default_factory=list)
 
     def encode(self) -> bytes:
         """As it is stored."""
-        return json.dumps({"corral_backup": _FORMAT, **asdict(self)}, indent=1).encode()
+        groups = {
+            group.name: {
+                "kind": group.kind,
+                "settings": dict(group.settings),
+                "offsets": [(*place, offset, group.metadata.get(place, "")) for place, offset in group.offsets.items()],
+            }
+            for group in self.groups
+        }
+        stored = {"made": self.made, "has_znodes": self.has_znodes, "has_topics": self.has_topics}
+        topics = [asdict(topic) for topic in self.topics]
+        return json.dumps({"corral_backup": _FORMAT, **stored, "topics": topics, "groups": groups}, indent=1).encode()
 
     @classmethod
-    def read(cls, store: Store) -> Plan:
-        """Read the plan of a backup. Raises click.ClickException."""
-        found: dict[str, Any] = json.loads(store.get(PLAN))
-        version = found.pop("corral_backup", None)
-        if version != _FORMAT:
-            raise click.ClickException(f"this backup has format {version}, and this version of Corral reads {_FORMAT}")
-        topics = [
-            Topic(**{**topic, "partitions": [tuple(each) for each in topic["partitions"]]})
-            for topic in found.pop("topics")
-        ]
-        groups = {name: [tuple(each) for each in offsets] for name, offsets in found.pop("groups").items()}
-        return cls(**found, topics=topics, groups=groups)
+    def decode(cls, data: bytes) -> Plan:
+        """Read a plan of any format up to this one. Raises BackupError."""
+        try:
+            stored: dict[str, Any] = dict(json.loads(data))
+            version = stored.pop("corral_backup", None)
+            if version not in range(1, _FORMAT + 1):
+                raise BackupError(f"this backup has format {version}, and this version of Corral reads up to {_FORMAT}")
+            topics = [_decode_topic(topic) for topic in stored.pop("topics")]
+            groups = [_decode_group(name, group, version) for name, group in stored.pop("groups").items()]
+            return cls(**stored, topics=topics, groups=groups)
+        except (ValueError, TypeError, KeyError) as error:
+            raise BackupError(f"{PLAN} is damaged: {error!r}") from None
 
 
-def checksum(data: bytes) -> str:
-    return hashlib.sha256(data).hexdigest()
+def _decode_topic(stored: dict[str, Any]) -> Topic:
+    for key in ("partitions", "hidden"):
+        stored[key] = [tuple(row) for row in stored.get(key, ())]
+    stored["identity"] = Identity(*stored.get("identity", (None, None)))
+    return Topic(**stored)
 
 
-def encode_sums(sums: Mapping[str, tuple[int, str]]) -> bytes:
-    """The content of ``complete.json``."""
-    return json.dumps({name: {"size": size, "sha256": text} for name, (size, text) in sums.items()}, indent=1).encode()
+def _decode_group(name: str, stored: Any, version: int) -> Group:
+    if version == 1:
+        return Group(name, CLASSIC, {(topic, partition): offset for topic, partition, offset in stored})
+    rows = stored["offsets"]
+    return Group(
+        name,
+        stored["kind"],
+        {(topic, partition): offset for topic, partition, offset, _ in rows},
+        {(topic, partition): metadata for topic, partition, _, metadata in rows if metadata},
+        stored["settings"],
+    )
 
 
-class CheckedObjects:
-    """Reads the objects of a complete backup, and compares each with its checksum."""
+def make_plan(source: Endpoint, names: Collection[str], made: str, wait_s: float, *, has_znodes: bool) -> Plan:
+    """What a backup of a cluster saves. Without ``names``, all topics but those of the brokers themselves.
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
-        if COMPLETE not in store.names(COMPLETE):
-            is_begun = PLAN in store.names(PLAN)
-            reason = "the backup is not complete: run `corral backup` again" if is_begun else "there is no backup"
-            raise click.ClickException(reason)
-        self.sums: dict[str, dict[str, Any]] = json.loads(store.get(COMPLETE))
-
-    def get(self, name: str) -> bytes:
-        """Read an object. Raises click.ClickException if it is damaged."""
-        data = self._store.get(name)
-        if name not in self.sums or checksum(data) != self.sums[name]["sha256"]:
-            raise click.ClickException(f"{name} is damaged: it does not have the checksum in {COMPLETE}")
-        return data
-
-    def names(self, prefix: str) -> list[str]:
-        """The names that begin with a prefix, sorted."""
-        return sorted(name for name in self.sums if name.startswith(prefix))
+    Committed offsets are read before the ends of partitions, so no group is ahead of the saved records. Raises
+    BackupError, LinkError, MoveError, KafkaException.
+    """
+    topics = read_topics(source, names or ["*"])
+    missing = sorted(set(names) - topics.keys())
+    if missing:
+        raise BackupError(f"there is no topic {', '.join(missing)} at {source.address} that can be saved")
+    identities = with_links(source, lambda links: fetch_identities(links, topics))
+    groups = read_groups(source, topics)
+    # A group may have offsets of partitions that were added just now.
+    topics = read_topics(source, topics)
+    ends, hidden = read_settled_ends(source, topics.values(), wait_s)
+    planned = [
+        Topic(
+            name,
+            topic.replicas,
+            dict(topic.settings),
+            [ends[name, partition] for partition in range(topic.partitions)],
+            dict(topic.inherited),
+            identities.get(name, Identity(None, None)),
+            [(place[1], span.start, span.stop) for place, span in hidden.items() if place[0] == name],
+        )
+        for name, topic in topics.items()
+    ]
+    return Plan(made, has_znodes, has_topics=True, topics=planned, groups=list(groups.values()))

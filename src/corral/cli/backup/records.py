@@ -1,309 +1,180 @@
-"""Saves topics with their records and the offsets of consumer groups, and writes them again."""
+"""Saves the records of a partition as objects, and reads them again."""
 
 from __future__ import annotations
 
-import time
-from collections import defaultdict
-from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final
+import asyncio
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
 
-import click
+import cramjam
 
-from corral.cli.backup.plan import RECORDS, Plan, Topic
-from corral.cli.messaging.cluster import EARLIEST, LATEST, TIMEOUT_S, explain, explain_errors, gather
-from corral.cli.messaging.consume import headers_of
-from corral.cli.messaging.replicas import read_state
+from corral.cli.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import BatchHeader, Record, build_batch, checksum, read_records
-from corral.kafka.records.compression import Codec
+from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
+from corral.kafka.records.compression import decompress
+from corral.move.batches import select, whole_batches
+from corral.move.estate import describe_open
+from corral.move.links import LinkError, patiently
+from corral.move.reading import ReadOptions, reading
+from corral.move.topic_settings import batch_limit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Mapping, Sequence
 
-    from confluent_kafka import Consumer, Message
-
-    from corral.cli.backup.plan import CheckedObjects
-    from corral.cli.backup.stores import Store
-    from corral.cli.messaging.cluster import Cluster
+    from corral.cli.backup.archive import Archive
+    from corral.cli.backup.plan import Topic
+    from corral.move.batches import Copied
+    from corral.move.endpoints import Endpoint
 
 _OBJECT_BYTES: Final = 32 << 20
-_BATCH_RECORDS: Final = 5000
-_BATCH_BYTES: Final = 1 << 20
 _WAIT_S: Final = 1.0
-_FLUSH_S: Final = 120.0
-_RETRY_S: Final = 0.5
-_GROUPS_AT_ONCE: Final = 8
-_DYNAMIC_TOPIC: Final = 1
-"""Kafka's number for settings that were given to a topic."""
+_ZSTD_LEVEL: Final = 3
 
 
-def make_plan(cluster: Cluster, names: Collection[str], made: datetime, *, has_znodes: bool) -> Plan:
-    """What a backup of a cluster saves. Without ``names``, of all topics but those of the brokers themselves.
+class PartitionSaver:
+    """Saves the planned offsets of one partition from an offset on."""
 
-    Committed offsets are read before the ends of partitions, so no group is ahead of the saved records.
-    """
-    groups = _read_groups(cluster)
-    state = read_state(cluster)
-    partitions: dict[str, list[int]] = defaultdict(list)
-    copies: dict[str, int] = {}
-    for each in state.partitions:
-        if each.topic in names if names else not each.topic.startswith("__"):
-            partitions[each.topic].append(each.partition)
-            copies[each.topic] = len(each.replicas)
-    missing = sorted(set(names) - partitions.keys())
-    if missing:
-        raise click.ClickException(f"there is no topic {', '.join(missing)} at {cluster.address}")
-    places = [(topic, index) for topic, indexes in partitions.items() for index in indexes]
-    first = cluster.offsets([(*place, EARLIEST) for place in places])
-    after = cluster.offsets([(*place, LATEST) for place in places])
-    settings = _read_settings(cluster, partitions)
-    topics = [
-        Topic(name, copies[name], settings[name], [(first[name, index], after[name, index]) for index in indexes])
-        for name, indexes in partitions.items()
-    ]
-    kept = {
-        group: [each for each in offsets if each[0] in partitions]
-        for group, offsets in groups.items()
-        if any(each[0] in partitions for each in offsets)
-    }
-    return Plan(
-        made.astimezone(UTC).isoformat(timespec="seconds"), has_znodes, has_topics=True, topics=topics, groups=kept
-    )
+    def __init__(
+        self, source: Endpoint, archive: Archive, topic: Topic, partition: int, advance: Callable[[int], None]
+    ) -> None:
+        self._source = source
+        self._archive = archive
+        self._topic = topic
+        self._place = topic.name, partition
+        self._advance = advance
+        self._start, self._end = topic.partitions[partition]
+        """The first offset that no object covers, and the end of the plan."""
+        self._position = self._start
+        self._waiting: list[bytearray] = []
+        """The batches between the start and the position."""
+        self._waiting_bytes = 0
 
+    async def save(self, saved: Sequence[RecordObject]) -> None:
+        """Continue after the objects of an earlier attempt. Raises BackupError, LinkError, MoveError, StoreError."""
+        if saved:
+            self._advance(saved[-1].offsets.stop - self._start)
+            self._start = self._position = saved[-1].offsets.stop
+        while self._position < self._end:
+            await patiently(self._read)
+        await self._store(BATCHES)
 
-def _read_settings(cluster: Cluster, topics: Iterable[str]) -> dict[str, dict[str, str]]:
-    from confluent_kafka.admin import ConfigResource
-
-    resources = [ConfigResource(ConfigResource.Type.TOPIC, name) for name in topics]
-    if not resources:
-        return {}
-    with explain_errors(cluster):
-        asked = {each.name: future for each, future in cluster.admin.describe_configs(resources).items()}
-        found = gather(cluster, asked, "describe the settings of")
-    return {
-        topic: {key: str(entry.value) for key, entry in entries.items() if entry.source == _DYNAMIC_TOPIC}
-        for topic, entries in found.items()
-    }
-
-
-def _read_groups(cluster: Cluster) -> dict[str, list[tuple[str, int, int]]]:
-    from confluent_kafka import ConsumerGroupTopicPartitions
-
-    with explain_errors(cluster):
-        listed = cluster.admin.list_consumer_groups(request_timeout=TIMEOUT_S).result()
-        found = {}
-        for group in sorted(each.group_id for each in listed.valid):
-            request = [ConsumerGroupTopicPartitions(group)]
-            (answer,) = cluster.admin.list_consumer_group_offsets(request, request_timeout=TIMEOUT_S).values()
-            offsets = answer.result().topic_partitions
-            found[group] = [(each.topic, each.partition, each.offset) for each in offsets if each.offset >= 0]
-    return found
-
-
-def save_partition(
-    cluster: Cluster, store: Store, topic: str, index: int, span: tuple[int, int], advance: Callable[[int], None]
-) -> None:
-    """Save the records between two offsets, but those that an earlier attempt has saved."""
-    from confluent_kafka import TopicPartition
-
-    first, end = span
-    prefix = f"{RECORDS}{topic}/{index}/"
-    saved = store.names(prefix)
-    if saved:
-        position = span_of(saved[-1])[1]
-        advance(position - first)
-        first = position
-    if first >= end:
-        return
-    consumer = cluster.consumer(**{"group.id": "corral-backup", "enable.partition.eof": True})
-    try:
-        consumer.assign([TopicPartition(topic, index, first)])
-        waiting: list[bytes] = []
-        size, start = 0, first
-        for batch, after in _batches(cluster, consumer, first, end):
-            advance(after - first)
-            first = after
-            waiting.append(batch)
-            size += len(batch)
-            if size >= _OBJECT_BYTES or after >= end:
-                store.put(object_name(prefix, start, after), b"".join(waiting))
-                waiting, size, start = [], 0, after
-        if start < end:
-            # The last offsets have no records: they belong to transactions, or were compacted.
-            advance(end - first)
-            store.put(object_name(prefix, start, end), b"".join(waiting))
-    finally:
-        consumer.close()
-
-
-def object_name(prefix: str, start: int, end: int) -> str:
-    """Sorted by name, the objects of a partition are in the order of their offsets."""
-    return f"{prefix}{start:020}-{end:020}.batches"
-
-
-def span_of(name: str) -> tuple[int, int]:
-    """First and next offset of an object."""
-    start, _, end = name.rpartition("/")[2].removesuffix(".batches").partition("-")
-    return int(start), int(end)
-
-
-def _batches(cluster: Cluster, consumer: Consumer, first: int, end: int) -> Iterator[tuple[bytes, int]]:
-    """Batches of what a consumer reads below ``end``, each with the offset after it."""
-    from confluent_kafka import KafkaError
-
-    with explain_errors(cluster):
-        while first < end:
-            records: list[Record] = []
-            size = 0
-            is_over = False
-            for message in consumer.consume(_BATCH_RECORDS, _WAIT_S):
-                error = message.error()
-                if error is not None:
-                    if error.code() != KafkaError._PARTITION_EOF:
-                        raise click.ClickException(f"cannot read {message.topic()}: {error.str()}")
-                    is_over = True
-                    continue
-                record = _record_of(message)
-                if record.offset >= end:
-                    is_over = True
-                    break
-                records.append(record)
-                size += len(record.key or b"") + len(record.value or b"")
-                if size > _BATCH_BYTES:
-                    first = record.offset + 1
-                    yield build_batch(records, codec=Codec.ZSTD), first
-                    records, size = [], 0
-            if records:
-                first = records[-1].offset + 1
-                yield build_batch(records, codec=Codec.ZSTD), first
-            if is_over:
-                return
-
-
-def _record_of(message: Message) -> Record:
-    key: Any = message.key()
-    value: Any = message.value()
-    return Record(message.offset() or 0, message.timestamp()[1], key, value, headers_of(message))
-
-
-def read_object(name: str, data: bytes) -> Iterator[Record]:
-    """The records of an object. Raises click.ClickException if it is damaged."""
-    view = memoryview(data)
-    try:
-        while view:
-            header = BatchHeader.at(view)
-            batch = view[: header.size]
-            if len(batch) < header.size or checksum(batch) != header.crc:
-                raise click.ClickException(f"{name}: a batch is damaged")
-            yield from read_records(batch, header)
-            view = view[header.size :]
-    except ProtocolError as error:
-        raise click.ClickException(f"{name}: {error}") from None
-
-
-def create_topics(cluster: Cluster, topics: Iterable[Topic]) -> None:
-    """Create topics as they were, with fewer replicas if there are fewer brokers."""
-    from confluent_kafka.admin import NewTopic
-
-    brokers = len(read_state(cluster).brokers)
-    wanted = [
-        NewTopic(each.name, len(each.partitions), min(each.replication_factor, brokers), config=each.settings)
-        for each in topics
-    ]
-    if wanted:
-        with explain_errors(cluster):
-            gather(cluster, cluster.admin.create_topics(wanted, operation_timeout=TIMEOUT_S), "create")
-
-
-def restore_topic(
-    cluster: Cluster,
-    objects: CheckedObjects,
-    topic: Topic,
-    committed: Mapping[int, Collection[int]],
-    advance: Callable[[int], None],
-) -> dict[tuple[int, int], int]:
-    """Write the records of a topic that only this command writes to.
-
-    Records that an earlier attempt has written are passed over. ``committed`` has old offsets by partition. Returns the
-    new offset for each partition and old offset.
-    """
-    places = [(topic.name, index, LATEST) for index in range(len(topic.partitions))]
-    written = cluster.offsets(places)
-    producer = cluster.producer(
-        **{"compression.type": "zstd", "linger.ms": 20, "queue.buffering.max.messages": 100_000}
-    )
-    failures: list[str] = []
-
-    def delivered(error: Any, _: Message) -> None:
-        if error is not None:
-            failures.append(str(error.str()))
-
-    translated: dict[tuple[int, int], int] = {}
-    for index in range(len(topic.partitions)):
-        old = sorted(committed.get(index, ()))
-        count = 0
-        for name in objects.names(f"{RECORDS}{topic.name}/{index}/"):
-            for record in read_object(name, objects.get(name)):
-                while old and old[0] <= record.offset:
-                    translated[index, old.pop(0)] = count
-                if count >= written[topic.name, index]:
-                    _produce(producer, topic.name, index, record, delivered)
-                count += 1
-            advance(1)
-            if failures:
-                raise click.ClickException(f"cannot write to {topic.name}: {failures[0]}")
-        translated.update({(index, offset): count for offset in old})
-    left = producer.flush(_FLUSH_S)
-    if left or failures:
-        reason = failures[0] if failures else f"{left} records were not acknowledged"
-        raise click.ClickException(f"cannot write to {topic.name}: {reason}; run the command again to go on")
-    return translated
-
-
-def _produce(producer: Any, topic: str, index: int, record: Record, delivered: Callable[..., None]) -> None:
-    while True:
+    async def _read(self) -> None:
+        """Read to the end. It returns early if a broker fails after some progress, so that the timeout begins again."""
+        topic, before = self._topic, self._position
+        options = ReadOptions({self._place: self._end}, {topic.name: topic.identity}, keeps_offsets=True)
         try:
-            producer.produce(
-                topic,
-                record.value,
-                record.key,
-                index,
-                on_delivery=delivered,
-                timestamp=record.timestamp,
-                headers=list(record.headers),
-            )
-        except BufferError:
-            producer.poll(_WAIT_S)
-        else:
-            producer.poll(0)
-            return
+            async with reading(self._source, {self._place: self._position}, options) as reader:
+                while self._position < self._end:
+                    for chunk in await reader.next(_WAIT_S):
+                        if chunk.deleted:
+                            await self._store(BATCHES)
+                        self._waiting += [batch.data for batch in chunk.batches]
+                        self._waiting_bytes += sum(len(batch.data) for batch in chunk.batches)
+                        self._advance(chunk.position - self._position)
+                        self._position = chunk.position
+                        if chunk.deleted or self._waiting_bytes >= _OBJECT_BYTES:
+                            await self._store(DELETED if chunk.deleted else BATCHES)
+        except LinkError:
+            if self._position == before:
+                raise
+
+    async def _store(self, suffix: str) -> None:
+        """Write an object for the offsets up to the position. The reader goes on meanwhile."""
+        if self._start < self._position:
+            name = RecordObject(*self._place, range(self._start, self._position), suffix).name
+            await asyncio.to_thread(self._put, name, b"".join(self._waiting))
+        self._start, self._waiting, self._waiting_bytes = self._position, [], 0
+
+    def _put(self, name: str, batches: bytes) -> None:
+        self._archive.put(name, bytes(cramjam.zstd.compress(batches, _ZSTD_LEVEL)) if batches else b"")
 
 
-def restore_groups(cluster: Cluster, groups: Mapping[str, list[tuple[str, int, int]]]) -> None:
-    """Commit offsets for groups that have no members."""
-    with ThreadPoolExecutor(_GROUPS_AT_ONCE) as pool:
-        for written in [pool.submit(_commit, cluster, group, offsets) for group, offsets in groups.items()]:
-            written.result()
-
-
-def _commit(cluster: Cluster, group: str, offsets: Iterable[tuple[str, int, int]]) -> None:
-    """Commit as a consumer: the library then also waits until a new cluster has made the topic for offsets."""
-    from confluent_kafka import KafkaException, TopicPartition
-
-    consumer = cluster.consumer(**{"group.id": group})
-    give_up_s = time.monotonic() + TIMEOUT_S
+def load_batches(archive: Archive, stored: RecordObject) -> bytes:
+    """The record batches of an object. Raises BackupError, StoreError."""
+    if stored.suffix not in (BATCHES, PLAIN_BATCHES, DELETED):
+        raise BackupError(f"{stored.name} does not belong to a backup: remove it")
+    data = archive.get(stored.name)
     try:
-        while True:
-            try:
-                consumer.commit(offsets=[TopicPartition(*each) for each in offsets], asynchronous=False)
-            except KafkaException as error:
-                if time.monotonic() > give_up_s:
-                    raise click.ClickException(
-                        f"cannot commit the offsets of group {group}: {explain(error)}"
-                    ) from None
-                time.sleep(_RETRY_S)
-            else:
-                return
-    finally:
-        consumer.close()
+        return bytes(cramjam.zstd.decompress(data)) if data and stored.suffix == BATCHES else data
+    except cramjam.DecompressionError as error:
+        raise BackupError(f"{stored.name} is damaged: {error}") from None
+
+
+def prepare_batches(stored: RecordObject, data: bytes, max_bytes: int, first: int = 0) -> list[Copied]:
+    """The batches that a restore writes for an object, from an old offset on. Raises BackupError."""
+    try:
+        _check_offsets(data, stored.offsets)
+        return select(data, first, (), max_bytes=max_bytes).batches
+    except ProtocolError as error:
+        raise BackupError(f"{stored.name} is damaged: {error}") from None
+
+
+def _check_offsets(data: bytes, offsets: range) -> None:
+    """Raise ProtocolError unless the data are whole batches within these offsets, in ascending order."""
+    size, position = 0, offsets.start
+    for _, header in whole_batches(data):
+        if header.base_offset < position or header.last_offset >= offsets.stop:
+            raise ProtocolError(f"the batch at offset {header.base_offset} does not belong there")
+        size, position = size + header.size, header.last_offset + 1
+    if size != len(data):
+        raise ProtocolError("it ends within a batch")
+
+
+@dataclass(slots=True)
+class Contents:
+    """What a backup has of one topic."""
+
+    records: int = 0
+    largest_batch: int = 0
+    """In bytes, as a restore writes it."""
+    oldest_ms: int | None = None
+    """The smallest of the batches' newest timestamps."""
+    has_keyless: bool = False
+    """Whether a record has no key. Only known where the records were parsed."""
+    missing: list[str] = field(default_factory=list)
+    """A message for each range of offsets that could not be saved."""
+
+
+def inspect_topic(
+    archive: Archive,
+    topic: Topic,
+    objects: Mapping[tuple[str, int], Sequence[RecordObject]],
+    settings: Mapping[str, str],
+    advance: Callable[[int], None],
+    *,
+    parses: bool,
+) -> Contents:
+    """Read a topic as a restore into a topic with these settings does, and account for each planned offset.
+
+    ``parses``: also walk the records in each batch, as the broker will. Raises BackupError, StoreError.
+    """
+    contents = Contents()
+    for partition, (position, end) in enumerate(topic.partitions):
+        for stored in objects.get((topic.name, partition), ()):
+            if stored.offsets.start != position:
+                raise BackupError(f"the backup is damaged: after offset {position} it continues with {stored.name}")
+            position = stored.offsets.stop
+            if stored.suffix == DELETED:
+                span = f"{stored.offsets.start} to {position - 1}"
+                contents.missing.append(f"{topic.name}-{partition}: offsets {span} were deleted before they were saved")
+            for batch in prepare_batches(stored, load_batches(archive, stored), batch_limit(settings)):
+                _inspect_batch(contents, stored, batch, parses=parses)
+            advance(len(stored.offsets))
+        if position != end:
+            raise BackupError(f"the backup is damaged: {topic.name}-{partition} ends at offset {position}, not {end}")
+    contents.missing += [describe_open((topic.name, row[0]), range(*row[1:])) for row in topic.hidden]
+    return contents
+
+
+def _inspect_batch(contents: Contents, stored: RecordObject, batch: Copied, *, parses: bool) -> None:
+    header = BatchHeader.at(batch.data)
+    contents.records += batch.record_count
+    contents.largest_batch = max(contents.largest_batch, header.size)
+    if header.max_timestamp >= 0 and (contents.oldest_ms is None or header.max_timestamp < contents.oldest_ms):
+        contents.oldest_ms = header.max_timestamp
+    if parses:
+        try:
+            records = scan_records(decompress(header.codec, bytes(batch.data[HEADER_BYTES:])), header.record_count)
+            contents.has_keyless |= sum(record.key is None for record in records) > 0
+        except ProtocolError as error:
+            raise BackupError(f"{stored.name} is damaged after offset {batch.sources[0][0]}: {error}") from None

@@ -2,31 +2,40 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
+import io
 import json
-import tempfile
-from collections import deque
+import zlib
 from datetime import UTC, datetime
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-
-import click
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from corral import client
-from corral.subtrees.copying import Policy
+from corral.cli.backup.archive import ZNODES, BackupError
+from corral.client.encoding import Encoder
+from corral.jute.owner import OwnerKind
+from corral.subtrees.copying import Policy, hides_passwords
 from corral.subtrees.errors import SubtreeError
-from corral.subtrees.importing import import_file
-from corral.subtrees.lines import encode, ended_line, header_line, node_line
-from corral.subtrees.paths import is_within
-from corral.subtrees.reading import Node
-from corral.subtrees.writing import Existing, Tally
+from corral.subtrees.lines import encode, ended_line, header_line, node_line, read_entries, read_header
+from corral.subtrees.paths import is_within, parent_of
+from corral.subtrees.reading import Entry, Node
+from corral.subtrees.writing import Existing, Outcome, Tally, Writer, is_same_acl
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+    from pathlib import Path
+
+T = TypeVar("T")
 
 CONNECT_S: Final = 10.0
 _SESSION_S: Final = 30.0
-_ACLS_AT_ONCE: Final = 1000
+_REQUESTS_AT_ONCE: Final = 1000
+_ROUNDS: Final = 10
+"""How often to choose a later moment because a znode was deleted before its ACL was read."""
+_HEADER_BYTES: Final = 8
+_UNKNOWN_HASH: Final = "unknown"
+"""In place of a hidden password hash. No password has it, so the entry grants nothing."""
 _RESERVED: Final = "/zookeeper"
 _OF_BROKERS: Final = (
     "admin",
@@ -48,35 +57,95 @@ _OF_BROKERS: Final = (
 """What brokers write themselves. Below the znode that zookeeper.connect names."""
 
 
-def _client(address: str, properties: Path | None) -> client.Client:
-    """``properties`` has the settings of a Java client for TLS and logins."""
-    return client.connect(address, session_timeout=_SESSION_S, connect_timeout=CONNECT_S, properties=properties)
+class Service(NamedTuple):
+    """A coordination service. ``properties`` has the settings of a Java client for TLS and authentication."""
+
+    address: str
+    properties: Path | None = None
+
+    def run(self, work: Callable[[client.Client], Awaitable[T]]) -> T:
+        """Do something in a session. Raises BackupError."""
+
+        async def in_session() -> T:
+            async with client.connect(
+                self.address, session_timeout=_SESSION_S, connect_timeout=CONNECT_S, properties=self.properties
+            ) as zookeeper:
+                return await work(zookeeper)
+
+        try:
+            return asyncio.run(in_session())
+        except (client.KeeperError, SubtreeError, ConfigError, OSError, ValueError) as error:
+            raise BackupError(f"the coordination service at {self.address}: {error}") from None
 
 
-async def save_znodes(address: str, properties: Path | None) -> tuple[bytes, int]:
-    """All znodes at one moment, while clients go on writing. Returns the file and their number."""
-    async with _client(address, properties) as zookeeper:
-        async with zookeeper.cache("/") as cache:
+async def _ask_all(ask: Callable[[str], Awaitable[T]], paths: Sequence[str]) -> tuple[dict[str, T], list[str]]:
+    """The results for the znodes that exist, and the paths for which this client lacks the permission."""
+    results: dict[str, T] = {}
+    forbidden = []
+    for start in range(0, len(paths), _REQUESTS_AT_ONCE):
+        window = paths[start : start + _REQUESTS_AT_ONCE]
+        for path, result in zip(window, await asyncio.gather(*map(ask, window), return_exceptions=True), strict=True):
+            if isinstance(result, client.NoAuthError):
+                forbidden.append(path)
+            elif not isinstance(result, BaseException):
+                results[path] = result
+            elif not isinstance(result, client.NoNodeError):
+                raise result
+    return results, forbidden
+
+
+def save_znodes(service: Service) -> tuple[bytes, int]:
+    """All znodes at one moment, while clients go on writing. Returns the file and their number. Raises BackupError."""
+    return service.run(_save)
+
+
+async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
+    # Below a chroot, this name belongs to an application.
+    reserved = None if zookeeper.settings.chroot else _RESERVED
+    acls: dict[tuple[str, int], Sequence[client.Acl]] = {}
+    """By path and czxid."""
+    parents = set()
+    async with zookeeper.cache("/") as cache:
+        for _ in range(_ROUNDS):
             await cache.sync()
             # Changes reach the cache in the order of their transactions, so this is the tree of one moment.
-            found = cache.snapshot()
+            znodes = {
+                path: znode for path, znode in cache.snapshot().items() if not (reserved and is_within(reserved, path))
+            }
             zxid = zookeeper.last_zxid
-        lines = [encode(header_line("/", zxid, datetime.now(UTC)))]
-        paths = deque(path for path in sorted(found, key=_by_depth) if not is_within(_RESERVED, path))
-        count = len(paths)
-        while paths:
-            some = [paths.popleft() for _ in range(min(_ACLS_AT_ONCE, len(paths)))]
-            asked = [zookeeper.get_acl(path) for path in some]
-            for path, answer in zip(some, asked, strict=True):
-                znode = found[path]
-                try:
-                    acl: Sequence[client.Acl] = (await answer).acl
-                except client.NoNodeError:
-                    # It was deleted after that moment.
-                    acl = client.OPEN
-                lines.append(encode(node_line(Node(path, znode.stat, znode.data, acl))))
-    lines.append(encode(ended_line(count)))
-    return gzip.compress("".join(f"{line}\n" for line in lines).encode(), 6, mtime=0), count
+            results, _ = await _ask_all(
+                zookeeper.get_acl, [path for path in znodes if (path, znodes[path].stat.czxid) not in acls]
+            )
+            acls |= {(path, result.stat.czxid): result.acl for path, result in results.items()}
+            parents |= {path for path, result in results.items() if result.stat.num_children}
+            vanished = [
+                path
+                for path, znode in znodes.items()
+                if (path, znode.stat.czxid) not in acls and znode.stat.kind is not OwnerKind.EPHEMERAL
+            ]
+            if not vanished:
+                break
+    if "/" not in znodes:
+        raise BackupError("the top znode does not exist, or this client may not read it; see --client-configuration")
+    unreadable = await _find_unreadable(zookeeper, sorted(parents), {*znodes, reserved or "/"})
+    saved: dict[str, Sequence[client.Acl]] = {}
+    for path in sorted(znodes, key=_by_depth):
+        # A znode that was deleted right after the moment gets its parent's ACL, rather than an open one.
+        saved[path] = acls.get((path, znodes[path].stat.czxid)) or saved[parent_of(path)]
+    lines = [
+        header_line("/", zxid, datetime.now(UTC)) | {"unreadable": unreadable},
+        *(node_line(Node(path, znodes[path].stat, znodes[path].data, acl)) for path, acl in saved.items()),
+        ended_line(len(saved)),
+    ]
+    return gzip.compress("".join(f"{encode(line)}\n" for line in lines).encode(), 6, mtime=0), len(saved)
+
+
+async def _find_unreadable(zookeeper: client.Client, parents: Sequence[str], known: Collection[str]) -> list[str]:
+    """The children that the cache has left out because this client may not read them."""
+    children, closed = await _ask_all(zookeeper.get_children, parents)
+    paths = (f"{parent.rstrip('/')}/{name}" for parent, names in children.items() for name in names)
+    _, forbidden = await _ask_all(zookeeper.get, [path for path in paths if path not in known])
+    return sorted(closed + forbidden)
 
 
 def _by_depth(path: str) -> tuple[int, str]:
@@ -84,32 +153,150 @@ def _by_depth(path: str) -> tuple[int, str]:
     return path.rstrip("/").count("/"), path
 
 
-async def restore_znodes(
-    address: str, properties: Path | None, content: bytes, *, overwrite: bool, without_brokers: bool, dry_run: bool
-) -> Tally:
-    """Create the znodes of a backup. Existing ones stay as they are, unless ``overwrite``.
+class SavedZnodes:
+    """The znodes of a backup. The check of a backup and the restore both read them with this."""
 
-    ``without_brokers`` leaves out what brokers write when their topics are created again.
-    """
-    policy = Policy(existing=Existing.OVERWRITE if overwrite else Existing.MERGE, dry_run=dry_run)
-    with tempfile.TemporaryDirectory() as directory:
-        file = Path(directory, "znodes.jsonl")
-        lines = gzip.decompress(content).decode().splitlines()
-        file.write_text("".join(f"{line}\n" for line in (_without_brokers(lines) if without_brokers else lines)))
-        async with _client(address, properties) as zookeeper:
-            try:
-                return await import_file(zookeeper, file, policy=policy)
-            except SubtreeError as error:
-                raise click.ClickException(str(error).replace(str(file), "znodes")) from None
+    def __init__(self, content: bytes) -> None:
+        """Raises BackupError if the file is damaged."""
+        try:
+            file = io.BytesIO(gzip.decompress(content))
+            root = read_header(file, ZNODES).root
+            self._entries = [entry for _, entry in read_entries(file, ZNODES, root)]
+        except (OSError, EOFError, zlib.error, SubtreeError) as error:
+            raise BackupError(f"{ZNODES} is damaged: {error}") from None
+        file.seek(0)
+        header: dict[str, Any] = json.loads(file.readline())
+        self._unreadable: list[str] = header.get("unreadable", [])
+
+    def missing(self, *, has_acl: bool = False) -> list[str]:
+        """A message for each znode that is not saved completely. ``has_acl``: the user replaces incomplete ACLs."""
+        hidden = [
+            entry.path
+            for entry in self._entries
+            if not has_acl and entry.kind is not OwnerKind.EPHEMERAL and hides_passwords(entry.acl)
+        ]
+        return [
+            *(f"the znode {path} and its subtree: the backup's client may not read it" for path in self._unreadable),
+            *(
+                f"the password hashes in the ACL of {path}: the backup's client lacks the permission ADMIN, so a"
+                " restore locks these users out unless --acl gives another ACL"
+                for path in hidden
+            ),
+        ]
+
+    def restore(
+        self, service: Service, acl: Sequence[client.Acl], *, overwrite: bool, without_brokers: bool, dry_run: bool
+    ) -> Tally:
+        """Create the znodes. Existing ones stay as they are, unless ``overwrite``. Raises BackupError.
+
+        ``acl`` replaces ACLs with hidden password hashes. ``without_brokers`` leaves out what brokers write when their
+        topics are created again.
+        """
+        tally = Tally()
+        entries = []
+        for entry in _without_brokers(self._entries) if without_brokers else self._entries:
+            if entry.kind is OwnerKind.EPHEMERAL:
+                tally.ephemerals.append(entry.path)
+            else:
+                entries.append(entry._replace(acl=acl or _locked(entry.acl)) if hides_passwords(entry.acl) else entry)
+        policy = Policy(existing=Existing.OVERWRITE if overwrite else Existing.MERGE, dry_run=dry_run)
+        service.run(lambda zookeeper: _restore(zookeeper, entries, policy, tally))
+        return tally
 
 
-def _without_brokers(lines: list[str]) -> Iterator[str]:
-    """The lines of an export without the znodes of brokers."""
-    entries: list[dict[str, Any]] = [json.loads(line) for line in lines[1:-1]]
+def _locked(acl: Sequence[client.Acl]) -> list[client.Acl]:
+    return [
+        entry._replace(id=entry.id.removesuffix("x") + _UNKNOWN_HASH) if hides_passwords([entry]) else entry
+        for entry in acl
+    ]
+
+
+def _without_brokers(entries: Sequence[Entry]) -> list[Entry]:
     ending = "/brokers/ids"
-    roots = [each["path"].removesuffix(ending) for each in entries if each["path"].endswith(ending)]
+    roots = [entry.path.removesuffix(ending) for entry in entries if entry.path.endswith(ending)]
     excluded = [f"{root}/{name}" for root in roots for name in _OF_BROKERS]
-    kept = [each for each in entries if not any(is_within(path, each["path"]) for path in excluded)]
-    yield lines[0]
-    yield from map(encode, kept)
-    yield encode(ended_line(len(kept)))
+    return [entry for entry in entries if not any(is_within(path, entry.path) for path in excluded)]
+
+
+async def _restore(zookeeper: client.Client, entries: Sequence[Entry], policy: Policy, tally: Tally) -> None:
+    drafts = await _drafts(zookeeper, entries, is_overwriting=policy.existing is Existing.OVERWRITE)
+    # The writer reads a znode before it decides, which the ACL of an earlier restore may forbid.
+    _, closed = await _ask_all(zookeeper.get_acl, [entry.path for entry in entries])
+    if closed and policy.existing is Existing.OVERWRITE:
+        raise BackupError(f"this client may not overwrite {', '.join(closed[:10])}; see --client-configuration")
+    tally.counts[Outcome.KEPT] += len(closed)
+    skipped = set(closed)
+
+    async def to_write() -> AsyncIterator[Entry]:
+        for entry in entries:
+            if entry.path not in skipped:
+                yield drafts.get(entry.path, entry)
+
+    await Writer(zookeeper, policy.existing, tally, dry_run=policy.dry_run).write(to_write())
+    for entry in () if policy.dry_run else reversed(entries):
+        if entry.path in drafts:
+            if drafts[entry.path].data != entry.data:
+                await zookeeper.set(entry.path, entry.data)
+            if not is_same_acl(drafts[entry.path].acl, entry.acl):
+                await zookeeper.set_acl(entry.path, entry.acl)
+
+
+async def _drafts(zookeeper: client.Client, entries: Sequence[Entry], *, is_overwriting: bool) -> Mapping[str, Entry]:
+    """First forms of the znodes that one create request cannot restore. Their data and ACL are set at the end.
+
+    The ACL of a parent may forbid this client to create its children. And data that fitted into a setData request may
+    not fit into a create request, which also has the ACL.
+    """
+    encoder = Encoder(zookeeper.settings.chroot)
+    parents = {parent_of(entry.path) for entry in entries if entry.path != "/"}
+    large = {
+        entry.path
+        for entry in entries
+        if len(encoder.create(entry.path, entry.data, acl=entry.acl)[1]) + _HEADER_BYTES
+        > zookeeper.settings.max_request_bytes
+    }
+    locked = [
+        entry for entry in entries if entry.path in large or (entry.path in parents and not _may_create(entry.acl))
+    ]
+    identities = await _identities(zookeeper) if locked else []
+    own = _own_access(identities)
+    present, closed = await _ask_all(zookeeper.get_acl, [entry.path for entry in locked])
+    drafts = {}
+    for entry in locked:
+        if entry.path in closed or (entry.path not in large and (not own or _may_create(entry.acl, identities))):
+            continue
+        draft = entry._replace(data=b"" if entry.path in large else entry.data, acl=[*entry.acl, *own])
+        there = present.get(entry.path)
+        # A znode that exists needs none, unless it gets another ACL or is the draft of an interrupted restore.
+        if there is None or (
+            not is_same_acl(there.acl, entry.acl) and (is_overwriting or is_same_acl(there.acl, draft.acl))
+        ):
+            drafts[entry.path] = draft
+    return drafts
+
+
+async def _identities(zookeeper: client.Client) -> Sequence[client.Identity]:
+    try:
+        return await zookeeper.who_am_i()
+    except client.KeeperError:  # Before ZooKeeper 3.7.
+        return []
+
+
+def _may_create(acl: Sequence[client.Acl], identities: Collection[client.Identity] = ()) -> bool:
+    """Whether an ACL lets a client create children."""
+    return any(
+        entry.scheme == "world"
+        or (entry.scheme, entry.id.partition(":")[0] if entry.scheme == "digest" else entry.id) in identities
+        for entry in acl
+        if "c" in entry.permissions and not entry.id.endswith(f":{_UNKNOWN_HASH}")
+    )
+
+
+def _own_access(identities: Collection[client.Identity]) -> list[client.Acl]:
+    """An ACL entry that gives all permissions to this client, and that reads back as written; none if there is none."""
+    for scheme in ("sasl", "x509", "ip"):
+        for identity in identities:
+            # Older servers take no IPv6 address in an ACL.
+            if identity.scheme == scheme and not (scheme == "ip" and ":" in identity.user):
+                return [client.Acl(scheme, identity.user)]
+    return []

@@ -1,0 +1,173 @@
+"""The objects of a backup, in a folder or a bucket.
+
+::
+
+    plan.json                                         what is to be saved; written first
+    znodes.jsonl.gz                                   as `corral shell export` writes it
+    records/TOPIC/PARTITION/FIRST-NEXT.batches.zst    record batches in Kafka's format, with their old offsets
+    records/TOPIC/PARTITION/FIRST-NEXT.batches        the same, not compressed as a whole; only format 1 writes these
+    records/TOPIC/PARTITION/FIRST-NEXT.deleted        empty: the broker deleted these offsets before they were saved
+    complete.json                                     size and SHA-256 of each other object; written last
+
+The names of a partition's objects cover its planned offsets without a gap. An object is there completely or not at all,
+so an interrupted backup can continue after the last one.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import os
+from collections import defaultdict
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from urllib.parse import urlsplit
+
+from corral.kafka.tiers.stores import Bucket, Folder, Store, check_location
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+PLAN: Final = "plan.json"
+COMPLETE: Final = "complete.json"
+ZNODES: Final = "znodes.jsonl.gz"
+BATCHES: Final = "batches.zst"
+PLAIN_BATCHES: Final = "batches"
+DELETED: Final = "deleted"
+_RECORDS: Final = "records/"
+_OWNER_ONLY: Final = 0o077
+
+
+class BackupError(Exception):
+    """A backup cannot be made or restored. The text says why."""
+
+
+class RecordObject(NamedTuple):
+    """An object that accounts for some offsets of a partition."""
+
+    topic: str
+    partition: int
+    offsets: range
+    suffix: str
+
+    @property
+    def name(self) -> str:
+        """Sorted by name, the objects of a partition are in the order of their offsets."""
+        return f"{_RECORDS}{self.topic}/{self.partition}/{self.offsets.start:020}-{self.offsets.stop:020}.{self.suffix}"
+
+
+def record_objects(names: Iterable[str]) -> defaultdict[tuple[str, int], list[RecordObject]]:
+    """The objects of each partition, in the order of their offsets. Raises BackupError."""
+    objects: defaultdict[tuple[str, int], list[RecordObject]] = defaultdict(list)
+    for name in sorted(name for name in names if name.startswith(_RECORDS)):
+        try:
+            _, topic, partition, file = name.split("/")
+            span, _, suffix = file.partition(".")
+            start, stop = map(int, span.split("-"))
+            objects[topic, int(partition)].append(RecordObject(topic, int(partition), range(start, stop), suffix))
+        except ValueError:
+            raise BackupError(f"{name} does not belong to a backup: remove it") from None
+    return objects
+
+
+@contextmanager
+def _owner_only() -> Iterator[None]:
+    """A backup has password hashes and all records, so other users of the machine must not read it."""
+    previous = os.umask(_OWNER_ONLY)
+    try:
+        yield
+    finally:
+        os.umask(previous)
+
+
+class Archive:
+    """The place of one backup. All methods raise BackupError, StoreError."""
+
+    def __init__(self, location: str) -> None:
+        """``location`` is a folder or ``s3://BUCKET/PREFIX``."""
+        self.location = location
+        self._folder: Path | None = None
+        self._store: Store
+        self._sums: dict[str, dict[str, Any]] | None = None
+        parts = urlsplit(location)
+        if parts.scheme == "s3":
+            try:
+                check_location(location)
+            except ValueError as error:
+                raise BackupError(f"{location}: {error}") from None
+            self._store = Bucket(parts.netloc, parts.path.strip("/"))
+        elif "://" in location:
+            raise BackupError(f"{location}: accepted are a folder and s3://BUCKET/PREFIX")
+        else:
+            self._folder = Path(location)
+            self._store = Folder(self._folder)
+
+    def names(self) -> list[str]:
+        """The names of all objects; after :meth:`open_finished`, of those that the backup wrote."""
+        if self._sums is not None:
+            return sorted(self._sums)
+        if self._folder is not None and not self._folder.exists():
+            return []
+        return [stored.name for stored in self._store.objects("")]
+
+    def put(self, name: str, data: bytes) -> None:
+        """Write an object durably."""
+        with _owner_only():
+            if self._folder is not None:
+                try:
+                    self._folder.mkdir(parents=True, exist_ok=True)
+                except OSError as error:
+                    raise BackupError(f"cannot create {self._folder}: {error.strerror}") from None
+            self._store.put(name, io.BytesIO(data))
+
+    def get(self, name: str) -> bytes:
+        """Read an object. After :meth:`open_finished` it is compared with its checksum."""
+        data = self._store.get(name)
+        if self._sums is not None and describe_object(data) != self._sums.get(name):
+            raise BackupError(f"{name} is damaged: it does not have the checksum in {COMPLETE}")
+        return data
+
+    def open_finished(self) -> None:
+        """Load the checksums of a backup that has come to its end."""
+        names = self.names()
+        if COMPLETE not in names:
+            is_begun = PLAN in names
+            raise BackupError(
+                "the backup is not complete: run `corral backup` again" if is_begun else "there is no backup"
+            )
+        try:
+            self._sums = dict(json.loads(self._store.get(COMPLETE)))
+        except (ValueError, TypeError) as error:
+            raise BackupError(f"{COMPLETE} is damaged: {error}") from None
+
+
+class RecordingArchive(Archive):
+    """An archive that is being written. It keeps the checksum of each object that it writes or reads."""
+
+    def __init__(self, location: str) -> None:
+        super().__init__(location)
+        self._seen: dict[str, dict[str, Any]] = {}
+
+    def put(self, name: str, data: bytes) -> None:
+        """See :class:`Archive`."""
+        super().put(name, data)
+        self._seen[name] = describe_object(data)
+
+    def get(self, name: str) -> bytes:
+        """Read an object, and compare it with what this process has written."""
+        data = super().get(name)
+        described = describe_object(data)
+        if self._seen.setdefault(name, described) != described:
+            raise BackupError(f"{name} in {self.location} differs from what was written")
+        return data
+
+    def finish(self) -> None:
+        """Write the checksums, which mark the end of the backup."""
+        self.put(COMPLETE, json.dumps(dict(sorted(self._seen.items())), indent=1).encode())
+
+
+def describe_object(data: bytes) -> dict[str, Any]:
+    """The entry of an object in ``complete.json``."""
+    return {"size": len(data), "sha256": hashlib.sha256(data).hexdigest()}

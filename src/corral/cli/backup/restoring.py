@@ -1,0 +1,168 @@
+"""Restores the topics and groups of a backup."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from corral.cli.backup.appending import Appender
+from corral.cli.backup.archive import BackupError, record_objects
+from corral.cli.backup.records import inspect_topic
+from corral.move.endpoints import TIMEOUT_S, MoveError
+from corral.move.estate import NewTopic, change_settings, create_topics, read_topics
+from corral.move.group_offsets import commit
+from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from corral.cli.backup.archive import Archive
+    from corral.cli.backup.plan import Topic
+    from corral.cli.backup.records import Contents
+    from corral.move.endpoints import Endpoint
+    from corral.move.group_offsets import Group
+
+_PARTITIONS_AT_ONCE: Final = 4
+_KNOWN_S: Final = 1.0
+"""All brokers know a changed setting after this time."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredTopic:
+    """How a topic is restored."""
+
+    saved: Topic
+    new: NewTopic
+    """With the settings that it has in the end."""
+    effective: Mapping[str, str]
+    """Those settings together with the target's defaults."""
+    contents: Contents
+
+    @property
+    def interim(self) -> dict[str, str]:
+        """Settings for the time of writing. A topic may have records that its rules would refuse or change today."""
+        effective, contents = self.effective, self.contents
+        settings = {key: NO_TIME_RULES[key] for key in time_rules(effective)}
+        for key in ("max.message.bytes", "segment.bytes"):
+            if contents.largest_batch > int(effective.get(key, contents.largest_batch)):
+                settings[key] = str(contents.largest_batch)
+        if effective.get("compression.type", "producer") != "producer":
+            # With another codec a batch could outgrow the limit.
+            settings["compression.type"] = "producer"
+        if contents.has_keyless and "compact" in effective.get("cleanup.policy", ""):
+            settings |= {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+        return settings
+
+    def warnings(self) -> Iterator[str]:
+        """What the target will delete soon."""
+        retention_ms, oldest_ms = int(self.effective.get("retention.ms", "-1")), self.contents.oldest_ms
+        deletes = retention_ms >= 0 and "delete" in self.effective.get("cleanup.policy", "delete")
+        if deletes and oldest_ms is not None and oldest_ms < time.time() * 1000 - retention_ms:
+            yield (
+                f"{self.saved.name} has records that are older than its retention.ms={retention_ms}, so the broker will"
+                " delete them; --config retention.ms=-1 keeps them"
+            )
+
+
+class TopicRestore:
+    """Reads and checks the backup when it is made; :meth:`write` changes the cluster.
+
+    All methods raise BackupError, LinkError, MoveError, StoreError, KafkaException.
+    """
+
+    def __init__(
+        self,
+        archive: Archive,
+        target: Endpoint,
+        topics: Sequence[Topic],
+        groups: Sequence[Group],
+        overrides: Mapping[str, str],
+        advance: Callable[[int], None],
+        *,
+        resume: bool,
+    ) -> None:
+        """``overrides`` replace settings of all topics. ``resume``: topics that exist are from an earlier restore."""
+        self._archive = archive
+        self._target = target
+        self._objects = record_objects(archive.names())
+        names = {topic.name for topic in topics}
+        self.existing = read_topics(target, names)
+        if self.existing and not resume:
+            raise BackupError(
+                f"these topics exist at {target.address}: {', '.join(self.existing)};"
+                " delete them, or choose others with --topic"
+            )
+        self.groups = [
+            replace(group, offsets=offsets)
+            for group in groups
+            if (offsets := {place: offset for place, offset in group.offsets.items() if place[0] in names})
+        ]
+        self.topics: list[RestoredTopic] = []
+        self.warnings: list[str] = []
+        brokers = len(target.admin.list_topics(timeout=TIMEOUT_S).brokers)
+        defaults = TargetDefaults(target, topics[0].name, min(topics[0].replication_factor, brokers))
+        if unknown := sorted(overrides.keys() - defaults.values.keys() if defaults.values else ()):
+            raise BackupError(f"--config: topics at {target.address} have no setting {', '.join(unknown)}")
+        for topic in topics:
+            there, partitions = self.existing.get(topic.name), len(topic.partitions)
+            if there is not None and there.partitions != partitions:
+                raise BackupError(f"{topic.name} has {there.partitions} partitions, and {partitions} in the backup")
+            replicas = min(topic.replication_factor, brokers)
+            settings, warnings = defaults.settings_for(
+                topic.name, {**topic.settings, **overrides}, topic.inherited, replicas
+            )
+            effective = defaults.values | settings
+            is_compacted = "compact" in effective.get("cleanup.policy", "")
+            contents = inspect_topic(archive, topic, self._objects, effective, advance, parses=is_compacted)
+            self.topics.append(RestoredTopic(topic, NewTopic(partitions, replicas, settings), effective, contents))
+            self.warnings += [*warnings, *self.topics[-1].warnings()]
+
+    def write(self, advance: Callable[[int], None]) -> list[str]:
+        """Write the records, then the offsets of groups. Returns a message for each group that the cluster refuses."""
+        new = {
+            topic.saved.name: topic.new._replace(settings={**topic.new.settings, **topic.interim})
+            for topic in self.topics
+            if topic.saved.name not in self.existing
+        }
+        create_topics(self._target, new)
+        begun = [topic for topic in self.topics if topic.saved.name in self.existing and topic.interim]
+        for topic in begun:
+            change_settings(self._target, topic.saved.name, topic.interim)
+        if begun:
+            time.sleep(_KNOWN_S)
+        translated = asyncio.run(self._write_records(advance))
+        for topic in self.topics:
+            if topic.interim:
+                change_settings(
+                    self._target, topic.saved.name, {key: topic.new.settings.get(key) for key in topic.interim}
+                )
+        refused = []
+        for group in self.groups:
+            try:
+                commit(self._target, group, {place: translated[place][old] for place, old in group.offsets.items()})
+            except MoveError as error:
+                refused.append(str(error))
+        return refused
+
+    async def _write_records(self, advance: Callable[[int], None]) -> dict[tuple[str, int], dict[int, int]]:
+        """Returns the new offset for each old one that a group has committed."""
+        committed: defaultdict[tuple[str, int], set[int]] = defaultdict(set)
+        for group in self.groups:
+            for place, offset in group.offsets.items():
+                committed[place].add(offset)
+        turns = asyncio.Semaphore(_PARTITIONS_AT_ONCE)
+
+        async def write(place: tuple[str, int], max_bytes: int) -> dict[int, int]:
+            async with turns:
+                appender = Appender(self._target, place, max_bytes)
+                return await appender.restore(self._archive, self._objects[place], committed[place], advance)
+
+        limits = {
+            (topic.saved.name, partition): batch_limit(topic.effective)
+            for topic in self.topics
+            for partition in range(topic.new.partitions)
+        }
+        return dict(zip(limits, await asyncio.gather(*(write(*each) for each in limits.items())), strict=True))

@@ -1,0 +1,117 @@
+"""Makes a backup, or continues an interrupted one."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.cli.backup.archive import COMPLETE, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
+from corral.cli.backup.plan import Plan, make_plan
+from corral.cli.backup.records import PartitionSaver, inspect_topic
+from corral.cli.backup.znodes import SavedZnodes, save_znodes
+from corral.move.identity import fetch_identities
+from corral.move.links import with_links
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from corral.cli.backup.znodes import Service
+    from corral.move.endpoints import Endpoint
+
+
+class Checked(NamedTuple):
+    """The result of a backup."""
+
+    records: int
+    missing: list[str]
+    """A message for everything that could not be saved."""
+
+
+class Backup:
+    """Call :meth:`save_records`, then :meth:`finish`.
+
+    All methods raise BackupError, LinkError, MoveError, StoreError, KafkaException.
+    """
+
+    def __init__(
+        self, location: str, source: Endpoint | None, service: Service | None, topics: Collection[str], wait_s: float
+    ) -> None:
+        """Write the plan and the znodes, unless an earlier attempt has. ``wait_s`` is for open transactions."""
+        self._source = source
+        self._archive = archive = RecordingArchive(location)
+        present = archive.names()
+        if COMPLETE in present:
+            raise BackupError(f"{location} has a finished backup; choose another place")
+        self.is_continued = PLAN in present
+        if present and not self.is_continued:
+            raise BackupError(f"{location} is not empty, and has no backup")
+        if self.is_continued:
+            self.plan = Plan.decode(archive.get(PLAN))
+            self._check_same(topics, has_znodes=service is not None)
+        znodes: bytes | None = None
+        self.znode_count: int | None = None
+        """How many znodes this attempt has read."""
+        if service is not None and ZNODES not in present:
+            znodes, self.znode_count = save_znodes(service)
+        if not self.is_continued:
+            made, has_znodes = datetime.now(UTC).isoformat(timespec="seconds"), service is not None
+            self.plan = (
+                make_plan(source, topics, made, wait_s, has_znodes=has_znodes) if source else Plan(made, has_znodes)
+            )
+        # A plan of an older format is written again, because the further objects have the new format.
+        archive.put(PLAN, self.plan.encode())
+        if znodes is not None:
+            archive.put(ZNODES, znodes)
+
+    def _check_same(self, topics: Collection[str], *, has_znodes: bool) -> None:
+        """Raise BackupError unless the plan is for these services and topics."""
+        plan, source, begun = self.plan, self._source, f"the backup in {self._archive.location} was begun"
+        if (plan.has_topics, plan.has_znodes) != (source is not None, has_znodes):
+            raise BackupError(f"{begun} with other services; name the same ones")
+        if topics and set(topics) != {topic.name for topic in plan.topics}:
+            raise BackupError(f"{begun} with other topics; name the same ones")
+        if source is None:
+            return
+        objects = record_objects(self._archive.names())
+        identities = with_links(source, lambda links: fetch_identities(links, (topic.name for topic in plan.topics)))
+        for topic in plan.topics:
+            is_saved = all(
+                sum(len(stored.offsets) for stored in objects[topic.name, partition]) == end - first
+                for partition, (first, end) in enumerate(topic.partitions)
+            )
+            conflict = topic.identity.conflict(identities.get(topic.name), source.address)
+            if conflict and not is_saved:
+                raise BackupError(f"{begun} with {topic.name}, but {conflict}; begin a backup in another place")
+
+    @property
+    def offset_count(self) -> int:
+        """The unit of progress."""
+        return sum(end - first for topic in self.plan.topics for first, end in topic.partitions)
+
+    def save_records(self, advance: Callable[[int], None]) -> None:
+        """Save the records that no object has yet."""
+        saved = record_objects(self._archive.names())
+
+        async def save(source: Endpoint) -> None:
+            for topic in self.plan.topics:
+                for partition in range(len(topic.partitions)):
+                    saver = PartitionSaver(source, self._archive, topic, partition, advance)
+                    await saver.save(saved[topic.name, partition])
+
+        if self._source is not None:
+            asyncio.run(save(self._source))
+
+    def finish(self, advance: Callable[[int], None]) -> Checked:
+        """Read everything as a restore does, and write the checksums that end the backup."""
+        archive = self._archive
+        plan = Plan.decode(archive.get(PLAN))
+        objects = record_objects(archive.names())
+        records = 0
+        missing = SavedZnodes(archive.get(ZNODES)).missing() if plan.has_znodes else []
+        for topic in plan.topics:
+            contents = inspect_topic(archive, topic, objects, topic.inherited | topic.settings, advance, parses=True)
+            records += contents.records
+            missing += contents.missing
+        archive.finish()
+        return Checked(records, missing)

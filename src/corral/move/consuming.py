@@ -1,0 +1,145 @@
+"""Reads a partition as an application does, with librdkafka's consumer.
+
+``verify`` reads with this, so it must not use the copier's reading code or its checkpoints.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
+
+from corral.move.endpoints import TIMEOUT_S, PartitionError, silent_logger
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from confluent_kafka import Consumer
+
+    from corral.move.endpoints import Endpoint
+
+__all__ = ["Consumed", "PlainConsumer"]
+
+_POLL_S: Final = 0.02
+_POLL_RECORDS: Final = 2000
+STALL_S: Final = 120.0
+"""A partition that gives nothing for this long although it has more offsets cannot be compared."""
+COMPACTED_STALL_S: Final = 10.0
+"""The same for a compacted partition, whose last offsets may have no records."""
+_SETTINGS: Final = {
+    "group.id": "corral-move-verify",
+    "enable.auto.commit": False,
+    "enable.auto.offset.store": False,
+    "allow.auto.create.topics": False,
+    # Records that retention deletes during the comparison are then absent on that side.
+    "auto.offset.reset": "earliest",
+    "enable.partition.eof": True,
+    "check.crcs": True,
+    "fetch.wait.max.ms": 20,
+    "fetch.queue.backoff.ms": 10,
+    "queued.max.messages.kbytes": 16_384,
+    "receive.message.max.bytes": (1 << 31) - 1,
+}
+
+
+class Consumed(NamedTuple):
+    """What the comparison needs of a record."""
+
+    offset: int
+    timestamp: int
+    key: bytes | None
+    is_tombstone: bool
+    digest: int
+    """Of timestamp, key, value and headers. Only comparable within this process."""
+
+
+class PlainConsumer:
+    """Reads one partition at a time. Use it with ``with``. Methods raise PartitionError, KafkaException."""
+
+    def __init__(self, endpoint: Endpoint, wait_s: float) -> None:
+        """``wait_s`` is how long to wait for open transactions."""
+        from confluent_kafka import Consumer
+
+        def connect(isolation: str) -> Consumer:
+            return Consumer(endpoint.settings | _SETTINGS | {"isolation.level": isolation}, logger=silent_logger())
+
+        self._endpoint = endpoint
+        self._wait_s = wait_s
+        self._committed = connect("read_committed")
+        self._uncommitted = connect("read_uncommitted")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._committed.close()
+        self._uncommitted.close()
+
+    def offsets(self, place: tuple[str, int]) -> tuple[range, range]:
+        """The offsets that can be read now, and those that an open transaction still hides after the wait."""
+        _, high_watermark = self._watermarks(self._uncommitted, place)
+        deadline_s = time.monotonic() + self._wait_s
+        while True:
+            first, stable = self._watermarks(self._committed, place)
+            if stable >= high_watermark:
+                return range(first, high_watermark), range(0)
+            if time.monotonic() >= deadline_s:
+                # The wait is for all partitions together.
+                self._wait_s = 0
+                return range(first, stable), range(stable, high_watermark)
+            time.sleep(_POLL_S)
+
+    def _watermarks(self, consumer: Consumer, place: tuple[str, int]) -> tuple[int, int]:
+        from confluent_kafka import TopicPartition
+
+        watermarks: Any = consumer.get_watermark_offsets(TopicPartition(*place), TIMEOUT_S)
+        if watermarks is None or min(watermarks) < 0:
+            raise PartitionError(place, f"{self._endpoint.address} does not tell the offsets")
+        return watermarks[0], watermarks[1]
+
+    def records(self, place: tuple[str, int], offsets: range, *, is_compacted: bool) -> Iterator[Consumed]:
+        """The committed records at these offsets. It ends only when the consumer has reached the last offset."""
+        from confluent_kafka import KafkaError, TopicPartition
+
+        position, stop = offsets.start, offsets.stop
+        if position >= stop:
+            return
+        self._committed.assign([TopicPartition(*place, position)])
+        moved_s = time.monotonic()
+        while position < stop:
+            before = position
+            for message in self._committed.consume(_POLL_RECORDS, _POLL_S):
+                error, offset = message.error(), message.offset() or 0
+                if error is None and offset >= stop:
+                    return
+                if error is None and offset >= position:
+                    position = offset + 1
+                    key, value, timestamp = message.key(), message.value(), message.timestamp()[1]
+                    digest = hash((timestamp, key is None, key, value is None, value, repr(message.headers())))
+                    yield Consumed(offset, timestamp, key, value is None, digest)
+                elif error is not None and error.code() == KafkaError._PARTITION_EOF:
+                    # The event counts only for the offset that it names.
+                    position = max(position, offset)
+                elif error is not None and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
+                    raise PartitionError(place, f"cannot read from {self._endpoint.address}: {error.str()}")
+            if position > before:
+                moved_s = time.monotonic()
+            elif time.monotonic() - moved_s > (COMPACTED_STALL_S if is_compacted else STALL_S):
+                if is_compacted and not self._has_record(place, range(position, stop)):
+                    return
+                raise PartitionError(place, f"{self._endpoint.address} does not send offsets {position} to {stop - 1}")
+
+    def _has_record(self, place: tuple[str, int], offsets: range) -> bool:
+        """Whether the broker's time index finds the first or the newest record at these offsets."""
+        from confluent_kafka import KafkaException, TopicPartition
+        from confluent_kafka.admin import OffsetSpec
+
+        def offset_of(spec: Any) -> int:
+            futures = self._endpoint.admin.list_offsets({TopicPartition(*place): spec}, request_timeout=TIMEOUT_S)
+            return int(next(iter(futures.values())).result().offset)
+
+        if offset_of(OffsetSpec.for_timestamp(0)) in offsets:
+            return True
+        try:
+            return offset_of(OffsetSpec.max_timestamp()) >= offsets.start
+        except KafkaException:  # Brokers before 3.0 cannot search for it.
+            return False

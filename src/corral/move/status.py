@@ -1,0 +1,135 @@
+"""How far a move is, by its checkpoints and notes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Final
+
+from corral.move.bindings import read_conflicts
+from corral.move.endpoints import MoveError
+from corral.move.estate import describe_open, read_ends, read_topics
+from corral.move.links import LinkError, Links, with_links
+from corral.move.progress import read_notes, read_progress
+from corral.move.reading import ReadOptions, reading
+from corral.move.reports import losses_in, patterns_in, reports_in
+from corral.move.returning import Returning
+from corral.move.time_rules import suspended_rules
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from corral.move.endpoints import Endpoint
+
+__all__ = ["Status", "TopicStatus"]
+
+_COUNTED_OFFSETS: Final = 100_000
+"""A larger lag is not counted, because counting reads the batches from the source."""
+_COUNTING_S: Final = 5.0
+
+
+@dataclass(slots=True)
+class TopicStatus:
+    """The progress of one topic."""
+
+    copied: int = 0
+    lag: int = 0
+    """The records that the target lacks."""
+    is_exact: bool = True
+    """Otherwise ``lag`` counts offsets, of which some may have no record."""
+    rate: float = 0.0
+    """Records a second."""
+
+
+class Status:
+    """A snapshot of a move. Raises LinkError, MoveError, KafkaException."""
+
+    def __init__(self, source: Endpoint, target: Endpoint, name: str, patterns: Sequence[str] | None) -> None:
+        """Without ``patterns`` it has the topics that the runs of the move were given, and all before the first run."""
+        self._source = source
+        self._target = target
+        self._name = name
+        self._maps = read_progress(target, name)
+        self._notes = with_links(target, read_notes).entries
+        self.workers = reports_in(self._notes, name)
+        self.topics = read_topics(source, patterns or ["*"])
+        self.other_topics: list[str] = []
+        """Topics of the source that are not part of the move."""
+        if patterns is None:
+            given = {*patterns_in(self._notes, name), *(each for worker in self.workers for each in worker.patterns)}
+            copied = {topic for topic, _ in self._maps}
+            ours = {
+                topic: described
+                for topic, described in self.topics.items()
+                if topic in copied or any(fnmatchcase(topic, pattern) for pattern in given)
+            }
+            if ours:
+                self.other_topics = sorted(self.topics.keys() - ours.keys())
+                self.topics = ours
+
+    def history(self) -> list[str]:
+        """Warnings about what earlier runs have lost or left unfinished."""
+        warnings = [str(loss) for loss in losses_in(self._notes, self._name) if loss.place[0] in self.topics]
+        if not self.workers:
+            warnings += [
+                f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"
+                for topic, rules in suspended_rules(self._notes, self._name).items()
+                if rules and topic in self.topics
+            ]
+        return warnings
+
+    def measure(self) -> tuple[dict[str, TopicStatus], list[str]]:
+        """The progress of each topic, and what holds it up."""
+        conflicts = read_conflicts(self._source, self._target, self._name, self.topics)
+        problems = {*conflicts.values(), *(problem for worker in self.workers for problem in worker.problems)}
+        ends = read_ends(self._source, self.topics.values())
+        high_watermarks = read_ends(self._source, self.topics.values(), committed=False)
+        rows = {topic: TopicStatus() for topic in self.topics}
+        behind = {}
+        for place, (first, end) in ends.items():
+            row = rows[place[0]]
+            known = None if place[0] in conflicts else self._maps.get(place)
+            row.copied += 0 if known is None else len(known)
+            behind[place] = range(max(first, 0 if known is None else known.copied_until), end)
+            if hidden := range(end, high_watermarks[place][1]):
+                row.lag += len(hidden)
+                row.is_exact = False
+                if not behind[place]:
+                    problems.add(describe_open(place, hidden))
+        small = {place: offsets for place, offsets in behind.items() if 0 < len(offsets) <= _COUNTED_OFFSETS}
+        records, rest = asyncio.run(self._count(small)) if small else (Counter(), {})
+        for place, offsets in (behind | rest).items():
+            rows[place[0]].lag += records[place] + len(offsets)
+            rows[place[0]].is_exact &= not offsets
+        for worker in self.workers:
+            for topic in worker.rates.keys() & rows.keys():
+                rows[topic].rate += worker.rates[topic]
+        return rows, sorted(problems)
+
+    async def _count(
+        self, offsets: Mapping[tuple[str, int], range]
+    ) -> tuple[Counter[tuple[str, int]], dict[tuple[str, int], range]]:
+        """The records that a run would copy from these offsets, and the offsets that there was no time for."""
+        records: Counter[tuple[str, int]] = Counter()
+        rest = dict(offsets)
+        source, target = Links(self._source), Links(self._target)
+        try:
+            options = ReadOptions(
+                until={place: span.stop for place, span in offsets.items()},
+                returning=Returning(source, (await target.metadata()).cluster_id),
+                keeps_offsets=True,
+            )
+            starts = {place: span.start for place, span in offsets.items()}
+            with suppress(TimeoutError, LinkError, MoveError):
+                async with asyncio.timeout(_COUNTING_S), reading(self._source, starts, options) as reader:
+                    while any(rest.values()):
+                        for chunk in await reader.next(_COUNTING_S):
+                            records[chunk.place] += sum(batch.record_count for batch in chunk.batches)
+                            rest[chunk.place] = range(chunk.position, rest[chunk.place].stop)
+        finally:
+            source.close()
+            target.close()
+        return records, rest

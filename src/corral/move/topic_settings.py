@@ -1,0 +1,154 @@
+"""Decides which settings a topic gets in another cluster, so that it behaves there as it did at the source."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.topics import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreatableTopicResult,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
+from corral.move.batches import NO_LIMIT
+from corral.move.links import with_links
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from corral.move.endpoints import Endpoint
+
+__all__ = [
+    "COPIED_BY",
+    "NOT_COPIED",
+    "NO_TIME_RULES",
+    "TargetDefaults",
+    "batch_limit",
+    "is_inherited",
+    "losses",
+    "time_rules",
+]
+
+COPIED_BY: Final = "corral.copied.by"
+"""A setting of Corral's broker: the only client that can write to a topic. See ``move/keeping.py``."""
+NOT_COPIED: Final = frozenset(
+    {"leader.replication.throttled.replicas", "follower.replication.throttled.replicas", COPIED_BY}
+)
+"""Settings of topics that only make sense in their cluster."""
+_UNLIMITED: Final = str((1 << 63) - 1)
+NO_TIME_RULES: Final = {
+    "message.timestamp.type": "CreateTime",
+    "message.timestamp.before.max.ms": _UNLIMITED,
+    "message.timestamp.after.max.ms": _UNLIMITED,
+    "message.timestamp.difference.max.ms": _UNLIMITED,
+}
+"""With these values a topic accepts every timestamp and keeps it."""
+_CONTENT: Final = frozenset(
+    {
+        "cleanup.policy",
+        "compression.type",
+        "delete.retention.ms",
+        "max.compaction.lag.ms",
+        "max.message.bytes",
+        "min.compaction.lag.ms",
+        "retention.bytes",
+        "retention.ms",
+        *NO_TIME_RULES,
+    }
+)
+"""Settings that decide which records a topic accepts and keeps. Their built-in defaults differ between versions."""
+_TIERS: Final = ("remote.", "local.retention.")
+"""Prefixes of the settings of tiered storage (KIP-405)."""
+_FORMAT_VERSION: Final = "message.format.version"
+_MIN_ISR: Final = "min.insync.replicas"
+
+
+def is_inherited(key: str, *, is_default: bool) -> bool:
+    """Whether a value that a topic has from its broker travels with it. ``is_default``: the broker does not set it."""
+    return key in _CONTENT or not (is_default or key in NOT_COPIED or key == _FORMAT_VERSION)
+
+
+def time_rules(settings: Mapping[str, str]) -> dict[str, str]:
+    """The settings by which a topic replaces or refuses timestamps."""
+    return {key: settings[key] for key, free in NO_TIME_RULES.items() if settings.get(key, free) != free}
+
+
+def batch_limit(settings: Mapping[str, str]) -> int:
+    """The size in bytes of the largest batch that a topic accepts."""
+    return min(int(settings.get(key, NO_LIMIT)) for key in ("max.message.bytes", "segment.bytes"))
+
+
+def losses(topic: str, source: Mapping[str, str], target: Mapping[str, str]) -> Iterator[str]:
+    """A warning for each effective setting by which the target deletes or refuses records that the source keeps."""
+
+    def limit(settings: Mapping[str, str], key: str) -> int:
+        value = int(settings.get(key, "-1"))
+        return value if value >= 0 and "delete" in settings.get("cleanup.policy", "delete") else int(_UNLIMITED)
+
+    for key in ("retention.ms", "retention.bytes"):
+        if limit(target, key) < limit(source, key):
+            here = source[key] if limit(source, key) < int(_UNLIMITED) else "no limit"
+            yield f"{topic} deletes records earlier at the target ({key} is {target[key]}; the source has {here})"
+    if "compact" in target.get("cleanup.policy", "") and "compact" not in source.get("cleanup.policy", ""):
+        yield f"{topic} is compacted only at the target, so older records of a key are deleted there (cleanup.policy)"
+    if int(target.get("max.message.bytes", NO_LIMIT)) < int(source.get("max.message.bytes", "0")):
+        yield f"{topic} takes only smaller records at the target (max.message.bytes)"
+
+
+class TargetDefaults:
+    """What a cluster gives to a new topic. It is asked with CreateTopics requests that only validate (KIP-525)."""
+
+    def __init__(self, target: Endpoint, topic: str, replicas: int) -> None:
+        """``topic`` and ``replicas`` are those of a topic that this user may create."""
+        self._target = target
+        self._topic = topic
+        self._replicas = replicas
+
+    @cached_property
+    def values(self) -> dict[str, str]:
+        """The default of each setting; empty if the cluster does not tell. Raises LinkError, MoveError."""
+        return {entry.name: entry.value or "" for entry in self._validate({}).configs or ()}
+
+    @cached_property
+    def _has_tiers(self) -> bool:
+        settings = {"remote.storage.enable": "true", "cleanup.policy": "delete"}
+        return self._validate(settings).error_code != ErrorCode.INVALID_CONFIG
+
+    def _validate(self, settings: Mapping[str, str]) -> CreatableTopicResult:
+        def ask(name: str) -> CreatableTopicResult:
+            configs = [CreatableTopicConfig(name=key, value=value) for key, value in settings.items()]
+            topic = CreatableTopic(name=name, num_partitions=1, replication_factor=self._replicas, configs=configs)
+            request = CreateTopicsRequest(topics=[topic], validate_only=True)
+            return with_links(self._target, lambda links: links.ask_controller(request, CreateTopicsResponse)).topics[0]
+
+        result = ask(self._topic)
+        return ask(f"{self._topic[:200]}-defaults") if result.error_code == ErrorCode.TOPIC_ALREADY_EXISTS else result
+
+    def settings_for(
+        self, topic: str, own: Mapping[str, str], inherited: Mapping[str, str], replicas: int
+    ) -> tuple[dict[str, str], list[str]]:
+        """The settings to create a topic with, and a warning for each one that this cluster cannot take.
+
+        ``own`` were given to the topic at the source, ``inherited`` come from its broker. Raises LinkError, MoveError.
+        """
+        defaults = self.values
+        if defaults:
+            settings = {key: value for key, value in inherited.items() if defaults.get(key, value) != value}
+        else:
+            # Such a broker is older than 2.4, and lacks several limits.
+            settings = {key: value for key, value in inherited.items() if value != _UNLIMITED}
+        settings |= {key: value for key, value in own.items() if key not in NOT_COPIED}
+        warnings = []
+        if settings.get("remote.storage.enable") == "true" and not self._has_tiers:
+            settings = {key: value for key, value in settings.items() if not key.startswith(_TIERS)}
+            warnings.append(f"{topic} keeps all records on the brokers' disks: the target has no tiered storage")
+        unknown = sorted(settings.keys() - defaults.keys()) if defaults else []
+        warnings += [f"{topic} loses {key}={settings[key]}: the target does not have this setting" for key in unknown]
+        settings = {key: value for key, value in settings.items() if key not in unknown}
+        if int((defaults | settings).get(_MIN_ISR, "1")) > replicas:
+            settings[_MIN_ISR] = str(replicas)
+            warnings.append(f"{topic} gets {_MIN_ISR}={replicas}: it has no more replicas at the target")
+        return settings, warnings

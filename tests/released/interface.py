@@ -136,17 +136,15 @@ def _routes() -> Iterator[str]:
     if not _exists("corral.console.app"):
         return
     console = importlib.import_module("corral.console.app")
-    settings = importlib.import_module("corral.console.settings").ConsoleSettings()
     timeline = importlib.import_module("corral.timeline.http.app")
-    builders = {
-        "console": lambda: console.make_app(settings, mock.Mock()),
-        "timeline": lambda: timeline.make_app(mock.Mock(), mock.Mock(), supervisors=mock.Mock()),
-    }
+    settings = importlib.import_module("corral.console.settings").ConsoleSettings()
     starlette = importlib.import_module("starlette.applications").Starlette
-    for server, build in builders.items():
+    for server, make_app in (("console", console.make_app), ("timeline", timeline.make_app)):
+        names = inspect.signature(make_app).parameters
+        arguments = {name: settings if name == "settings" else mock.MagicMock() for name in names}
         # The application lies inside guards, so its routes are taken from the call that makes it.
         with mock.patch.object(starlette, "__init__", autospec=True, side_effect=starlette.__init__) as made:
-            build()
+            make_app(**arguments)
         for route in made.call_args.kwargs["routes"]:
             methods = (getattr(route, "methods", None) or {"GET"}) - {"HEAD"}
             yield from (f"route {server} {method} {route.path}" for method in methods)

@@ -43,9 +43,23 @@ class ZooKeeperClientSettings:
 
     sets_acl: bool = setting("zookeeper.set.acl", Switch(), default=False)
     """Only the brokers may change their znodes."""
+    is_private: bool = setting("zookeeper.acl.private", Switch(), default=False)
+    """Only the brokers may read them, too. Apache's brokers do not have this key."""
 
     def __post_init__(self) -> None:
         admit(self)
+        if self.is_private and not self.sets_acl:
+            raise ConfigError("zookeeper.acl.private=true needs zookeeper.set.acl=true", "zookeeper.acl.private")
+
+    def check_own_coordination(self) -> None:
+        """Raise ConfigError for settings that a coordination service in the broker's process cannot honour."""
+        for key, is_set in (("zookeeper.set.acl", self.sets_acl), ("zookeeper.ssl.client.enable", self.enable)):
+            if is_set:
+                raise ConfigError(
+                    f"{key}=true cannot be used with the coordination service in the broker's process, which has no "
+                    "TLS or logins. Run `corral server zoo.cfg`, and name it with --zookeeper",
+                    key,
+                )
 
     def check_identity(self, texts: Mapping[str, str]) -> None:
         """Raise ConfigError if znodes are to belong to the brokers, and these have no identity."""

@@ -73,15 +73,18 @@ def read_security(properties: Mapping[str, str] | Path | str) -> Security:
     Raises:
         ConfigError: the file, or one that it names, cannot be used.
     """
-    if isinstance(properties, Mapping):
-        settings = {key.removeprefix(_PREFIX): text for key, text in properties.items()}
-    else:
-        from corral.system.settings.sources import entries_of_file
+    # Imported here because most clients have no settings.
+    from corral.system.settings.providers import refuse_placeholder
+    from corral.system.settings.sources import entries_of_file
 
-        settings = {entry.key: entry.text for entry in entries_of_file(Path(properties))}
-    contexts = _read_tls(settings) if settings.get("client.secure", "").lower() == "true" else None
+    if not isinstance(properties, Mapping):
+        properties = {entry.name: entry.text for entry in entries_of_file(Path(properties))}
+    settings = {key.removeprefix(_PREFIX): text for key, text in properties.items()}
+    for key, text in settings.items():
+        refuse_placeholder(key, text, "write the secret itself, or name a file with passwordPath")
+    contexts = _read_tls(settings) if _switch(settings, "client.secure", default=False) else None
     is_to_log_in = settings.get("sasl.client", "true").lower() == "true"
-    login = _read_login(settings) if is_to_log_in and _LOGIN_FILE in settings else None
+    login = _read_login(settings, properties) if is_to_log_in and _LOGIN_FILE in settings else None
     known = {"client.secure", _LOGIN_FILE, "sasl.clientconfig", "server.principal", *_WITHOUT_MEANING}
     unused = tuple(key for key in settings if key not in known and not key.startswith("ssl."))
     return Security(contexts, login, unused)
@@ -97,12 +100,20 @@ def _read_tls(settings: Mapping[str, str]) -> Contexts:
             trust_store=_store(settings, "trustStore"),
             protocols=_items(versions) if versions else tuple(PROTOCOLS),
             ciphers=_items(settings.get("ssl.ciphersuites", "")),
-            checks_host_names=settings.get("ssl.hostnameVerification", "true").lower() == "true",
-            checks_lists=settings.get("ssl.crl", "").lower() == "true",
-            asks_authorities=settings.get("ssl.ocsp", "").lower() == "true",
+            checks_host_names=_switch(settings, "ssl.hostnameVerification", default=True),
+            checks_lists=_switch(settings, "ssl.crl", default=False),
+            asks_authorities=_switch(settings, "ssl.ocsp", default=False),
         ),
         is_server=False,
     )
+
+
+def _switch(settings: Mapping[str, str], key: str, *, default: bool) -> bool:
+    """Java takes every word but ``true`` for false, so that ``yes`` would turn a check off. Raises ConfigError."""
+    word = settings.get(key, "").strip().lower()
+    if word not in ("true", "false", ""):
+        raise ConfigError(f"{_PREFIX}{key}={word} is refused; accepted is true or false", key)
+    return word == "true" if word else default
 
 
 def _items(text: str) -> tuple[str, ...]:
@@ -125,14 +136,17 @@ def _store(settings: Mapping[str, str], name: str) -> StoreFile | None:
     )
 
 
-def _read_login(settings: Mapping[str, str]) -> Login | KerberosLogin | None:
-    """The login in the section ``Client`` of a JAAS file; None without this section, as for Java clients."""
+def _read_login(settings: Mapping[str, str], properties: Mapping[str, str]) -> Login | KerberosLogin | None:
+    """The login in the section ``Client`` of a JAAS file; None without this section, as for Java clients.
+
+    ``properties`` are the values for ``${NAME}`` in the file.
+    """
     from corral.sasl.jaas import JaasError, parse_jaas_file
     from corral.sasl.kerberos import MODULE as KERBEROS_MODULE
 
     path, section = Path(settings[_LOGIN_FILE]), settings.get("sasl.clientconfig", "Client")
     try:
-        modules = parse_jaas_file(path.read_text("utf-8")).get(section)
+        modules = parse_jaas_file(path.read_text("utf-8"), properties).get(section)
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"cannot read {path}: {getattr(error, 'strerror', None) or 'it is not UTF-8'}") from None
     except JaasError as error:

@@ -9,6 +9,7 @@ A file has named sections of login modules. The setting ``sasl.jaas.config`` has
 
 from __future__ import annotations
 
+import os
 import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -50,7 +51,8 @@ class LoginModule:
 
 def parse_jaas_file(text: str, properties: Mapping[str, str] | None = None) -> dict[str, tuple[LoginModule, ...]]:
     """The login modules of each section. ``properties`` are the values for ``${NAME}``. Raises JaasError."""
-    reader = _Reader(text, properties or {})
+    built_in = {"/": "/", "file.separator": "/", "user.home": os.path.expanduser("~")}  # noqa: PTH111 - never raises
+    reader = _Reader(text, {**built_in, **(properties or {})})
     sections: dict[str, tuple[LoginModule, ...]] = {}
     while not reader.is_at_end:
         line = reader.line
@@ -133,7 +135,7 @@ class _Reader:
     def _property(self, found: re.Match[str], token: _Token) -> str:
         assert self._properties is not None
         if found[1] not in self._properties:
-            raise JaasError(f"line {token.line}: there is no property {found[1]}")
+            raise JaasError(f"line {token.line}: there is no property {found[1]}; set it with the option -D of the JVM")
         return self._properties[found[1]]
 
     def module(self) -> LoginModule:

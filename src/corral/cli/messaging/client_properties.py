@@ -12,7 +12,8 @@ import click
 from corral.sasl.jaas import JaasError, parse_jaas_setting
 from corral.system.key_stores import StoreFile, read_key, read_trusted
 from corral.system.settings.errors import ConfigError
-from corral.system.settings.sources import entries_of_file
+from corral.system.settings.misspellings import printable_key
+from corral.system.settings.providers import read_resolved, refuse_placeholder
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -23,10 +24,10 @@ _SAME_IN_BOTH: Final = {
     "request.timeout.ms",
     "sasl.mechanism",
     "security.protocol",
-    "ssl.endpoint.identification.algorithm",
     "ssl.key.password",
     "ssl.keystore.password",
 }
+_HOST_NAME_CHECK: Final = "ssl.endpoint.identification.algorithm"
 _OTHER_NAMES: Final = {
     "ssl.keystore.certificate.chain": "ssl.certificate.pem",
     "ssl.keystore.key": "ssl.key.pem",
@@ -52,12 +53,12 @@ def read_client_properties(path: Path) -> dict[str, str]:
         click.ClickException: the file cannot be read, or has a setting that cannot be used.
     """
     try:
-        entries = {entry.name: entry.text for entry in entries_of_file(path)}
+        entries = read_resolved(path)
     except ConfigError as error:
         raise click.ClickException(str(error)) from error
-    settings, unknown = translate_client_properties(entries, path)
+    settings, unknown = _translate(entries, path)
     for name in unknown:
-        click.echo(f"Warning: {path}: {name} is ignored; use -X for a setting of librdkafka", err=True)
+        click.echo(f"Warning: {path}: {printable_key(name)} is ignored; use -X for a setting of librdkafka", err=True)
     return settings
 
 
@@ -67,11 +68,24 @@ def translate_client_properties(entries: Mapping[str, str], path: Path) -> tuple
     Raises:
         click.ClickException: a setting cannot be used.
     """
+    try:
+        # These entries may come over HTTP, so they must not read the files and the environment of this process.
+        for name, value in entries.items():
+            refuse_placeholder(name, value, "config providers work only in a file of client properties")
+    except ConfigError as error:
+        raise click.ClickException(f"{path}: {error}") from error
+    return _translate(entries, path)
+
+
+def _translate(entries: Mapping[str, str], path: Path) -> tuple[dict[str, str], dict[str, str]]:
     settings: dict[str, str] = {}
     unknown: dict[str, str] = {}
     for name, value in entries.items():
         if name in _SAME_IN_BOTH:
             settings[name] = value
+        elif name == _HOST_NAME_CHECK:
+            # Java turns the check off with an empty value.
+            settings[name] = value.lower() or "none"
         elif name in _OTHER_NAMES:
             settings[_OTHER_NAMES[name]] = value
         elif name == "sasl.jaas.config":

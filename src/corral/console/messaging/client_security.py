@@ -12,7 +12,7 @@ from corral.sasl.jaas import JaasError, parse_jaas_setting
 from corral.sasl.scram import HASHES
 from corral.system.key_stores import StoreFile
 from corral.system.settings.errors import ConfigError
-from corral.system.settings.sources import entries_of_file
+from corral.system.settings.providers import read_resolved
 from corral.system.tls import Contexts, TlsSettings
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ UNSECURED: Final = ClientSecurity()
 
 def read_client_security(path: Path) -> ClientSecurity:
     """Read client properties. Raises ConfigError."""
-    texts = {entry.name: entry.text for entry in entries_of_file(path)}
+    texts = read_resolved(path)
     protocol = texts.get("security.protocol", PLAINTEXT).upper()
     if protocol not in _PROTOCOLS:
         raise ConfigError(f"{path}: security.protocol has to be one of {', '.join(_PROTOCOLS)}", "security.protocol")

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from dataclasses import Field, dataclass, field, fields
 from typing import Any, TypeVar
 
+from corral.system.redaction import redact_value
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import Secret, Value
 
@@ -63,7 +64,6 @@ def admit(settings: object) -> None:
         try:
             used = declaration.value.admit(value)
         except ValueError:
-            raise ConfigError(
-                f"{declaration.key}={value} is refused; accepted is {declaration.value.accepts}", declaration.key
-            ) from None
+            key, accepts = declaration.key, declaration.value.accepts
+            raise ConfigError(f"{key}={redact_value(key, str(value))} is refused; accepted is {accepts}", key) from None
         object.__setattr__(settings, each.name, used)

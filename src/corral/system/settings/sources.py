@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from corral.system.properties import InvalidEscapeError, parse
+from corral.system.redaction import redact_value
 from corral.system.settings.doubts import comment_hint
 from corral.system.settings.errors import ConfigError
 from corral.system.text_files import text_bytes
@@ -16,15 +17,20 @@ from corral.system.text_files import text_bytes
 __all__ = [
     "FLAG_VARIABLES",
     "PREFIX",
+    "PROPERTY_MARK",
     "Entry",
     "Layer",
     "entries_of_file",
     "entries_of_flags",
+    "system_properties",
     "wrong_value",
 ]
 
 PREFIX: Final = "zookeeper."
 """Apache's server adds this prefix to a key of ``zoo.cfg`` to get the name of the system property."""
+
+PROPERTY_MARK: Final = "-D"
+"""Among the settings of a server, the key of a Java system property is this followed by its name."""
 
 FLAG_VARIABLES: Final = ("SERVER_JVMFLAGS", "JVMFLAGS")
 """The variables from which zkServer.sh takes options for the JVM. The last value of an option wins."""
@@ -59,10 +65,15 @@ class Entry(NamedTuple):
 
 def wrong_value(entry: Entry, accepts: str) -> ConfigError:
     """The error for an entry with a wrong value."""
+    shown = redact_value(entry.key, entry.text)
     return ConfigError(
-        f"{entry.place}: {entry.key}={entry.text} is refused; accepted is {accepts}{comment_hint(entry.text)}",
-        entry.key,
+        f"{entry.place}: {entry.key}={shown} is refused; accepted is {accepts}{comment_hint(entry.text)}", entry.key
     )
+
+
+def system_properties(texts: Mapping[str, str]) -> dict[str, str]:
+    """The Java system properties among the settings of a server, by name."""
+    return {key.removeprefix(PROPERTY_MARK): text for key, text in texts.items() if key.startswith(PROPERTY_MARK)}
 
 
 def entries_of_file(path: Path) -> Iterator[Entry]:
@@ -96,12 +107,13 @@ def count_lines(source: str) -> int:
 def entries_of_flags(environment: Mapping[str, str], variables: Sequence[str] = FLAG_VARIABLES) -> Iterator[Entry]:
     """Read options of the JVM from environment variables: ``-DNAME=VALUE`` as NAME and VALUE, others without a value.
 
-    Options are separated by spaces. Quotes have no meaning, as in zkServer.sh.
+    Options are separated by spaces. Quotes have no meaning, as in zkServer.sh. Of other options only the name is kept,
+    because it is shown in a notice and the argument of an agent may be a secret.
     """
     for variable in variables:
         for word in environment.get(variable, "").split():
             if word.startswith("-D"):
                 name, _, text = word.removeprefix("-D").partition("=")
                 yield Entry(name, text, variable, Layer.FLAG)
-            else:
-                yield Entry(word, "", variable, Layer.FLAG)
+            elif word.startswith("-"):
+                yield Entry(word.partition("=")[0], "", variable, Layer.FLAG)

@@ -245,14 +245,11 @@ class TestTogether:
         reading = read_text(
             tmp_path,
             f"authProvider.1={package}.EnsembleAuthenticationProvider\n"
-            f"authProvider.x={package}.DigestAuthenticationProvider\n"
-            "authProvider.2=com.example.Own\n",
+            f"authProvider.x={package}.DigestAuthenticationProvider\n",
         )
         assert reading.config.auth.extra_schemes == {"ensemble"}
         assert reading.config.auth.schemes == {"ensemble", "digest", "ip"}
-        assert warnings(reading) == [
-            f"{tmp_path}/zoo.cfg, line 5: the provider com.example.Own is not supported yet by Corral"
-        ]
+        assert warnings(reading) == []
 
     def test_what_keeps_clients_out_is_not_passed_over(self) -> None:
         with pytest.raises(ConfigError, match="sessionRequireClientSASLAuth=true keeps out clients without SASL, but"):

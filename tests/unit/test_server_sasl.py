@@ -150,8 +150,8 @@ def test_settings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert caplog.text == ""
 
     path.chmod(0o644)
-    assert configured(sasl_serverconfig="Other").sasl == SaslConfig()
-    assert "OwnModule is not supported yet" in caplog.text
+    with pytest.raises(ConfigError, match="OwnModule is not supported yet"):
+        configured(sasl_serverconfig="Other")
     assert configured(sasl_serverconfig="None").sasl is None
     assert "has no section None" in caplog.text
     configured()

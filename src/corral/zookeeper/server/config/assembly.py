@@ -15,10 +15,13 @@ from typing import Any, Final, NamedTuple
 from corral.system.settings.declarations import Declaration, declarations
 from corral.system.settings.doubts import comment_hint, doubt_about_path
 from corral.system.settings.errors import ConfigError
-from corral.system.settings.sources import PREFIX, Entry, Layer, entries_of_file, wrong_value
+from corral.system.settings.misspellings import printable_key
+from corral.system.settings.providers import refuse_placeholder
+from corral.system.settings.sources import PREFIX, PROPERTY_MARK, Entry, Layer, entries_of_file, wrong_value
 from corral.system.settings.values import Directory, Fraction, Names, OneOf, Switch, Whole
 from corral.system.text_files import text_bytes
 from corral.system.tls import make_context
+from corral.zookeeper.server.config.guarded_keys import STRICT_SWITCHES, is_guarded, refuse_misspelt, refuse_unsupported
 from corral.zookeeper.server.config.membership import Member, Membership, is_ensemble, read_membership
 from corral.zookeeper.server.config.model import (
     ADMIN_WORDS,
@@ -65,13 +68,6 @@ REFUSED: Final = {
     "observerMasterPort": "lets observers learn from followers, and none would listen there",
 }
 """Settings that a member of an ensemble refuses, and what they are for. Other members rely on them."""
-
-
-GUARDS: Final = {
-    "ssl.context.supplier.class": "decides by a Java class who may connect",
-    "ssl.quorum.context.supplier.class": "decides by a Java class who may connect",
-}
-"""Settings of ports with TLS that keep clients or members out, and how. Without them these would be let in."""
 
 
 class Place(NamedTuple):
@@ -148,22 +144,33 @@ class Assembly:
     notices: list[Notice] = field(default_factory=list)
     misspelt: dict[str, str] = field(default_factory=dict)
     """Notices about misspelt keys, by the key that was probably meant."""
+    properties: dict[str, str] = field(default_factory=dict)
+    """The system properties that a JAAS file can refer to, by name with :data:`PROPERTY_MARK`."""
+
+    @property
+    def texts(self) -> dict[str, str]:
+        """All settings as they are written, and the system properties."""
+        return {key: entry.text for key, entry in self.chosen.items()} | self.properties
 
     def warn(self, text: str, level: int = logging.WARNING) -> None:
         self.notices.append(Notice(level, text))
 
     def add(self, entry: Entry) -> None:
         """Add one entry, or warn that it does not count."""
+        self.properties[PROPERTY_MARK + (entry.name if entry.layer is Layer.FLAG else PREFIX + entry.key)] = entry.text
         if not is_known(entry.key):
+            if self.is_to_run:
+                refuse_misspelt(entry, PLACES)
             level, text = unknown(entry)
             self.warn(text, level)
             if (meant := meant_key(entry)) is not None:
                 self.misspelt[meant] = text
             return
         if entry.layer is Layer.FLAG and not is_name_of_property(entry):
-            self.warn(
-                f"{entry.place}: {entry.name} has no effect; the property is called {PREFIX}{entry.name}",
-            )
+            text = f"{entry.place}: {entry.name} has no effect; the property is called {PREFIX}{entry.name}"
+            if self.is_to_run and entry.key in PLACES and is_guarded(entry.key):
+                raise ConfigError(text, entry.key)
+            self.warn(text)
             return
         before = self.chosen.get(entry.key)
         if before is None:
@@ -182,6 +189,7 @@ class Assembly:
         """Make the configuration. Raises ConfigError if it is wrong."""
         for entry in self.chosen.values():
             self.warn_about_unused_key(entry)
+        self.refuse_placeholders()
         values: dict[str | None, dict[str, Any]] = {None: {}}
         for key, entry in self.chosen.items():
             if key in PLACES:
@@ -214,7 +222,7 @@ class Assembly:
         values.setdefault("auth", {})["extra_schemes"] = self.extra_schemes()
         try:
             if self.is_to_run:
-                values["auth"]["sasl"], warnings = read_sasl({key: entry.text for key, entry in self.chosen.items()})
+                values["auth"]["sasl"], warnings = read_sasl(self.texts)
                 self.notices += [Notice(logging.WARNING, text) for text in warnings]
             config = build(values)
             if self.is_to_run:
@@ -232,6 +240,14 @@ class Assembly:
             self.warn_about_ensemble(config)
         places = {entry.key: entry.place for entry in (*lines, *self.chosen.values())}
         return Reading(config, tuple(dict.fromkeys(self.notices)), places)
+
+    def refuse_placeholders(self) -> None:
+        """Nothing replaces a variable in ``zoo.cfg``. Raises ConfigError if its text would become a password."""
+        try:
+            for key, entry in self.chosen.items() if self.is_to_run else ():
+                refuse_placeholder(key, entry.text, "write the secret itself, or name a file with passwordPath")
+        except ConfigError as error:
+            raise self.with_places(error) from None
 
     def value_of_unreadable(self, entry: Entry, place: Place) -> object:
         """The value that Apache's server uses if it cannot read the text of a system property. Adds a warning."""
@@ -284,12 +300,10 @@ class Assembly:
         other = None if entry.key in PLACES else find_other_key(entry.key)
         if other is None or other.support is Support.HANDLED or entry.text.lower() in other.harmless:
             return
-        is_quorum = entry.key.startswith("ssl.quorum.")
-        guarded = {"sslQuorum", "portUnification"} if is_quorum else {"secureClientPort", "client.portUnification"}
-        if entry.key in GUARDS and not self.chosen.keys().isdisjoint(guarded):
-            raise ConfigError(
-                f"{entry.place}: {entry.key}={entry.text} {GUARDS[entry.key]}; that is {other.support.value}", entry.key
-            )
+        if self.is_to_run:
+            refuse_unsupported(entry, self.chosen)
+            if other.name.endswith("*"):
+                refuse_misspelt(entry, PLACES)
         self.warn(f"{entry.place}: {entry.key} {sentence(other.support)}")
 
     def warn_about_ensemble_keys(self) -> None:
@@ -371,7 +385,7 @@ class Assembly:
         if not self.is_to_run:
             return None
         try:
-            found, warnings = read_member_sasl({key: entry.text for key, entry in self.chosen.items()})
+            found, warnings = read_member_sasl(self.texts)
         except ConfigError as error:
             raise self.with_places(error) from None
         self.notices += [Notice(logging.WARNING, text) for text in warnings]
@@ -438,9 +452,10 @@ class Assembly:
             if key.startswith("authProvider."):
                 scheme = PROVIDERS.get(entry.text)
                 if scheme is None:
-                    self.warn(
-                        f"{entry.place}: the provider {entry.text} is {Support.NOT_SUPPORTED_YET.value}",
-                    )
+                    text = f"{entry.place}: the provider {entry.text} is {Support.NOT_SUPPORTED_YET.value}"
+                    if self.is_to_run:
+                        raise ConfigError(f"{text}, which cannot run Java classes", key)
+                    self.warn(text)
                 else:
                     schemes.add(scheme)
         if not self.chosen.keys().isdisjoint({"secureClientPort", "client.portUnification"}):
@@ -493,7 +508,7 @@ def unknown(entry: Entry) -> tuple[int, str]:
         return logging.INFO, f"{entry.place}: {name} has no effect in Corral, which has no JVM"
     meant = meant_key(entry)
     hint = f"; did you mean {meant}?" if meant is not None else ""
-    return logging.WARNING, f"{entry.place}: unknown key {entry.name} is ignored{hint}"
+    return logging.WARNING, f"{entry.place}: unknown key {printable_key(entry.name)} is ignored{hint}"
 
 
 def meant_key(entry: Entry) -> str | None:
@@ -527,10 +542,13 @@ def parse(entry: Entry, place: Place) -> object:
 def is_unreadable_property(entry: Entry, place: Place) -> bool:
     """Whether an entry is a system property that Java cannot read. Apache's server then uses another value.
 
-    Options of a command are never treated like that, because Apache has none: a wrong option is an error.
+    Options of a command are never treated like that, because Apache has none: a wrong option is an error. So is a
+    wrong value for a switch that turns a check on.
     """
     kind = place.declaration.value
     if place.declaration.source in (Source.FILE, None) or entry.layer is Layer.ARGUMENT:
+        return False
+    if STRICT_SWITCHES.fullmatch(entry.key):
         return False
     try:
         kind.parse(entry.text)

@@ -1,7 +1,7 @@
 """Keys of Apache's server that have no effect in Corral, each with the reason.
 
 A notice names each of them that is set, unless its value asks for what Corral does anyway. A name with ``*`` at its end
-stands for all names that begin like it.
+stands for all names that begin like it. Those in :mod:`~corral.zookeeper.server.config.guarded_keys` are refused.
 """
 
 import enum
@@ -50,7 +50,7 @@ OTHER_KEYS: Final[Mapping[str, OtherKey]] = {
             Support.NOT_SUPPORTED_YET,
             """
             ssl.quorum.* ssl.quorum.context.supplier.class ssl.context.supplier.class
-            security.auth_to_local kinit kerberos.minReLoginTimeMs
+            kinit kerberos.minReLoginTimeMs
             controllerPort testingonly.initialZxid
             """,
         ),
@@ -70,6 +70,7 @@ OTHER_KEYS: Final[Mapping[str, OtherKey]] = {
             "client.certReload sslQuorumReloadCertFiles",
             harmless="true false",
         ),
+        group(Support.NOT_SUPPORTED_YET, "security.auth_to_local", harmless="DEFAULT"),
         group(Support.NOT_SUPPORTED_YET, "ssl.authProvider", harmless="x509"),
         group(Support.NOT_SUPPORTED_YET, "audit.impl.class", harmless="org.apache.zookeeper.audit.Slf4jAuditLogger"),
         group(Support.NO_EFFECT, "ssl.*"),

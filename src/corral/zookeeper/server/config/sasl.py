@@ -16,6 +16,7 @@ from corral.sasl.jaas import JaasError, LoginModule, parse_jaas_file
 from corral.sasl.kerberos import MODULE as KERBEROS_MODULE
 from corral.sasl.kerberos import KerberosError, Keys
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.sources import system_properties
 
 FILE_KEY: Final = "java.security.auth.login.config"
 _SECTION_KEY: Final = "sasl.serverconfig"
@@ -25,7 +26,11 @@ _SUPER_PASSWORD: Final = "SASLAuthenticationProvider.superPassword"
 _SUPER_USER: Final = "superUser"
 _MEMBERS_KEY: Final = "quorum.auth.enableSasl"
 _MEMBERS_SERVICE: Final = "zkquorum/localhost"
-_DIGEST_MODULE: Final = "org.apache.zookeeper.server.auth.DigestLoginModule"
+_PASSWORD_MODULES: Final = (
+    "org.apache.zookeeper.server.auth.DigestLoginModule",
+    "org.apache.kafka.common.security.plain.PlainLoginModule",
+)
+"""Apache's server takes the users from the options of a module. Guides for Kafka often name the second one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +77,7 @@ def read_member_sasl(texts: Mapping[str, str]) -> tuple[MemberSaslConfig | None,
             f"{_MEMBERS_KEY}=true needs {FILE_KEY}: a JAAS file with the names and passwords of the servers",
             _MEMBERS_KEY,
         )
-    sections, warnings = _read_file(Path(texts[FILE_KEY]))
+    sections, warnings = _read_file(Path(texts[FILE_KEY]), texts)
     found = {}
     for side, default in (("server", "QuorumServer"), ("learner", "QuorumLearner")):
         name = texts.get(f"quorum.auth.{side}.saslLoginContext", default)
@@ -101,24 +106,18 @@ def read_sasl(texts: Mapping[str, str]) -> tuple[SaslConfig | None, list[str]]:
         return None, []
     path = Path(texts[FILE_KEY])
     section = texts.get(_SECTION_KEY, "Server")
-    sections, open_file = _read_file(path)
+    sections, open_file = _read_file(path, texts)
     modules = sections.get(section)
     if modules is None:
         # The file may be for logins between members only.
         is_odd = _SECTION_KEY in texts or texts.get(_MEMBERS_KEY, "").lower() != "true"
         return None, [f"{path} has no section {section}: clients cannot log in with SASL"] if is_odd else []
-    warnings = [
-        f"{path}: the login module {module.name} is not supported yet by Corral"
-        for module in modules
-        if module.name not in (_DIGEST_MODULE, KERBEROS_MODULE)
-    ]
-    passwords = {
-        user: text for module in modules if module.name == _DIGEST_MODULE for user, text in module.users.items()
-    }
+    for module in modules:
+        if module.name not in (*_PASSWORD_MODULES, KERBEROS_MODULE):
+            raise ConfigError(f"{path}: the login module {module.name} is not supported yet by Corral", FILE_KEY)
+    passwords = {user: text for module in modules for user, text in module.users.items()}
     if _SUPER_PASSWORD in texts:
         passwords["super"] = texts[_SUPER_PASSWORD]
-    if passwords:
-        warnings += open_file
     super_users = {text for key, text in texts.items() if key == _SUPER_USER or key.startswith(f"{_SUPER_USER}.")}
     sasl = SaslConfig(
         passwords=passwords,
@@ -127,7 +126,7 @@ def read_sasl(texts: Mapping[str, str]) -> tuple[SaslConfig | None, list[str]]:
         removes_host=texts.get(REMOVE_HOST_KEY, "").lower() == "true",
         removes_realm=texts.get(REMOVE_REALM_KEY, "").lower() == "true",
     )
-    return sasl, warnings
+    return sasl, open_file if passwords else []
 
 
 def _read_keys(modules: Sequence[LoginModule], usage: str) -> Keys | None:
@@ -144,10 +143,10 @@ def _read_keys(modules: Sequence[LoginModule], usage: str) -> Keys | None:
     return None
 
 
-def _read_file(path: Path) -> tuple[Mapping[str, Sequence[LoginModule]], list[str]]:
+def _read_file(path: Path, texts: Mapping[str, str]) -> tuple[Mapping[str, Sequence[LoginModule]], list[str]]:
     """The sections of a JAAS file, and a warning if every user of this machine can read it. Raises ConfigError."""
     try:
-        sections = parse_jaas_file(path.read_text("utf-8"))
+        sections = parse_jaas_file(path.read_text("utf-8"), system_properties(texts))
         is_open = bool(path.stat().st_mode & stat.S_IROTH)
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}", FILE_KEY) from None

@@ -1,0 +1,79 @@
+"""Keys of ``zoo.cfg`` about security or data. They take effect, or the start is refused."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.system.settings.errors import ConfigError
+from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key
+from corral.zookeeper.server.config.other_keys import OTHER_KEYS, Support
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from corral.system.settings.sources import Entry
+
+__all__ = ["GUARDS", "STRICT_SWITCHES", "is_guarded", "refuse_misspelt", "refuse_unsupported"]
+
+_GUARDED: Final = re.compile(
+    r"^(ssl|secureClientPort|audit\.|console\.|dataLogDir|clientPortAddress|skipACL)|auth|sasl|superuser"
+    r"|^admin\.(forceHttps|enableServer|serverAddress|hosts|snapshot|restore)",
+    re.IGNORECASE,
+)
+
+STRICT_SWITCHES: Final = re.compile(
+    r"enforce\.auth\.enabled|sessionRequireClientSASLAuth|audit\.enable|admin\.(forceHttps|needClientAuth)"
+    r"|ssl\.(quorum\.)?(crl|ocsp|hostnameVerification|clientHostnameVerification)"
+)
+"""Switches that turn a check on. Java takes ``yes`` or a misspelt ``true`` for false, which leaves the check off."""
+
+
+class Guard(NamedTuple):
+    """A key that Corral cannot follow, and without which it would admit or miss somebody."""
+
+    purpose: str
+    needs: tuple[str, ...] = ()
+    """The key matters only if one of these is set."""
+
+
+_CLIENT_TLS: Final = ("secureClientPort", "client.portUnification")
+_CLASS_DECIDES: Final = "decides by a Java class who may connect"
+
+GUARDS: Final = {
+    "ssl.context.supplier.class": Guard(_CLASS_DECIDES, _CLIENT_TLS),
+    "ssl.quorum.context.supplier.class": Guard(_CLASS_DECIDES, ("sslQuorum", "portUnification")),
+    "ssl.authProvider": Guard(_CLASS_DECIDES, _CLIENT_TLS),
+    "serverCnxnFactory": Guard(_CLASS_DECIDES),
+    "audit.impl.class": Guard("writes the audit log by a Java class", ("audit.enable",)),
+    "security.auth_to_local": Guard("decides which user a Kerberos principal is"),
+    "IPAuthenticationProvider.usexforwardedfor": Guard("decides which address an ACL is compared with"),
+    "metricsProvider.httpsPort": Guard("secures the port for metrics with TLS"),
+}
+
+
+def is_guarded(key: str) -> bool:
+    """Whether a known key is about security or data."""
+    other = OTHER_KEYS.get(key)
+    return _GUARDED.search(key) is not None and (other is None or other.support is Support.HANDLED or key in GUARDS)
+
+
+def refuse_unsupported(entry: Entry, given: Collection[str]) -> None:
+    """Raise ConfigError if a key that Corral does not follow matters. ``given`` has all keys that are set."""
+    guard = GUARDS.get(entry.key)
+    if guard is not None and (not guard.needs or any(key in given for key in guard.needs)):
+        raise ConfigError(
+            f"{entry.place}: {entry.key}={entry.text} {guard.purpose}; that is {Support.NOT_SUPPORTED_YET.value}",
+            entry.key,
+        )
+
+
+def refuse_misspelt(entry: Entry, effective: Iterable[str]) -> None:
+    """Raise ConfigError if an unknown key is clearly a misspelling of a guarded one."""
+    meant = closest_key(entry.key, [*effective, *OTHER_KEYS, "authProvider.1"], CLEARLY_MEANT)
+    if meant is not None and is_guarded(meant):
+        raise ConfigError(
+            f"{entry.place}: unknown key {entry.name} is refused, because it seems to be about security or data;"
+            f" did you mean {meant}?",
+            entry.key,
+        )

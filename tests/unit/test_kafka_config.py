@@ -9,9 +9,8 @@ import pytest
 
 from corral.kafka.controller.topic_configs import TopicConfigs
 from corral.kafka.server.config import ConfigError, Reading, read
-from corral.kafka.server.config.known_keys import NO_EFFECT, known_keys
+from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.model import GROUPS, BrokerConfig, NetworkSettings
-from corral.kafka.server.config.reading import PLACES
 from corral.system.settings.values import Switch, Whole
 
 SAMPLE = """\
@@ -57,23 +56,20 @@ def test_every_setting_has_kafkas_name_and_default() -> None:
     """Keys of Kafka 4 are newer than the list. Those of its authorizer and our own are not in it."""
     newer = {"admin.server.", "share.coordinator.", "group.share.", "group.consumer.", "super.users", "allow.everyone"}
     newer.add("zookeeper.acl.private")
-    newer |= {"group.streams.", "console.", "remote.log.storage.location", "remote.list.offsets."}
+    newer |= {"group.streams.", "console.", "remote.log.storage.location", "remote.list.offsets.", "cluster.id"}
     for name, group in {"": BrokerConfig, **GROUPS}.items():
         for field in fields(group):
             declaration = field.metadata.get("declaration")
             if declaration is None:
-                assert (name == "" and field.name in {*GROUPS, "texts"}) or field.name == "max_open_files", field.name
+                assert (
+                    name == "" and field.name in {*GROUPS, "texts", "environment"}
+                ) or field.name == "max_open_files", field.name
                 continue
             known = known_keys().get(declaration.key)
             if known is None:
                 assert declaration.key.startswith(tuple(newer)), declaration.key
             elif isinstance(declaration.value, (Whole, Switch)) and known.default and "share" not in known.name:
                 assert declaration.value.parse(known.default) == field.default, declaration.key
-
-
-def test_keys_without_effect_are_keys_of_kafka_that_do_nothing_here() -> None:
-    assert set(NO_EFFECT) <= known_keys().keys()
-    assert not set(NO_EFFECT) & PLACES.keys()
 
 
 @pytest.mark.parametrize(
@@ -100,7 +96,7 @@ def test_keys_without_effect_are_keys_of_kafka_that_do_nothing_here() -> None:
             "line 2, replica.lag.time.max.ms: replica.lag.time.max.ms=400 is less than replica.fetch.wait.max.ms=500",
         ),
         ("replica.selector.class=com.example.Nearest", "is written in Java and cannot be loaded; accepted are org."),
-        ("process.roles=broker", "line 2: process.roles is for brokers without ZooKeeper"),
+        ("process.roles=controller", "line 2, process.roles: process.roles=controller is refused"),
     ],
 )
 def test_a_wrong_value_is_an_error_with_its_place(tmp_path: Path, line: str, message: str) -> None:
@@ -122,7 +118,7 @@ def test_line_ends_and_mark_of_windows_are_no_part_of_a_setting(tmp_path: Path) 
     ("line", "message"),
     [
         ("num.partitons=3", "line 2: unknown key num.partitons is ignored; did you mean num.partitions?"),
-        ("ssl.engine.factory.class=a.B", "line 2: ssl.engine.factory.class is not supported yet by Corral"),
+        ("metric.reporters=a.B", "line 2: metric.reporters is not supported yet by Corral"),
         ("NUM.PARTITIONS=3", "line 2: unknown key NUM.PARTITIONS is ignored; did you mean num.partitions?"),
         ("inter.broker.protocol.version=2.8", "line 2: inter.broker.protocol.version=2.8 has no effect"),
         ("log.dirs=~/kafka", "line 2: log.dirs=~/kafka is used as it is written: ~ is not replaced"),

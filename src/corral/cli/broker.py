@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 import socket
 import sys
 from typing import TYPE_CHECKING, Final
@@ -13,14 +14,18 @@ from corral import client
 from corral.cli.broker_configuration import BrokerRequest, broker_options, is_port_taken
 from corral.cli.foreground import LEVELS, announce_console, log_to_stderr, own_command
 from corral.cli.server_status import place_of
+from corral.kafka.controller.internal_topics import OFFSETS
 from corral.kafka.controller.registration import MembershipError
+from corral.kafka.controller.znodes import ZnodeDataError
 from corral.services import Services
 from corral.system import otlp, program
+from corral.system.settings.errors import ConfigError
 from corral.version import __version__
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
 
+log = logging.getLogger(__name__)
 
 DEFAULT_ADDRESS: Final = "127.0.0.1:9092"
 """The address that `corral topic` uses without an option."""
@@ -66,8 +71,23 @@ def announce(services: Services) -> None:
 def started(services: Services) -> None:
     """Clients are served."""
     announce(services)
+    _warn_of_too_few_brokers(services)
     if otlp.is_wanted():
         otlp.MetricsPush("corral-broker", services.metrics).start()
+
+
+def _warn_of_too_few_brokers(services: Services) -> None:
+    """A lone broker with Kafka's defaults takes records, but its consumer groups wait for ever."""
+    broker = services.broker
+    assert broker is not None
+    replicas = broker.config.internal_topics.offsets_topic_replication_factor
+    if len(broker.metadata.brokers) == 1 and replicas > 1 and OFFSETS not in broker.metadata.topics:
+        log.warning(
+            "consumer groups work only when %d brokers run. If this one stays alone, set"
+            " offsets.topic.replication.factor=1, and for transactions transaction.state.log.replication.factor=1 and"
+            " transaction.state.log.min.isr=1",
+            replicas,
+        )
 
 
 def explain(error: OSError, config: BrokerConfig, request: BrokerRequest) -> str:
@@ -122,7 +142,12 @@ def broker(request: BrokerRequest, free_ports: bool, log_level: str) -> None:
             )
     except (client.ConnectionLoss, client.AuthFailedError) as error:
         raise click.ClickException(f"no connection to the coordination service: {error}") from error
-    except MembershipError as error:
+    except client.NoAuthError as error:
+        raise click.ClickException(
+            f"ZooKeeper refuses this broker: {error}. All brokers need the identity that owns their znodes;"
+            " see docs/securing.md"
+        ) from error
+    except (MembershipError, ZnodeDataError, ConfigError) as error:
         raise click.ClickException(str(error)) from error
     except OSError as error:
         if not isinstance(error, socket.gaierror) and error.errno not in _LISTENING_ERRORS:

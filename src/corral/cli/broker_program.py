@@ -63,8 +63,7 @@ def pid_file_in(data_directory: Path) -> PidFile:
 def first_log_directory(properties: Path) -> Path:
     """The first log directory in a ``server.properties``, whose other settings may be wrong. Raises ConfigError."""
     found = {entry.name: entry.text for entry in entries_of_file(properties)}
-    known = {field: found[key] for field, key in (("log_dirs", "log.dirs"), ("log_dir", "log.dir")) if key in found}
-    return StorageSettings(**known).directories[0]
+    return StorageSettings(log_dirs=found.get("log.dirs") or found.get("log.dir")).directories[0]
 
 
 def broker_id_of(config: BrokerConfig) -> int | None:

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 
 from corral.client import (
     Client,
+    ClientClosedError,
     ConnectionLoss,
     NodeExistsError,
     NoNodeError,
@@ -31,6 +32,7 @@ from corral.kafka.controller.topic_configs import TopicConfigs
 from corral.kafka.controller.znodes import (
     CONTROLLER,
     CONTROLLER_EPOCH,
+    Endpoint,
     Registration,
     ZnodeDataError,
     broker_path,
@@ -109,6 +111,9 @@ class Controller:
         """The session that owns the registration."""
         self._term: Term | None = None
         self._task: asyncio.Task[None] | None = None
+        self._registered: Registration | None = None
+        """What the znode has."""
+        self._updating: asyncio.Task[None] | None = None
         self._reachability = Reachability(settings.inter_broker_listener_name)
 
     @property
@@ -135,11 +140,11 @@ class Controller:
 
     async def stop(self) -> None:
         """Stop controlling. The registration, and the place as the controller, go when the client is closed."""
-        if self._task is not None:
-            self._task.cancel()
+        for task in filter(None, (self._task, self._updating)):
+            task.cancel()
             with suppress(asyncio.CancelledError):
-                await self._task
-            self._task = None
+                await task
+        self._task = self._updating = None
         self._reachability.close()
 
     async def withdraw(self) -> None:
@@ -179,11 +184,36 @@ class Controller:
         """Call a function after the first registration."""
         self._when_registered.append(call)
 
+    def advertise(self, endpoints: tuple[Endpoint, ...]) -> None:
+        """Change the addresses in the registration. The controller then tells all brokers."""
+        if endpoints != self.registration.endpoints:
+            self.registration = self.registration._replace(endpoints=endpoints)
+            self._update_registration()
+
+    def _update_registration(self) -> None:
+        if self._task is not None and (self._updating is None or self._updating.done()):
+            self._updating = asyncio.get_running_loop().create_task(self._write_registration())
+
+    async def _write_registration(self) -> None:
+        """Rewrite the znode. It keeps its czxid, and so the broker keeps its epoch."""
+        path = broker_path(self.registration.broker_id)
+        # After a lost session, the broker registers again with the new addresses.
+        with suppress(SessionExpired, NoNodeError, ClientClosedError):
+            while (wanted := self.registration) != self._registered:
+                stat = await self.zookeeper.persist(lambda: self.zookeeper.exists(path))
+                if stat is None or stat.czxid != self.broker_epoch:
+                    return
+                await self.zookeeper.persist(partial(self.zookeeper.set, path, wanted.encode(self._clock.wall_ms())))
+                self._registered = wanted
+
     async def _register(self) -> None:
         await self.zookeeper.connected()
         session = self.zookeeper.session
-        self.broker_epoch = await register(self.zookeeper, self.registration, self._clock.wall_ms())
-        self._session = session
+        registration = self.registration
+        self.broker_epoch = await register(self.zookeeper, registration, self._clock.wall_ms())
+        self._session, self._registered = session, registration
+        if self.registration != registration:
+            self._update_registration()
         log.info("broker %d is registered, epoch %d", self.registration.broker_id, self.broker_epoch)
         waiting, self._when_registered = self._when_registered, []
         for call in waiting:

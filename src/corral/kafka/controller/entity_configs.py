@@ -8,7 +8,16 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
-from corral.client import Client, ClientClosedError, ConnectionLoss, NoNodeError, Session, SessionExpired
+from corral.client import (
+    Client,
+    ClientClosedError,
+    ConnectionLoss,
+    KeeperError,
+    NoAuthError,
+    NoNodeError,
+    Session,
+    SessionExpired,
+)
 from corral.kafka.controller.znodes import (
     CONFIG,
     CONFIG_CHANGES,
@@ -27,6 +36,8 @@ log: Final = logging.getLogger(__name__)
 CHANGE_LIFETIME_MS: Final = 15 * 60 * 1000
 """How long a notification is kept for other brokers."""
 
+_RETRY_S: Final = 1.0
+
 ENTITY_KINDS: Final = ("brokers", "topics", "clients", "users", "ips", "groups")
 
 Listener = Callable[[str, Mapping[str, str]], object]
@@ -42,6 +53,8 @@ class EntityConfigs:
         self.unreadable: set[str] = set()
         """Entities whose znode cannot be decoded. They keep the settings that were read last."""
         self._listeners: list[Listener] = []
+        self.resolve: Callable[[str, Mapping[str, str]], Mapping[str, str]] = lambda _, config: config
+        """Gives the settings of an entity as listeners get them, with references to config providers resolved."""
         self.changing = asyncio.Lock()
         """Held while settings of an entity are read, changed and written."""
         self._newest_change = ""
@@ -61,7 +74,7 @@ class EntityConfigs:
         """Call ``listener`` with an entity and its settings: now for all that exist, and after every change."""
         self._listeners.append(listener)
         for entity, config in self._configs.items():
-            listener(entity, config)
+            listener(entity, self.resolve(entity, config))
 
     async def start(self) -> None:
         """Read everything, and follow changes from then on. Raises ConnectionLoss, SessionExpired."""
@@ -119,6 +132,11 @@ class EntityConfigs:
             log.warning("cannot follow the configuration now: %s", error)
             await self._zookeeper.connected()
             changed.set()
+        except KeeperError as error:
+            log.warning("cannot follow the configuration, and reads all of it again: %s", error)
+            await asyncio.sleep(_RETRY_S)
+            self._session = None
+            changed.set()
         return changed
 
     async def _read_all(self) -> asyncio.Event:
@@ -170,6 +188,8 @@ class EntityConfigs:
                 self._replace(entity, await self._read(entity))
             except (ZnodeDataError, NoNodeError) as error:
                 log.debug("notification %s is ignored: %s", name, error)
+            except NoAuthError as error:
+                log.error("a change of the configuration is not in force: %s", error)  # noqa: TRY400 - no bug
             self._newest_change = name
         await self._delete_expired(old)
 
@@ -177,7 +197,7 @@ class EntityConfigs:
         """Of notifications in their order. There may be thousands, so this stops at the first one that is kept."""
         for name in names:
             path = f"{CONFIG_CHANGES}/{name}"
-            with suppress(NoNodeError):
+            with suppress(NoNodeError, NoAuthError):
                 if (await self._zookeeper.get(path)).stat.ctime >= self._clock.wall_ms() - CHANGE_LIFETIME_MS:
                     return
                 await self._zookeeper.delete(path)
@@ -189,8 +209,13 @@ class EntityConfigs:
             self._configs[entity] = config
         else:
             del self._configs[entity]
+        resolved = self.resolve(entity, config)
         for listener in self._listeners:
-            listener(entity, config)
+            try:
+                listener(entity, resolved)
+            except Exception:
+                # One odd znode must not keep the broker from following all later changes.
+                log.exception("cannot apply the configuration of %s", entity)
 
 
 def _setter(event: asyncio.Event) -> Callable[[object], None]:

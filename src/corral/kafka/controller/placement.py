@@ -5,6 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import count
 from random import Random
+from typing import Final
+
+ALL_CORDONED: Final = "corral.all.log.dirs.cordoned"
+"""A broker has this key among its dynamic settings while it takes no new replicas (KIP-1066)."""
 
 
 class PlacementError(ValueError):

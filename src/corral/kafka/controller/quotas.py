@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import math
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -13,6 +14,8 @@ USER: Final = "user"
 CLIENT: Final = "client-id"
 ADDRESS: Final = "ip"
 
+CONNECTION_RATE: Final = "connection_creation_rate"
+
 # Tests of clients compare whole answers, so quotas and the parts of an entity come in the order of Kafka's.
 _OF_CLIENTS: Final = {
     "consumer_byte_rate": int,
@@ -20,7 +23,7 @@ _OF_CLIENTS: Final = {
     "producer_byte_rate": int,
     "controller_mutation_rate": float,
 }
-_OF_ADDRESSES: Final = {"connection_creation_rate": int}
+_OF_ADDRESSES: Final = {CONNECTION_RATE: int}
 
 Entity = Mapping[str, str | None]
 """The name of a user, a client or an address by its type; None stands for the default of all."""
@@ -82,9 +85,11 @@ def apply_changes(entity: str, config: Mapping[str, str], changes: Sequence[Quot
         if value is None:
             changed.pop(key, None)
         elif allowed[key] is int:
-            if value != int(value) or value < 1:
+            if not 1 <= value < math.inf or value != int(value):
                 raise _refused(f"Configuration {key} must be a LONG value")
             changed[key] = str(int(value))
+        elif not 0 < value < math.inf:
+            raise _refused(f"Quota {key} must be greater than 0")
         else:
             changed[key] = str(value)
     return changed

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from random import Random
 from typing import Final
 
@@ -57,6 +58,14 @@ async def find_cluster_id(zookeeper: Client, random: Random) -> str:
             await zookeeper.create(CLUSTER_ID, encode_cluster_id(uuid_text(random_id(random))))
         except (NodeExistsError, ConnectionLoss):
             log.debug("another broker has created the cluster id, or the answer was lost: it is read again")
+
+
+async def propose_cluster_id(zookeeper: Client, cluster_id: str) -> None:
+    """Give a cluster this id, unless it has one."""
+    await zookeeper.ensure("/")
+    await zookeeper.ensure("/cluster")
+    with suppress(NodeExistsError):
+        await zookeeper.persist(lambda: zookeeper.create(CLUSTER_ID, encode_cluster_id(cluster_id)))
 
 
 async def generate_broker_id(zookeeper: Client, reserved_max_id: int = 1000) -> int:

@@ -6,7 +6,7 @@ import asyncio
 import functools
 import logging
 import socket
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -21,6 +21,7 @@ from corral.kafka.controller.lost_disks import wait_for_other_leaders
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.controller.metadata_cache import COMPLETE, deleted_topics
 from corral.kafka.controller.producer_ids import ProducerIds
+from corral.kafka.controller.registration import propose_cluster_id
 from corral.kafka.controller.znodes import Endpoint
 from corral.kafka.groups.coordinator import GroupCoordinator
 from corral.kafka.log.checkpoints import read_identities
@@ -48,10 +49,12 @@ from corral.kafka.server.batch_work import BatchWork
 from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.model import BrokerConfig
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
-from corral.kafka.server.config.reading import overridden
+from corral.kafka.server.config.tls import principal_rules_of
 from corral.kafka.server.connection import Answer, Connection, ProduceAgain, ProduceRun
+from corral.kafka.server.connection_rates import ConnectionRates
 from corral.kafka.server.connections import Connections
 from corral.kafka.server.dispatch import Dispatcher, load_handlers
+from corral.kafka.server.dynamic_configs import DynamicConfigs, Reconfiguration
 from corral.kafka.server.fetch_sessions import FetchSessions
 from corral.kafka.server.group_configs import group_entity
 from corral.kafka.server.isolation import Isolation
@@ -74,7 +77,6 @@ from corral.system.errors import StorageError
 from corral.system.host import Machine
 from corral.system.listeners import Listener, close_listeners, listen
 from corral.system.repeated_warnings import Complaints
-from corral.system.settings.errors import ConfigError
 from corral.system.tls import subject_name
 
 if TYPE_CHECKING:
@@ -169,16 +171,23 @@ class Broker:
         self.buffers = ReceiveBuffers()
         self.request_bytes_max = config.network.socket_request_max_bytes
         self._machine = machine
-        self.endpoints: Sequence[Endpoint] = ()
+        self._advertised = config.network.advertised_addresses
+        self._tier_settings = config.tiers
+        self.endpoints: tuple[Endpoint, ...] = ()
         """The addresses that Metadata responses contain, once the broker has started."""
         self._listeners: dict[str, Listener] = {}
         self._early: list[tuple[Answer, bytes]] | None = []
         """Requests that arrived before the controller had announced this broker; None afterwards."""
         self.complaints = Complaints(self.clock)
-        self.connections = Connections(config.network, self.complaints)
+        self._connection_rates = ConnectionRates(config.quotas, self.clock)
+        self.connections = Connections(config.network, self.complaints, self._connection_rates)
         self._refused_handshakes = RefusedHandshakes(self.clock)
         self.security = ListenerSecurity(config)
-        self._principal_rules = parse_rules(config.tls.ssl_principal_mapping_rules)
+        self.dynamic_configs = DynamicConfigs(config, self.member.entity_configs, self.security, self._reconfigure)
+        self._principal_rules = {
+            address.listener: parse_rules(principal_rules_of(address.listener, config.tls, config.texts))
+            for address in config.network.addresses
+        }
         self._logins = {
             address.listener: Logins(
                 mechanisms,
@@ -218,7 +227,7 @@ class Broker:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER if is_elsewhere else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     async def start(self) -> None:
-        """Return once clients can connect. Raises StorageError, OSError."""
+        """Return once clients can connect. Raises StorageError, OSError, ConfigError."""
         self.loop = asyncio.get_running_loop()
         self._connect_to_others()
         JournalLoader(OFFSETS, self.replicas, self.groups, self.loop.call_soon, self.clock)
@@ -321,6 +330,8 @@ class Broker:
         await self.member.peers.settled()
         self.producer_ids.stock_up()
         early, self._early = self._early or [], None
+        # advertised.listeners may have changed since the registration began.
+        self.member.controller.advertise(self.endpoints)
         for answer, data in early:
             if not answer.connection.is_closed:
                 self.dispatcher.handle(answer, memoryview(data), 0, len(data))
@@ -348,6 +359,8 @@ class Broker:
         config = self.config
         identities = read_identities(config.storage.directories)
         stored = next(filter(None, identities), None)
+        if config.cluster_id is not None and stored is None:
+            await propose_cluster_id(self.member.zookeeper, config.cluster_id)
         await self.member.prepare(
             config.broker_id,
             stored.broker_id if stored else None,
@@ -355,6 +368,9 @@ class Broker:
             config.reserved_broker_max_id,
             is_kraft=stored is not None and stored.is_kraft,
         )
+        if config.cluster_id not in (None, self.member.cluster_id):
+            log.warning("the cluster keeps its id %s: cluster.id is for a new cluster", self.member.cluster_id)
+        await self.dynamic_configs.start(self.node_id)
         if self.acls is not None:
             await self.acls.start()
         if self.tokens is not None:
@@ -377,7 +393,7 @@ class Broker:
 
             directory = next(each.path for each in self.logs.directories if each.failure is None)
             self.tiers = Tiers(
-                config.tiers,
+                self._tier_settings,
                 self.replicas,
                 directory,
                 self._machine,
@@ -398,7 +414,7 @@ class Broker:
         self.logs.start(self.loop)
         self.member.topic_configs.on_change(self._configure_logs)
         self.member.entity_configs.on_change(self.throttling.configure)
-        self.member.entity_configs.on_change(self._configure)
+        self.member.entity_configs.on_change(self._connection_rates.configure)
 
     def _describe_topic(self, topic: str) -> StoredTopic:
         """What is needed to create a topic again."""
@@ -410,22 +426,21 @@ class Broker:
             self.metadata.partition_count(topic), replicas, self.member.topic_configs.of_topics.get(topic, {})
         )
 
-    def _configure(self, entity: str, _: Mapping[str, str]) -> None:
-        """Act on settings of brokers that have changed. Those for topics go another way."""
-        if not entity.startswith("brokers/"):
-            return
-        configs = self.member.topic_configs
-        changed = {**configs.of_all_brokers, **configs.of_broker}
-        try:
-            self.connections.configure(overridden(self.config.network, changed))
-            self.logs.settings = overridden(self.config.logs, changed)
-            self.fetchers.configure(overridden(self.config.replication, changed))
-            self.replication_quotas.configure(overridden(self.config.replication_quotas, changed))
-            self.security.configure(configs.of_broker)
-            if self.tiers is not None:
-                self.tiers.configure(overridden(self.config.tiers, changed))
-        except ConfigError as error:
-            log.warning("dynamic settings of the broker are ignored: %s", error)
+    def _reconfigure(self, settings: Reconfiguration) -> None:
+        """Follow the dynamic settings of the broker. Those for topics and for TLS go other ways."""
+        self.connections.configure(settings.network, settings.listener_limits)
+        self.logs.settings = settings.logs
+        self.logs.cordoned = settings.storage.cordoned
+        self.fetchers.configure(settings.replication)
+        self.replication_quotas.configure(settings.replication_quotas)
+        self._tier_settings = settings.tiers
+        if self.tiers is not None:
+            self.tiers.configure(settings.tiers)
+        if settings.network.advertised_addresses != self._advertised:
+            self._advertised = settings.network.advertised_addresses
+            self.endpoints = self._find_endpoints()
+            if self._early is None:
+                self.member.controller.advertise(self.endpoints)
 
     def _configure_logs(self, changed: str | None) -> None:
         """Give the logs of a topic its new settings; None: the defaults of all topics have changed."""
@@ -449,14 +464,14 @@ class Broker:
         """Let the controller send the roles of all replicas again. It learns from the responses which are offline."""
         self._report = self.loop.create_task(self.member.report_failed_directory())
 
-    def _find_endpoints(self) -> list[Endpoint]:
+    def _find_endpoints(self) -> tuple[Endpoint, ...]:
         network = self.config.network
         endpoints = []
-        for address in network.advertised_addresses:
+        for address in self._advertised:
             host = socket.getfqdn() if address.host in ANY_HOSTS else address.host
             port = address.port or self._listeners[address.listener].port
             endpoints.append(Endpoint(address.listener, network.protocol(address.listener), host, port))
-        return endpoints
+        return tuple(endpoints)
 
     def send_to_broker(self, broker_id: int, request: Message, done: Callable[[Message | None], None]) -> None:
         """Deliver a message of the controller."""
@@ -540,7 +555,7 @@ class Broker:
             logins.begin(connection)
         elif certificate is not None:
             owner = subject_name(certificate)
-            name = map_name(self._principal_rules, owner)
+            name = map_name(self._principal_rules[connection.listener], owner)
             if name is None:
                 host = connection.client_host
                 self.complaints.warn("principal", "%s is disconnected: no rule of %s matches %s", host, KEY, owner)

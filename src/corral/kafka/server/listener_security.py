@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.kafka.server.config.tls import is_key_of_listener, tls_of
+from corral.kafka.server.config.listener_keys import LISTENER_PREFIX, prefix_of
+from corral.kafka.server.config.tls import tls_of
 from corral.system.key_stores import read_key
 from corral.system.settings.errors import ConfigError
 from corral.system.tls import Contexts, make_context
@@ -40,28 +41,25 @@ class ListenerSecurity:
         """For the connections of a listener; None without TLS."""
         return self._accepting.get(listener)
 
-    def check(self, stored: Mapping[str, str]) -> None:
-        """Try the settings that are to be stored. Raises ConfigError."""
-        changed = self._read(stored)
+    def check(self, dynamic: Mapping[str, str]) -> None:
+        """Try dynamic settings before they are stored. Passwords are decrypted. Raises ConfigError."""
+        changed = _of_listeners(dynamic)
         for listener in self._accepting:
-            if any(key.startswith(f"listener.name.{listener.lower()}.") for key in changed):
+            if any(key.startswith(prefix_of(listener)) for key in (*changed, *self._changed)):
                 new = self._settings(listener, changed)
                 make_context(new, is_server=True)
                 self._check_owner(self._settings(listener, self._changed), new)
 
-    def configure(self, stored: Mapping[str, str]) -> None:
-        """Use what is stored now. Raises ConfigError, and what was in force before stays so."""
-        changed = self._read(stored)
+    def configure(self, dynamic: Mapping[str, str]) -> None:
+        """Use the dynamic settings. Raises ConfigError, and what was in force before stays so."""
+        changed = _of_listeners(dynamic)
         if changed == self._changed:
             return
-        self._changed = changed
         for listener, contexts in self._accepting.items():
             contexts.configure(self._settings(listener, changed))
         if self.to_brokers is not None:
             self.to_brokers.configure(self._settings(self._config.network.inter_broker_listener, changed))
-
-    def _read(self, stored: Mapping[str, str]) -> dict[str, str]:
-        return self._config.encoder.read({key: text for key, text in stored.items() if is_key_of_listener(key)})
+        self._changed = changed
 
     def _check_owner(self, old: TlsSettings, new: TlsSettings) -> None:
         """Raise ConfigError if clients would no longer recognise the broker by its certificate."""
@@ -88,6 +86,10 @@ class ListenerSecurity:
 
     def _settings(self, listener: str, changed: Mapping[str, str]) -> TlsSettings:
         return tls_of(listener, self._config.tls, {**self._config.texts, **changed})
+
+
+def _of_listeners(dynamic: Mapping[str, str]) -> dict[str, str]:
+    return {key: text for key, text in dynamic.items() if key.startswith(LISTENER_PREFIX) and ".ssl." in key}
 
 
 def _certificate(store: StoreFile) -> x509.Certificate:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from typing import Final, NamedTuple
 
@@ -30,7 +31,8 @@ class Address(NamedTuple):
 def parse_addresses(key: str, text: str) -> tuple[Address, ...]:
     """Read a list of listeners. Raises ConfigError."""
     addresses: list[Address] = []
-    for item in text.split(","):
+    # Kafka ignores empty items, such as the one after a last comma.
+    for item in [item for item in text.split(",") if item.strip()] or [""]:
         matched = _LISTENER.fullmatch(item.strip())
         if matched is None or not 0 <= int(matched[4]) <= 65535:
             raise ConfigError(f"{key}={text} is refused; accepted is NAME://HOST:PORT, several with commas", key)
@@ -39,6 +41,23 @@ def parse_addresses(key: str, text: str) -> tuple[Address, ...]:
     if len(set(names)) < len(names):
         raise ConfigError(f"{key}={text} is refused: each listener needs a name of its own", key)
     return tuple(addresses)
+
+
+def is_address(host: str) -> bool:
+    """Whether a host is an IP address, and not a name."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def canonical_address(host: str) -> str:
+    """An IP address in the form that a connection has as its client's address. A name stays as it is."""
+    if not is_address(host):
+        return host
+    address = ipaddress.ip_address(host)
+    return str(getattr(address, "ipv4_mapped", None) or address)
 
 
 def parse_protocols(text: str) -> dict[str, str]:

@@ -7,12 +7,11 @@ have the users.
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.server.config.bearer_tokens import BEARER_KEYS, BearerSettings, UnsecuredRules
+from corral.kafka.server.config.bearer_tokens import BEARER_KEYS, HANDLER, BearerSettings, UnsecuredRules
 from corral.kafka.server.config.kerberos import KERBEROS_KEYS, KerberosSettings
 from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
 from corral.sasl.jaas import JaasError, LoginModule, parse_jaas_file, parse_jaas_setting
@@ -20,10 +19,11 @@ from corral.sasl.kerberos import MODULE as KERBEROS_MODULE
 from corral.sasl.scram import HASHES
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.sources import system_properties
 from corral.system.settings.values import INT_MAX, LONG_MAX, Text, Whole
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
 MECHANISMS: Final = ("PLAIN", *HASHES, "OAUTHBEARER", "GSSAPI")
 """Those that Corral's broker knows."""
@@ -39,11 +39,20 @@ _JAAS: Final = "sasl.jaas.config"
 _ENABLED: Final = "sasl.enabled.mechanisms"
 _REAUTHENTICATION: Final = "connections.max.reauth.ms"
 _BETWEEN_BROKERS: Final = "sasl.mechanism.inter.broker.protocol"
-_OF_LISTENER: Final = re.compile(
-    rf"listener\.name\..+\.({re.escape(_JAAS)}|{re.escape(_ENABLED)}|{re.escape(_REAUTHENTICATION)})"
-)
 _OWN_NAME: Final = "unsecuredLoginStringClaim_sub"
-_OF_MECHANISM: Final = BEARER_KEYS | KERBEROS_KEYS
+_HANDLERS: Final = {
+    "PLAIN": "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
+    **dict.fromkeys(HASHES, "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler"),
+    "GSSAPI": "org.apache.kafka.common.security.authenticator.SaslServerCallbackHandler",
+}
+"""Kafka's own classes that check a login, whose work Corral does. OAUTHBEARER has several."""
+
+SHARED_KEYS: Final = BEARER_KEYS | KERBEROS_KEYS
+"""The keys for all listeners that :func:`read_mechanisms` reads, besides :class:`AuthenticationSettings`."""
+LISTENER_KEYS: Final = SHARED_KEYS | {_ENABLED, _REAUTHENTICATION}
+"""The keys that may have another value for one listener."""
+MECHANISM_KEYS: Final = SHARED_KEYS | {_JAAS, _REAUTHENTICATION}
+"""The keys that may have another value for one mechanism of a listener."""
 _TIME: Final = Whole(0, LONG_MAX, decimal_only=True)
 
 
@@ -80,13 +89,6 @@ class Mechanism(NamedTuple):
     """For GSSAPI."""
 
 
-def is_login_key(key: str) -> bool:
-    """Whether :func:`read_mechanisms` reads a key, which is not a declared setting."""
-    if key == JAAS_FILE or key in _OF_MECHANISM or _OF_LISTENER.fullmatch(key) is not None:
-        return True
-    return key.startswith("listener.name.") and any(key.endswith(f".{each}") for each in _OF_MECHANISM)
-
-
 def read_mechanisms(settings: AuthenticationSettings, listener: str, texts: Mapping[str, str]) -> dict[str, Mechanism]:
     """The mechanisms of a listener with SASL, by name. ``texts`` are all settings as written. Raises ConfigError."""
     prefix = prefix_of(listener)
@@ -99,6 +101,8 @@ def read_mechanisms(settings: AuthenticationSettings, listener: str, texts: Mapp
     mechanisms = {}
     for name in names:
         own = prefix_of(listener, name)
+        if name != "OAUTHBEARER":
+            _check_handler(name, (own, prefix, ""), texts)
         module = _read_module(own + _JAAS, texts) or _read_file(name, listener, texts)
         if name == "PLAIN" and module is None:
             raise ConfigError(f"the users of PLAIN at the listener {listener} are missing; set {own}{_JAAS}", key)
@@ -161,13 +165,33 @@ def read_own_mechanism(
     return OwnMechanism(name, module or LoginModule("", "required", {}), bearer, kerberos)
 
 
+def _check_handler(mechanism: str, prefixes: Sequence[str], texts: Mapping[str, str]) -> None:
+    """Raise ConfigError if a Java class is to decide who may log in. The first prefix is the strongest."""
+    key = next((prefix + HANDLER for prefix in prefixes if texts.get(prefix + HANDLER)), None)
+    if key is None or texts[key] == _HANDLERS[mechanism]:
+        return
+    # Without the mechanism in its key, a handler of tokens is meant for OAUTHBEARER only.
+    if key.startswith(prefixes[0]) or not texts[key].startswith("org.apache.kafka.common.security.oauthbearer."):
+        raise ConfigError(f"{key}={texts[key]} is refused, because Corral cannot run Java classes", key)
+
+
+def _check_modules(modules: Iterable[LoginModule], where: str, key: str) -> None:
+    for module in modules:
+        if module.name not in _MODULES.values():
+            raise ConfigError(
+                f"the login module {module.name} in {where} is refused, because Corral cannot run Java classes", key
+            )
+
+
 def _read_module(key: str, texts: Mapping[str, str]) -> LoginModule | None:
     if key not in texts:
         return None
     try:
-        return parse_jaas_setting(texts[key])
+        module = parse_jaas_setting(texts[key])
     except JaasError as error:
         raise ConfigError(f"{key} cannot be read: {error}", key) from None
+    _check_modules([module], key, key)
+    return module
 
 
 def _read_file(mechanism: str, listener: str, texts: Mapping[str, str]) -> LoginModule | None:
@@ -175,7 +199,7 @@ def _read_file(mechanism: str, listener: str, texts: Mapping[str, str]) -> Login
         return None
     path = Path(texts[JAAS_FILE])
     try:
-        sections = parse_jaas_file(path.read_text("utf-8"))
+        sections = parse_jaas_file(path.read_text("utf-8"), system_properties(texts))
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}", JAAS_FILE) from None
     except UnicodeDecodeError:
@@ -183,6 +207,7 @@ def _read_file(mechanism: str, listener: str, texts: Mapping[str, str]) -> Login
     except JaasError as error:
         raise ConfigError(f"{path}, {error}", JAAS_FILE) from None
     modules = sections.get(f"{listener.lower()}.KafkaServer", sections.get("KafkaServer", ()))
+    _check_modules(modules, str(path), JAAS_FILE)
     return next((each for each in modules if each.name == _MODULES[mechanism]), None)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, urlsplit
 
+from corral.system.redaction import redact_url
 from corral.system.settings.declarations import admit, declarations, setting
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import INT_MAX, LONG_MAX, Items, Text, Whole
@@ -14,7 +15,7 @@ from corral.system.settings.values import INT_MAX, LONG_MAX, Items, Text, Whole
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-_HANDLER: Final = "sasl.server.callback.handler.class"
+HANDLER: Final = "sasl.server.callback.handler.class"
 _PACKAGE: Final = "org.apache.kafka.common.security.oauthbearer"
 _CHECKS_SIGNATURES: Final = (
     f"{_PACKAGE}.OAuthBearerValidatorCallbackHandler",
@@ -30,7 +31,7 @@ _TIME: Final = Whole(0, LONG_MAX, decimal_only=True)
 class BearerSettings:
     """Which tokens are valid."""
 
-    sasl_server_callback_handler_class: str | None = setting(_HANDLER, Text("a class of Apache Kafka"), None)
+    sasl_server_callback_handler_class: str | None = setting(HANDLER, Text("a class of Apache Kafka"), None)
     """Not set: signatures are checked if there is an address with keys."""
     sasl_oauthbearer_jwks_endpoint_url: str | None = setting(
         _KEYS_URL, Text("an address with https, http or file"), None
@@ -67,15 +68,17 @@ class BearerSettings:
         ):
             parts = urlsplit(url or "")
             if url is not None and (parts.scheme not in ("http", "https", "file") or not (parts.netloc or parts.path)):
-                raise ConfigError(f"{key}={url} is refused; accepted is an address with https, http or file", key)
+                raise ConfigError(
+                    f"{key}={redact_url(url)} is refused; accepted is an address with https, http or file", key
+                )
 
     def check(self) -> None:
         """Whether the settings of a listener fit together. Raises ConfigError."""
         handler = self.sasl_server_callback_handler_class
         if handler not in (None, *_CHECKS_SIGNATURES, _CHECKS_NO_SIGNATURES):
-            raise ConfigError(f"{_HANDLER}={handler} is refused, because Corral cannot run Java classes", _HANDLER)
+            raise ConfigError(f"{HANDLER}={handler} is refused, because Corral cannot run Java classes", HANDLER)
         if handler in _CHECKS_SIGNATURES and self.sasl_oauthbearer_jwks_endpoint_url is None:
-            raise ConfigError(f"{_KEYS_URL} is missing, and {_HANDLER} needs it", _HANDLER)
+            raise ConfigError(f"{_KEYS_URL} is missing, and {HANDLER} needs it", HANDLER)
         if self.keys_file is not None and not self.keys_file.is_file():
             raise ConfigError(f"{_KEYS_URL} names {self.keys_file}, which is not a file", _KEYS_URL)
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
+from corral.system.redaction import redact_value
 from corral.system.settings.declarations import declarations
 from corral.system.settings.errors import ConfigError
 
@@ -13,10 +14,12 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+LISTENER_PREFIX: Final = "listener.name."
+
 
 def prefix_of(listener: str, mechanism: str = "") -> str:
     """What the keys begin with that count for one listener only, or for one mechanism of it."""
-    prefix = f"listener.name.{listener.lower()}."
+    prefix = f"{LISTENER_PREFIX}{listener.lower()}."
     return f"{prefix}{mechanism.lower()}." if mechanism else prefix
 
 
@@ -34,5 +37,6 @@ def with_own_values(common: T, prefixes: Sequence[str], texts: Mapping[str, str]
                 try:
                     own[each.name] = kind.admit(kind.parse(texts[key]))
                 except ValueError:
-                    raise ConfigError(f"{key}={texts[key]} is refused; accepted is {kind.accepts}", key) from None
+                    shown = redact_value(key, texts[key])
+                    raise ConfigError(f"{key}={shown} is refused; accepted is {kind.accepts}", key) from None
     return replace(common, **own) if own else common  # type: ignore[type-var]

@@ -7,10 +7,12 @@ default, which is Kafka 3.9's. Settings of other rooms are declared there. Those
 
 from __future__ import annotations
 
+import functools
+import socket
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import Field, dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from corral.kafka.controller.controller import ControllerSettings
 from corral.kafka.controller.delegation_tokens import TokenSettings
@@ -20,7 +22,14 @@ from corral.kafka.log.manager import ManagerSettings
 from corral.kafka.replication.quotas import ReplicationQuotaSettings
 from corral.kafka.replication.settings import ReplicationSettings
 from corral.kafka.server.authorizer import AuthorizerSettings
-from corral.kafka.server.config.addresses import ANY_HOSTS, Address, parse_addresses, parse_protocols
+from corral.kafka.server.config.addresses import (
+    ANY_HOSTS,
+    Address,
+    canonical_address,
+    is_address,
+    parse_addresses,
+    parse_protocols,
+)
 from corral.kafka.server.config.authentication import (
     AuthenticationSettings,
     Mechanism,
@@ -28,6 +37,7 @@ from corral.kafka.server.config.authentication import (
     read_mechanisms,
     read_own_mechanism,
 )
+from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
 from corral.kafka.server.config.password_encoder import EncoderSettings
 from corral.kafka.server.config.tls import TlsKeys, tls_of
 from corral.kafka.server.config.zookeeper_client import ZooKeeperClientSettings
@@ -35,14 +45,28 @@ from corral.kafka.server.metrics.settings import AdminSettings
 from corral.kafka.tiers.settings import TierSettings
 from corral.kafka.transactions.coordinator import TransactionSettings
 from corral.system.settings.console import ConsoleSettings
-from corral.system.settings.declarations import admit, setting
+from corral.system.settings.declarations import Declaration, admit, declarations, setting
 from corral.system.settings.errors import ConfigError
-from corral.system.settings.values import INT_MAX, LONG_MAX, Switch, Text, Whole
+from corral.system.settings.values import INT_MAX, LONG_MAX, Items, Switch, Text, Whole
 from corral.system.tls import TlsSettings
 
 _COUNT: Final = Whole(1, decimal_only=True)
 _SIZE: Final = Whole(0, decimal_only=True)
 _TIME: Final = Whole(0, LONG_MAX, decimal_only=True)
+_HOST_LIMITS: Final = "max.connections.per.ip.overrides"
+
+CORDONED: Final = "cordoned.log.dirs"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListenerLimits:
+    """The limits of one listener, as in ``listener.name.NAME.max.connections``."""
+
+    max_connections: int = setting("max.connections", _SIZE, INT_MAX)
+    max_connection_creation_rate: int = setting("max.connection.creation.rate", _COUNT, INT_MAX)
+
+
+LISTENER_LIMITS: Final = frozenset(declared.key for _, declared in declarations(ListenerLimits))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,10 +91,10 @@ class NetworkSettings:
     socket_request_max_bytes: int = setting("socket.request.max.bytes", _COUNT, 104_857_600)
     socket_listen_backlog_size: int = setting("socket.listen.backlog.size", _COUNT, 50)
     max_connections: int = setting("max.connections", _SIZE, INT_MAX)
+    max_connection_creation_rate: int = setting("max.connection.creation.rate", _COUNT, INT_MAX)
+    """New connections per second (KIP-612)."""
     max_connections_per_ip: int = setting("max.connections.per.ip", _SIZE, INT_MAX)
-    max_connections_per_ip_overrides: str = setting(
-        "max.connections.per.ip.overrides", Text("HOST:NUMBER, several with commas"), "-"
-    )
+    max_connections_per_ip_overrides: str = setting(_HOST_LIMITS, Text("HOST:NUMBER, several with commas"), "-")
     connections_max_idle_ms: int = setting("connections.max.idle.ms", Whole(-1, LONG_MAX, decimal_only=True), 600_000)
     """-1 keeps idle connections open."""
 
@@ -80,6 +104,7 @@ class NetworkSettings:
         for name in names:
             self.protocol(name)
         self._check_advertised(names)
+        _ = self.connections_of_hosts
 
     def _check_advertised(self, names: list[str]) -> None:
         for address in self.advertised_addresses:
@@ -124,14 +149,39 @@ class NetworkSettings:
     @property
     def connections_of_hosts(self) -> Mapping[str, int]:
         """The limits of hosts that have one of their own."""
-        key, text = "max.connections.per.ip.overrides", self.max_connections_per_ip_overrides
-        limits = {}
-        for item in filter(None, text.removeprefix("-").split(",")):
-            host, _, number = item.rpartition(":")
-            if not host or not number.strip().isdecimal():
-                raise ConfigError(f"{key}={text} is refused; accepted is HOST:NUMBER, several with commas", key)
-            limits[host.strip()] = int(number)
-        return limits
+        limits = parse_host_limits(self.max_connections_per_ip_overrides)
+        return {address: limit for host, limit in limits.items() for address in _addresses_of(host)}
+
+    def limits_of_listeners(self, texts: Mapping[str, str]) -> dict[str, ListenerLimits]:
+        """The limits that listeners have besides those of the broker. Raises ConfigError."""
+        return {
+            address.listener: with_own_values(ListenerLimits(), (prefix_of(address.listener),), texts)
+            for address in self.addresses
+        }
+
+
+def parse_host_limits(text: str) -> dict[str, int]:
+    """Read ``max.connections.per.ip.overrides``. Raises ConfigError."""
+    limits = {}
+    for item in filter(None, text.removeprefix("-").split(",")):
+        host, _, number = item.rpartition(":")
+        if not host or not number.strip().isdecimal():
+            raise ConfigError(
+                f"{_HOST_LIMITS}={text} is refused; accepted is HOST:NUMBER, several with commas", _HOST_LIMITS
+            )
+        limits[host.strip().strip("[]")] = int(number)
+    return limits
+
+
+@functools.cache
+def _addresses_of(host: str) -> frozenset[str]:
+    """A connection is known by its address, so a name is looked up, once, as in Kafka. Raises ConfigError."""
+    if is_address(host):
+        return frozenset({canonical_address(host)})
+    try:
+        return frozenset(canonical_address(str(info[4][0])) for info in socket.getaddrinfo(host, None))
+    except (OSError, UnicodeError):
+        raise ConfigError(f"{_HOST_LIMITS} names {host}, which is not a known host", _HOST_LIMITS) from None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,6 +217,22 @@ class StorageSettings:
     log_dirs: str | None = setting("log.dirs", Text("directories with commas between them"), None)
     log_dir: str = setting("log.dir", Text("a directory"), "/tmp/kafka-logs")
     """Counts if ``log.dirs`` is not set."""
+    cordoned_log_dirs: tuple[str, ...] = setting(CORDONED, Items(), ())
+    """Directories that get no new replicas, or ``*`` for all (KIP-1066)."""
+
+    def __post_init__(self) -> None:
+        if unknown := self.cordoned - set(self.directories):
+            names = ", ".join(sorted(map(str, unknown)))
+            raise ConfigError(f"{CORDONED} names {names}, which log.dirs does not have; * alone names all", CORDONED)
+
+    @property
+    def cordoned(self) -> frozenset[Path]:
+        """The cordoned ones among :attr:`directories`."""
+        if self.cordoned_log_dirs == ("*",):
+            return frozenset(self.directories)
+        # DescribeLogDirs shows absolute paths, and administrators copy them from there.
+        by_absolute = {path.absolute(): path for path in self.directories}
+        return frozenset(by_absolute.get(Path(name).absolute(), Path(name)) for name in self.cordoned_log_dirs)
 
     @property
     def directories(self) -> tuple[Path, ...]:
@@ -184,6 +250,8 @@ class BrokerConfig:
     broker_id_generation_enable: bool = setting("broker.id.generation.enable", Switch(), default=True)
     reserved_broker_max_id: int = setting("reserved.broker.max.id", _SIZE, 1000)
     """Generated ids are larger."""
+    cluster_id: str | None = setting("cluster.id", Text("the id of a cluster"), None)
+    """The id that a new cluster gets; None is a random one."""
     broker_rack: str | None = setting("broker.rack", Text("the name of a rack"), None)
     network: NetworkSettings = field(default_factory=NetworkSettings)
     tls: TlsKeys = field(default_factory=TlsKeys)
@@ -207,7 +275,9 @@ class BrokerConfig:
     admin: AdminSettings = field(default_factory=AdminSettings)
     console: ConsoleSettings = field(default_factory=ConsoleSettings)
     texts: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """All settings that were given, by key, as they are written. Passwords are among them."""
+    """All given settings by key, with references resolved. Passwords and system properties are among them."""
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    """The environment variables that dynamic settings can refer to."""
 
     def __post_init__(self) -> None:
         admit(self)
@@ -215,6 +285,7 @@ class BrokerConfig:
             raise ConfigError("broker.id is missing, and broker.id.generation.enable=false", "broker.id")
         for address in self.network.addresses:
             self.mechanisms(address.listener)
+        self.network.limits_of_listeners(self.texts)
         self.own_mechanism()
         self.zookeeper_client.check_identity(self.texts)
 
@@ -261,5 +332,26 @@ GROUPS: Final[Mapping[str, type]] = {
     "console": ConsoleSettings,
 }
 """The groups of settings, by their names in :class:`BrokerConfig`."""
+
+
+class Place(NamedTuple):
+    """Where the value of a key goes: a group of settings (None is BrokerConfig itself) and a field in it."""
+
+    group: str | None
+    field: Field[Any]
+    declaration: Declaration
+
+
+def _places() -> dict[str, list[Place]]:
+    places: dict[str, list[Place]] = {}
+    groups: list[tuple[str | None, type]] = [(None, BrokerConfig), *GROUPS.items()]
+    for name, group in groups:
+        for each, declaration in declarations(group):
+            places.setdefault(declaration.key, []).append(Place(name, each, declaration))
+    return places
+
+
+PLACES: Final = _places()
+"""Every declared setting, by its key. Some are used by several packages."""
 
 __all__ = ["ANY_HOSTS", "GROUPS", "BrokerConfig", "FetchSettings", "NetworkSettings", "StorageSettings"]

@@ -1,29 +1,37 @@
 """Read ``server.properties`` as Kafka does: of several lines for a key the last one counts.
 
-An unknown key, and one that Corral does not act on, is a warning with its line; a wrong value is an error with its
-line. What the command was given is stronger than the file.
+A wrong value is an error with its line, and so is a key about security or data that Corral cannot follow. Another key
+that is unknown or has no effect is a warning. What the command was given is stronger than the file.
 """
 
 from __future__ import annotations
 
-import difflib
+import contextlib
 import logging
-from collections.abc import Iterable, Mapping
-from dataclasses import Field, replace
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 from corral.client.security import read_security
 from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
-from corral.kafka.server.config.authentication import JAAS_FILE, is_login_key
-from corral.kafka.server.config.known_keys import KRAFT, NO_EFFECT, known_keys
-from corral.kafka.server.config.model import GROUPS, BrokerConfig
-from corral.kafka.server.config.tls import is_key_of_listener
-from corral.system.settings.declarations import Declaration, declarations
+from corral.kafka.log.checkpoints import META_PROPERTIES
+from corral.kafka.server.config.authentication import JAAS_FILE
+from corral.kafka.server.config.key_checks import check_key, check_listener_key
+from corral.kafka.server.config.key_support import KRAFT
+from corral.kafka.server.config.kraft_keys import without_kraft
+from corral.kafka.server.config.listener_keys import LISTENER_PREFIX
+from corral.kafka.server.config.model import GROUPS, PLACES, BrokerConfig, NetworkSettings, Place
+from corral.system.redaction import redact_text, redact_value
 from corral.system.settings.doubts import comment_hint, doubt_about_path
 from corral.system.settings.errors import ConfigError
-from corral.system.settings.sources import Entry, Layer, entries_of_file, entries_of_flags
+from corral.system.settings.misspellings import printable_key
+from corral.system.settings.providers import ALLOWED_CLASSES, Providers, is_provider_key
+from corral.system.settings.sources import PROPERTY_MARK, Entry, Layer, entries_of_file, entries_of_flags
 from corral.system.tls import make_context
+
+__all__ = ["FLAG_VARIABLES", "PLACES", "Reading", "overridden", "read"]
 
 log = logging.getLogger(__package__)
 
@@ -34,28 +42,38 @@ FLAG_VARIABLES: Final = ("KAFKA_OPTS",)
 
 _SYNONYMS: Final = {"node.id": "broker.id"}
 _PATHS: Final = ("log.dirs", "log.dir")
-_TOPIC_DEFAULTS: Final = frozenset(key.name for keys in BROKER_KEYS.values() for key in keys)
-
-
-class Place(NamedTuple):
-    """Where the value of a key goes: a group of settings (None is BrokerConfig itself) and a field in it."""
-
-    group: str | None
-    field: Field[Any]
-    declaration: Declaration
-
-
-def _places() -> dict[str, list[Place]]:
-    found: dict[str, list[Place]] = {}
-    groups: list[tuple[str | None, type]] = [(None, BrokerConfig), *GROUPS.items()]
-    for name, group in groups:
-        for each, declaration in declarations(group):
-            found.setdefault(declaration.key, []).append(Place(name, each, declaration))
-    return found
-
-
-PLACES: Final = _places()
-"""Every setting that works, by its key. Some are used by several rooms."""
+_MAY_BE_EMPTY: Final = ("broker.rack", "max.connections.per.ip.overrides", "replica.selector.class")
+"""An empty value means that the key is not set. For other keys it is more likely a variable that was not set."""
+_KEYS_OF_PROPERTIES: Final = {
+    JAAS_FILE: JAAS_FILE,
+    "zookeeper.client.secure": "zookeeper.ssl.client.enable",
+    "zookeeper.ssl.ciphersuites": "zookeeper.ssl.cipher.suites",
+    "zookeeper.ssl.crl": "zookeeper.ssl.crl.enable",
+    "zookeeper.ssl.enabledProtocols": "zookeeper.ssl.enabled.protocols",
+    "zookeeper.ssl.hostnameVerification": "zookeeper.ssl.endpoint.identification.algorithm",
+    "zookeeper.ssl.ocsp": "zookeeper.ssl.ocsp.enable",
+    "zookeeper.ssl.protocol": "zookeeper.ssl.protocol",
+    **{
+        f"zookeeper.ssl.{store}.{part}": f"zookeeper.ssl.{store.lower()}.{part}"
+        for store in ("keyStore", "trustStore")
+        for part in ("location", "password", "type")
+    },
+}
+"""System properties that stand for a key, unless the key is set (KIP-515)."""
+_FOLLOWED_PROPERTIES: Final = frozenset(
+    {
+        *_KEYS_OF_PROPERTIES,
+        ALLOWED_CLASSES,
+        "zookeeper.sasl.client",
+        "zookeeper.sasl.clientconfig",
+        "zookeeper.server.principal",
+    }
+)
+_SECURITY_PROPERTIES: Final = re.compile(
+    r"javax\.net\.ssl\.trustStore|jdk\.tls\.(disabledAlgorithms|server\.protocols|server\.cipherSuites)"
+    r"|java\.security\.properties|com\.sun\.net\.ssl\.checkRevocation"
+)
+"""System properties that narrow whom a JVM trusts."""
 
 
 class Reading(NamedTuple):
@@ -74,97 +92,162 @@ def read(path: Path | None, arguments: Iterable[Entry] = (), environment: Mappin
     """The configuration in a file, with the settings that the command was given.
 
     Raises:
-        ConfigError: it names the file, the line, the key, the value and what is accepted.
+        ConfigError: it names the file, the line, the key, the value unless it is a secret, and what is accepted.
     """
     entries = [] if path is None else list(entries_of_file(path))
-    flags = [entry for entry in entries_of_flags(environment or {}, FLAG_VARIABLES) if entry.text or entry.name]
-    return _Assembly(str(path or "the configuration")).read([*entries, *arguments], flags)
+    return _Assembly(str(path or "the configuration"), environment or {}).read([*entries, *arguments])
 
 
 class _Assembly:
     """A configuration in the making."""
 
-    def __init__(self, origin: str) -> None:
+    def __init__(self, origin: str, environment: Mapping[str, str]) -> None:
         self._origin = origin
+        self._environment = environment
+        self._flags = {flag.name: flag for flag in entries_of_flags(environment, FLAG_VARIABLES) if flag.name}
         self._chosen: dict[str, Entry] = {}
+        """The entries that count, as they are written."""
+        self._texts: dict[str, str] = {}
+        """Their values, with references resolved."""
         self._warnings: list[str] = []
 
-    def read(self, entries: Iterable[Entry], flags: Iterable[Entry]) -> Reading:
-        for flag in flags:
-            if flag.name == JAAS_FILE:
-                self._chosen[JAAS_FILE] = flag
-            else:
-                self._warnings.append(f"{flag.place}: {flag.name} has no effect in Corral, which has no JVM")
+    def read(self, entries: Iterable[Entry]) -> Reading:
+        for name, flag in self._flags.items():
+            if name == "zookeeper.ssl.hostnameVerification":
+                algorithm = {"true": "https", "false": ""}.get(flag.text.lower(), flag.text)
+                self._chosen[_KEYS_OF_PROPERTIES[name]] = flag._replace(text=algorithm)
+            elif name in _KEYS_OF_PROPERTIES:
+                self._chosen[_KEYS_OF_PROPERTIES[name]] = flag
         for entry in entries:
             self._choose(entry)
-        values: dict[str | None, dict[str, Any]] = {None: {}}
-        for key, entry in self._chosen.items():
-            if key in PLACES:
-                for place in PLACES[key]:
-                    values.setdefault(place.group, {})[place.field.name] = _parse(key, entry, place)
-            elif not (key in _TOPIC_DEFAULTS or is_key_of_listener(key) or is_login_key(key)):
-                self._check_other_key(key, entry)
-        self._doubt_paths()
-        if not values.get("zookeeper", {}).get("zookeeper_connect"):
-            raise ConfigError(f"{self._origin}: zookeeper.connect is missing", "zookeeper.connect")
-        values[None]["texts"] = {key: entry.text for key, entry in self._chosen.items()}
         try:
-            groups = {name: group(**values[name]) for name, group in GROUPS.items() if name in values}
-            config = BrokerConfig(**values[None], **groups)
-            config.console.check_files()
-            TopicConfigs(config.broker_id, config.texts)
-            read_security(config.zookeeper_client.properties(config.texts))
-            for address in config.network.addresses:
-                if (tls := config.tls_of(address.listener)) is not None:
-                    # The error names the line here. Later it could not.
-                    make_context(tls, is_server=True)
+            self._resolve()
+            self._leave_out_kraft()
+            config = self._build()
+            self._check_flags(config.network)
+            self._doubt_paths()
         except ConfigError as error:
             raise self._placed(error) from None
         return Reading(config, tuple(self._warnings))
-
-    def _doubt_paths(self) -> None:
-        """Warn of log directories that are probably not those that the user means."""
-        for entry in (self._chosen[key] for key in _PATHS if key in self._chosen):
-            doubts = filter(None, map(doubt_about_path, entry.text.split(",")))
-            for doubt in dict.fromkeys(doubts):
-                self._warnings.append(f"{entry.place}: {entry.name}={entry.text} is used as it is written: {doubt}")
 
     def _choose(self, entry: Entry) -> None:
         key = _SYNONYMS.get(entry.name, entry.name)
         before = self._chosen.get(key)
         if before is not None and before.text != entry.text and entry.layer is Layer.FILE:
-            self._warnings.append(f"{before.place}: {before.name} does not count, {entry.place} gives it another value")
+            name = printable_key(before.name)
+            self._warnings.append(f"{before.place}: {name} does not count, {entry.place} gives it another value")
         self._chosen[key] = entry
 
-    def _check_other_key(self, key: str, entry: Entry) -> None:
-        """Warn about a key that Corral does not act on, unless its value asks for nothing."""
-        if key in KRAFT and entry.text:
-            raise ConfigError(
-                f"{entry.place}: {key} is for brokers without ZooKeeper; Corral's broker needs zookeeper.connect", key
+    def _resolve(self) -> None:
+        written = {key: entry.text for key, entry in self._chosen.items()}
+        allowed = self._flags.get(ALLOWED_CLASSES)
+        providers = Providers(written, self._environment, None if allowed is None else allowed.text)
+        for key, text in written.items():
+            self._texts[key] = text if is_provider_key(key) else providers.resolve(key, text)
+
+    def _leave_out_kraft(self) -> None:
+        given = sorted(key for key in KRAFT if self._texts.get(key))
+        self._texts = without_kraft(self._texts)
+        if given:
+            self._warnings.append(
+                f"{self._chosen[given[0]].place}: {', '.join(given)}: left out, with the controller's listeners,"
+                " because Corral keeps the cluster's metadata in the coordination service"
             )
-        known = known_keys().get(key)
-        if key == "inter.broker.protocol.version" and not entry.text.startswith("3.9"):
-            self._warnings.append(f"{entry.place}: {key}={entry.text} has no effect; Corral speaks that of 3.9")
-        if known is not None:
-            if key not in NO_EFFECT and entry.text != (known.default or ""):
-                self._warnings.append(f"{entry.place}: {key} is not supported yet by Corral")
-            return
-        close = difflib.get_close_matches(key.lower(), [*known_keys(), *PLACES], n=1, cutoff=0.8)
-        hint = f"; did you mean {close[0]}?" if close else ""
-        self._warnings.append(f"{entry.place}: unknown key {key} is ignored{hint}")
+
+    def _build(self) -> BrokerConfig:
+        texts = {key: text for key, text in self._texts.items() if text or key not in _MAY_BE_EMPTY}
+        # Keys come before values, because a misspelt key explains a missing one.
+        self._check_keys(lambda key, text: None if key.startswith(LISTENER_PREFIX) else check_key(key, text))
+        values: dict[str | None, dict[str, Any]] = {None: {}}
+        for key, text in texts.items():
+            for place in PLACES.get(key, ()):
+                values.setdefault(place.group, {})[place.field.name] = _parse(text, place)
+        if not texts.get("zookeeper.connect"):
+            raise ConfigError("zookeeper.connect is missing", "zookeeper.connect")
+        groups = {name: group(**values.get(name, {})) for name, group in GROUPS.items()}
+        network: NetworkSettings = groups["network"]
+        self._check_keys(
+            lambda key, text: check_listener_key(key, text, network) if key.startswith(LISTENER_PREFIX) else None
+        )
+        self._check_client_protocol(network)
+        texts |= {PROPERTY_MARK + name: flag.text for name, flag in self._flags.items() if not name.startswith("-")}
+        config = BrokerConfig(**values[None], **groups, texts=texts, environment=dict(self._environment))
+        config.console.check_files()
+        TopicConfigs(config.broker_id, config.texts)
+        read_security(config.zookeeper_client.properties(config.texts))
+        for address in config.network.addresses:
+            if (tls := config.tls_of(address.listener)) is not None:
+                # The error names the line here. Later it could not.
+                make_context(tls, is_server=True)
+        return config
+
+    def _check_keys(self, check: Callable[[str, str], str | None]) -> None:
+        for key, text in self._texts.items():
+            if key != JAAS_FILE and not is_provider_key(key) and (warning := check(key, text)) is not None:
+                self._warnings.append(f"{self._chosen[key].place}: {self._concealed(warning, [key])}")
+
+    def _check_client_protocol(self, network: NetworkSettings) -> None:
+        """A user who sets the key of clients expects a listener with that protocol."""
+        key = "security.protocol"
+        protocols = {network.protocol(address.listener) for address in network.addresses}
+        if self._texts.get(key, "").upper() not in {*protocols, "", "PLAINTEXT"}:
+            raise ConfigError(f"{key} is a setting of clients, and no listener has that protocol; set listeners", key)
+
+    def _check_flags(self, network: NetworkSettings) -> None:
+        """Warn of options for the JVM that have no effect. Raises ConfigError for those about trust."""
+        is_secured = any(network.protocol(address.listener) != "PLAINTEXT" for address in network.addresses)
+        jaas = ""
+        if JAAS_FILE in self._texts:
+            with contextlib.suppress(OSError):
+                jaas = Path(self._texts[JAAS_FILE]).read_text("utf-8", "replace")
+        for name, flag in self._flags.items():
+            if is_secured and _SECURITY_PROPERTIES.fullmatch(name):
+                raise ConfigError(
+                    f"-D{name} in {flag.place} is refused, because Corral has no JVM; use the keys ssl.* of the broker"
+                )
+            if name not in _FOLLOWED_PROPERTIES and f"${{{name}}}" not in jaas:
+                self._warnings.append(f"{flag.place}: {name} has no effect in Corral, which has no JVM")
+
+    def _doubt_paths(self) -> None:
+        """Warn of log directories that are probably not those that the user means."""
+        for key in (key for key in _PATHS if key in self._texts):
+            entry, text = self._chosen[key], self._texts[key]
+            for written in set(entry.text.split(",")) - set(text.split(",")):
+                # Versions without config providers took a reference for the name of a directory.
+                if Path(written.strip(), META_PROPERTIES).exists():
+                    raise ConfigError(f"the directory named {written} has logs; move them to where it refers to", key)
+            for doubt in dict.fromkeys(filter(None, map(doubt_about_path, text.split(",")))):
+                self._warnings.append(f"{entry.place}: {entry.name}={text} is used as it is written: {doubt}")
 
     def _placed(self, error: ConfigError) -> ConfigError:
         """The same error with the places of its keys in front. A key of topics stands for the broker's."""
         keys = [broker_key.name for key in error.keys for broker_key in BROKER_KEYS.get(key, ())] + list(error.keys)
-        entries = [self._chosen[key] for key in keys if key in self._chosen]
-        where = "; ".join(dict.fromkeys(f"{entry.place}, {entry.name}" for entry in entries))
-        return ConfigError(f"{where or self._origin}: {error}", *error.keys)
+        keys = [key for key in keys if key in self._chosen]
+        places = (
+            entry.place if isinstance(error, _WrongValueError) else f"{entry.place}, {entry.name}"
+            for entry in map(self._chosen.__getitem__, keys)
+        )
+        where = "; ".join(dict.fromkeys(places)) or self._origin
+        return ConfigError(f"{where}: {self._concealed(str(error), keys)}", *error.keys)
+
+    def _concealed(self, message: str, keys: Iterable[str]) -> str:
+        """A message without secrets. A value from a provider may be one, so its reference is shown."""
+        for key in keys:
+            written = self._chosen[key].text
+            resolved = self._texts.get(key, written)
+            if resolved and resolved != written:
+                message = re.sub(rf"(?<!\w){re.escape(resolved)}(?!\w)", written.replace("\\", r"\\"), message)
+        return redact_text(message)
+
+
+class _WrongValueError(ConfigError):
+    """Its message begins with the key."""
 
 
 def overridden(settings: T, texts: Mapping[str, str]) -> T:
     """A group of settings with those that were changed while the broker runs. Raises ConfigError."""
     changes = {
-        place.field.name: _parse(key, Entry(key, text, "a dynamic setting", Layer.ARGUMENT), place)
+        place.field.name: _parse(text, place) if text or key not in _MAY_BE_EMPTY else place.field.default
         for key, text in texts.items()
         for place in PLACES.get(key, ())
         if place.group is not None and GROUPS[place.group] is type(settings)
@@ -172,19 +255,12 @@ def overridden(settings: T, texts: Mapping[str, str]) -> T:
     return replace(settings, **changes)  # type: ignore[type-var]
 
 
-def check_values(texts: Mapping[str, str]) -> None:
-    """Check settings that are given while the broker runs. Raises ConfigError."""
-    for key, text in texts.items():
-        for place in PLACES.get(key, ()):
-            _parse(key, Entry(key, text, "a request", Layer.ARGUMENT), place)
-
-
-def _parse(key: str, entry: Entry, place: Place) -> object:
-    kind = place.declaration.value
+def _parse(text: str, place: Place) -> object:
+    key, kind = place.declaration.key, place.declaration.value
     try:
-        return kind.admit(kind.parse(entry.text))
+        return kind.admit(kind.parse(text))
     except ValueError:
-        hint = comment_hint(entry.text)
-        raise ConfigError(
-            f"{entry.place}: {key}={entry.text} is refused; accepted is {kind.accepts}{hint}", key
+        shown = redact_value(key, text)
+        raise _WrongValueError(
+            f"{key}={shown} is refused; accepted is {kind.accepts}{comment_hint(text)}", key
         ) from None

@@ -109,10 +109,9 @@ def _type(path: str, written: str | None) -> str:
     return written or ("PEM" if path.lower().endswith(".pem") else "JKS")
 
 
-def is_key_of_listener(key: str) -> bool:
-    """Whether a key is ``listener.name.NAME.KEY``, and one that works for a single listener."""
-    _, separator, own = key.partition(".ssl.")
-    return key.startswith("listener.name.") and bool(separator) and f"ssl.{own}" in _KEYS
+def principal_rules_of(listener: str, common: TlsKeys, texts: Mapping[str, str]) -> str:
+    """``ssl.principal.mapping.rules`` of one listener. Raises ConfigError."""
+    return with_own_values(common, (prefix_of(listener),), texts).ssl_principal_mapping_rules
 
 
 def tls_of(listener: str, common: TlsKeys, texts: Mapping[str, str]) -> TlsSettings:
@@ -124,4 +123,5 @@ def tls_of(listener: str, common: TlsKeys, texts: Mapping[str, str]) -> TlsSetti
 
 _STATIC: Final = frozenset({"ssl.allow.dn.changes", "ssl.allow.san.changes"})
 """These guard changes, so they cannot be changed in the same way."""
-_KEYS: Final = frozenset(declared.key for _, declared in declarations(TlsKeys)) - _STATIC
+TLS_KEYS: Final = frozenset(declared.key for _, declared in declarations(TlsKeys)) - _STATIC
+"""The keys that may have another value for one listener."""

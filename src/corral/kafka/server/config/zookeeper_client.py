@@ -10,6 +10,7 @@ from corral.client import CREATOR, OPEN, READ_ONLY, Acl
 from corral.kafka.server.config.authentication import JAAS_FILE
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.sources import system_properties
 from corral.system.settings.values import Items, OneOf, Secret, Switch, Text
 
 _OPEN_TO_ALL: Final = "/consumers"
@@ -73,6 +74,7 @@ class ZooKeeperClientSettings:
     def properties(self, texts: Mapping[str, str]) -> dict[str, str]:
         """For :func:`corral.connect`. ``texts`` are all settings of the broker."""
         properties = {
+            **system_properties(texts),
             "client.secure": str(self.enable),
             "ssl.keyStore.location": self.key_store,
             "ssl.keyStore.type": self.key_store_type,

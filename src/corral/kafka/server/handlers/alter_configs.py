@@ -8,21 +8,19 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from corral.client import KeeperError
 from corral.kafka.controller.config_changes import Change, ChangeError, Operation, apply_changes
-from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.controller.znodes import DEFAULT_ENTITY
 from corral.kafka.log.config import TOPIC_KEYS, ConfigType, text_of
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.configs import (
     AlterConfigsRequest,
+    AlterConfigsResource,
     AlterConfigsResourceResponse,
     AlterConfigsResponse,
     IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource,
     IncrementalAlterConfigsResourceResponse,
     IncrementalAlterConfigsResponse,
 )
-from corral.kafka.server.config.known_keys import Scope, known_keys
-from corral.kafka.server.config.password_encoder import is_password
-from corral.kafka.server.config.reading import check_values
 from corral.kafka.server.group_configs import change_group, group_entity
 from corral.kafka.server.handlers.configs import BROKER, CLIENT_METRICS, GROUP, LOGGER, TOPIC, check_broker
 from corral.system.settings.errors import ConfigError
@@ -57,7 +55,8 @@ async def _alter_all(
 ) -> list[R]:
     counts = Counter((each.resource_type, each.resource_name) for each in message.resources)
     responses = []
-    async for resource in in_turns(message.resources, cost_us=300):
+    resources: Sequence[AlterConfigsResource | IncrementalAlterConfigsResource] = message.resources
+    async for resource in in_turns(resources, cost_us=300):
         kind, name = resource.resource_type, resource.resource_name
         # Settings of a request that replaces all of them have no operation.
         changes = [
@@ -106,7 +105,7 @@ async def _alter(
 def _known_entity(broker: Broker, kind: int, name: str) -> str | None:
     if kind == TOPIC and name in broker.metadata.topics:
         return f"topics/{name}"
-    if kind == BROKER and name in ("", str(broker.config.broker_id)):
+    if kind == BROKER and name in ("", str(broker.node_id)):
         return f"brokers/{name or DEFAULT_ENTITY}"
     return group_entity(name) if kind == GROUP and name else None
 
@@ -164,52 +163,8 @@ def _changed_broker(
 ) -> tuple[str, dict[str, str]]:
     if name:
         check_broker(broker, name, "Node id must be an integer, but it is: ", "expected {}")
-    entity = f"brokers/{name or DEFAULT_ENTITY}"
-    current = {} if is_replacement else broker.member.entity_configs[entity]
-    keys = known_keys()
-    names = [change.name for change in changes]
-    static = [each for each in names if each in keys and keys[each].scope in (Scope.STATIC, Scope.HIDDEN)]
-    bare = [each for each in names if each.startswith("ssl.") and each in keys and keys[each].scope is Scope.BROKER]
-    if bare:
-        message = "These security configs can be dynamically updated only per-listener using the listener prefix: "
-        raise ChangeError(ErrorCode.INVALID_REQUEST, f"{message}Set({', '.join(bare)})")
-    if static:
-        message = f"Cannot update these configs dynamically: Set({', '.join(static)})"
-        raise ChangeError(ErrorCode.INVALID_REQUEST, message)
-    single = [
-        each
-        for each in names
-        if each.startswith("listener.name.") or (each in keys and keys[each].scope is Scope.BROKER)
-    ]
-    if single and not name:
-        message = "Cannot update these configs at default cluster level, broker id must be specified: "
-        raise ChangeError(ErrorCode.INVALID_REQUEST, f"{message}Set({', '.join(single)})")
-
-    def is_list(key: str) -> bool:
-        return key in keys and keys[key].type == "LIST"
-
-    def inherited(key: str) -> str:
-        return (broker.member.static.get(key) or keys[key].default) or ""
-
-    try:
-        changes = [_encrypted(broker, each) for each in changes]
-        config = apply_changes(current, changes, is_list, inherited)
-        broker.security.check(config)
-        check_values(config)
-        TopicConfigs(broker.node_id, {**broker.member.static, **config})
-    except ConfigError as error:
-        message = str(error)
-        for key in error.keys:  # the broker's setting is checked as the one of topics that it stands for
-            message = message.replace(f" {key}:", f" {next((each.name for each in BROKER_KEYS.get(key, ())), key)}:")
-        raise ChangeError(ErrorCode.INVALID_REQUEST, message) from None
-    return entity, config
-
-
-def _encrypted(broker: Broker, change: Change) -> Change:
-    """Passwords are stored encrypted. Raises ConfigError."""
-    if change.value is None or change.operation != Operation.SET or not is_password(change.name):
-        return change
-    return change._replace(value=broker.config.encoder.encode(change.value))
+    entity = f"brokers/{broker.node_id if name else DEFAULT_ENTITY}"
+    return entity, broker.dynamic_configs.change(entity, changes, is_replacement=is_replacement)
 
 
 HANDLERS: Final = {AlterConfigsRequest: alter, IncrementalAlterConfigsRequest: alter_incrementally}

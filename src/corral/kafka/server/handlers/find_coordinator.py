@@ -18,6 +18,11 @@ _TOPICS: Final = {0: OFFSETS, 1: TRANSACTIONS, 2: SHARE_GROUPS}
 """The internal topic by type of key. The leader of the key's partition is its coordinator."""
 _SEVERAL_KEYS: Final = 4
 _CREATION_WAIT_MS: Final = 5000
+_SINGLE_BROKER: Final = {
+    OFFSETS: "offsets.topic.replication.factor=1",
+    TRANSACTIONS: "transaction.state.log.replication.factor=1 and transaction.state.log.min.isr=1",
+    SHARE_GROUPS: "share.coordinator.state.topic.replication.factor=1 and share.coordinator.state.topic.min.isr=1",
+}
 
 
 async def find_coordinator(broker: Broker, request: Request) -> None:
@@ -52,7 +57,11 @@ async def create_internal_topic(broker: Broker, topic: str) -> ErrorCode:
         await creation.create_automatically(topic)
     except TopicError as error:
         # There may be too few brokers yet. The client asks again.
-        broker.complaints.warn(topic, "cannot create %s, so its coordinator serves no clients: %s", topic, error)
+        is_too_few = error.code == ErrorCode.INVALID_REPLICATION_FACTOR
+        remedy = f" Start more brokers, or for a single one set {_SINGLE_BROKER[topic]}." if is_too_few else ""
+        broker.complaints.warn(
+            topic, "cannot create %s, so its coordinator serves no clients: %s%s", topic, error, remedy
+        )
         return ErrorCode.COORDINATOR_NOT_AVAILABLE
     await creation.wait_until(lambda: _has_leaders(broker, topic), _CREATION_WAIT_MS)
     return ErrorCode.NONE

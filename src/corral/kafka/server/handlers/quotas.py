@@ -83,9 +83,12 @@ async def _alter(
     changes = [QuotaChange(each.key, None if each.remove else each.value) for each in entry.ops]
     try:
         path = entity_path([(each.entity_type, each.entity_name) for each in entry.entity])
-        changed = apply_changes(path, configs[path], changes)
-        if not validate_only:
-            await configs.write(path, changed)
+        async with configs.changing:
+            # The znode of a user has its SCRAM credentials too, which another broker may just have changed.
+            await configs.refresh(path)
+            changed = apply_changes(path, configs[path], changes)
+            if not validate_only:
+                await configs.write(path, changed)
     except QuotaError as error:
         return error.code, str(error)
     except KeeperError as error:

@@ -1,0 +1,117 @@
+"""Decides for each key that a broker is given whether it takes effect, is ignored, or is refused."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.controller.topic_configs import BROKER_KEYS
+from corral.kafka.server.config.addresses import parse_protocols
+from corral.kafka.server.config.authentication import LISTENER_KEYS, MECHANISM_KEYS, MECHANISMS, SHARED_KEYS
+from corral.kafka.server.config.key_support import GUARDED_PREFIXES, IGNORED, KRAFT, NO_EFFECT, RESTRICTED, is_guarded
+from corral.kafka.server.config.known_keys import known_keys
+from corral.kafka.server.config.listener_keys import LISTENER_PREFIX, prefix_of
+from corral.kafka.server.config.model import LISTENER_LIMITS, PLACES
+from corral.kafka.server.config.tls import TLS_KEYS
+from corral.system.redaction import redact_value
+from corral.system.settings.errors import ConfigError
+from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key, printable_key
+
+if TYPE_CHECKING:
+    from corral.kafka.server.config.model import NetworkSettings
+
+__all__ = ["EFFECTIVE", "TOPIC_DEFAULTS", "ListenerKey", "check_key", "check_listener_key", "split_listener_key"]
+
+TOPIC_DEFAULTS: Final = frozenset(key.name for keys in BROKER_KEYS.values() for key in keys)
+EFFECTIVE: Final = frozenset({*PLACES, *TOPIC_DEFAULTS, *SHARED_KEYS})
+"""The keys without a listener prefix that take effect."""
+
+_ALL_KEYS: Final = frozenset({*EFFECTIVE, *NO_EFFECT, *IGNORED, *RESTRICTED, *KRAFT, "config.providers"})
+_CLIENT_KEYS: Final = ("sasl.mechanism", "security.protocol")
+"""Many files of brokers have these keys of clients, which Kafka ignores too."""
+
+
+def check_key(key: str, text: str) -> str | None:
+    """The warning about a key without a listener prefix, if it needs one. Raises ConfigError if it is refused."""
+    if key == "inter.broker.protocol.version" and not text.startswith("3.9"):
+        return f"{key}={text} has no effect; Corral speaks that of 3.9"
+    if key in EFFECTIVE or key in NO_EFFECT:
+        return None
+    if key in RESTRICTED:
+        _check_restricted(key, key, text)
+        return None
+    if key in IGNORED:
+        known = known_keys().get(key)
+        is_default = known is not None and text == (known.default or "")
+        return None if is_default else f"{key} is not supported yet by Corral"
+    if key in _CLIENT_KEYS:
+        return f"{key} is a setting of clients, and has no effect in a broker"
+    return _check_unknown(key)
+
+
+def _check_restricted(written: str, key: str, text: str) -> None:
+    restriction = RESTRICTED[key]
+    if not restriction.accepts(text):
+        remedy = f"accepted is {' or '.join(restriction.accepted)}" if restriction.accepted else "remove the setting"
+        shown = redact_value(key, text)
+        raise ConfigError(f"{written}={shown} is refused, because {restriction.reason}; {remedy}", written)
+
+
+def _check_unknown(key: str) -> str:
+    if key in BROKER_KEYS:
+        clearly_meant: str | None = BROKER_KEYS[key][0].name
+    else:
+        clearly_meant = closest_key(key, _ALL_KEYS, CLEARLY_MEANT)
+    meant = clearly_meant or closest_key(key, _ALL_KEYS, 0.8)
+    hint = f"; did you mean {meant}?" if meant else ""
+    if key.lower().startswith(GUARDED_PREFIXES) or (clearly_meant and is_guarded(clearly_meant)):
+        raise ConfigError(f"unknown key {key} is refused, because it seems to be about security or data{hint}", key)
+    return f"unknown key {printable_key(key)} is ignored{hint}"
+
+
+class ListenerKey(NamedTuple):
+    """The parts of ``listener.name.LISTENER.[MECHANISM.]KEY``."""
+
+    listener: str
+    mechanism: str | None
+    key: str
+
+
+def split_listener_key(written: str, network: NetworkSettings) -> ListenerKey:
+    """Raises ConfigError if ``listener.security.protocol.map`` does not have the listener."""
+    names = parse_protocols(network.listener_security_protocol_map)
+    listener = max((name for name in names if written.startswith(prefix_of(name))), key=len, default=None)
+    if listener is None:
+        prefixes = " or ".join(prefix_of(address.listener) for address in network.addresses)
+        raise ConfigError(
+            f"{written} is refused, because it names no listener; after {LISTENER_PREFIX} comes the name in small"
+            f" letters, as in {prefixes}",
+            written,
+        )
+    mechanism = next((name for name in MECHANISMS if written.startswith(prefix_of(listener, name))), None)
+    return ListenerKey(listener, mechanism, written.removeprefix(prefix_of(listener, mechanism or "")))
+
+
+def check_listener_key(written: str, text: str, network: NetworkSettings) -> str | None:
+    """The warning about a key with a listener prefix, if it needs one. Raises ConfigError if it is refused."""
+    listener, mechanism, key = split_listener_key(written, network)
+    if all(address.listener != listener for address in network.addresses):
+        return f"{written} has no effect, because listeners does not have {listener}"
+    protocol = network.protocol(listener)
+    is_tls, is_sasl = key in TLS_KEYS and not mechanism, key in (MECHANISM_KEYS if mechanism else LISTENER_KEYS)
+    if (is_tls and not protocol.endswith("SSL")) or (is_sasl and not protocol.startswith("SASL_")):
+        raise ConfigError(
+            f"{written} is refused, because the listener {listener} is {protocol} and would not use it;"
+            " see listener.security.protocol.map",
+            written,
+        )
+    if is_tls or is_sasl or key in NO_EFFECT or (key in LISTENER_LIMITS and not mechanism):
+        return None
+    if key in RESTRICTED:
+        _check_restricted(written, key, text)
+        return None
+    if key in _ALL_KEYS and not is_guarded(key):
+        return f"{written} has no effect, because {key} cannot be set for one listener"
+    meant = closest_key(key, TLS_KEYS | LISTENER_KEYS | MECHANISM_KEYS | LISTENER_LIMITS, 0.7)
+    hint = f"; did you mean {meant}?" if meant not in (None, key) else ""
+    kind = "mechanism" if mechanism else "listener"
+    raise ConfigError(f"{written} is refused, because a {kind} has no setting {key}{hint}", written)

@@ -1,0 +1,357 @@
+"""The dynamic settings of a broker (KIP-226): which changes are accepted, and what the stored ones mean.
+
+A change is accepted only if it takes effect. Kafka also stores keys that it ignores.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.controller.config_changes import Change, ChangeError, Operation, apply_changes
+from corral.kafka.controller.placement import ALL_CORDONED
+from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
+from corral.kafka.controller.znodes import DEFAULT_ENTITY
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.server.config.addresses import is_address
+from corral.kafka.server.config.key_checks import TOPIC_DEFAULTS, check_listener_key, split_listener_key
+from corral.kafka.server.config.key_support import NO_EFFECT, RESTRICTED, is_guarded
+from corral.kafka.server.config.known_keys import Scope, known_keys
+from corral.kafka.server.config.listener_keys import LISTENER_PREFIX
+from corral.kafka.server.config.model import CORDONED, LISTENER_LIMITS, parse_host_limits
+from corral.kafka.server.config.password_encoder import is_password
+from corral.kafka.server.config.reading import overridden
+from corral.kafka.server.config.tls import TLS_KEYS
+from corral.system.redaction import redact_text
+from corral.system.settings.errors import ConfigError
+from corral.system.settings.providers import ALLOWED_CLASSES, Providers, has_reference, is_provider_key
+from corral.system.settings.sources import system_properties
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from corral.kafka.controller.entity_configs import EntityConfigs
+    from corral.kafka.log.settings import ManagerSettings
+    from corral.kafka.replication.quotas import ReplicationQuotaSettings
+    from corral.kafka.replication.settings import ReplicationSettings
+    from corral.kafka.server.config.model import BrokerConfig, ListenerLimits, NetworkSettings, StorageSettings
+    from corral.kafka.server.listener_security import ListenerSecurity
+    from corral.kafka.tiers.settings import TierSettings
+
+__all__ = ["RECONFIGURABLE", "DynamicConfigs", "Reconfiguration"]
+
+log: Final = logging.getLogger(__name__)
+
+_ADVERTISED: Final = "advertised.listeners"
+_HOST_LIMITS: Final = "max.connections.per.ip.overrides"
+_DEFAULTS: Final = f"brokers/{DEFAULT_ENTITY}"
+_TOPIC_DEFAULTS_IN_USE: Final = TOPIC_DEFAULTS - {"log.message.downconversion.enable", "log.preallocate"}
+"""Corral neither converts batches nor preallocates segments."""
+
+RECONFIGURABLE: Final = frozenset(
+    {
+        _ADVERTISED,
+        _HOST_LIMITS,
+        CORDONED,
+        *LISTENER_LIMITS,
+        "follower.replication.throttled.rate",
+        "leader.replication.throttled.rate",
+        "log.cleaner.backoff.ms",
+        "log.cleaner.dedupe.buffer.size",
+        "max.connections.per.ip",
+        "num.replica.fetchers",
+        "producer.id.expiration.ms",
+        "remote.fetch.max.wait.ms",
+        "remote.log.index.file.cache.total.size.bytes",
+        "remote.log.manager.copy.max.bytes.per.second",
+        "remote.log.manager.fetch.max.bytes.per.second",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+    }
+)
+"""The keys that a running broker follows, besides the defaults of topics and the TLS settings of a listener."""
+
+
+class Reconfiguration(NamedTuple):
+    """The groups of settings that have reconfigurable keys, with the dynamic values."""
+
+    network: NetworkSettings
+    listener_limits: Mapping[str, ListenerLimits]
+    storage: StorageSettings
+    logs: ManagerSettings
+    replication: ReplicationSettings
+    replication_quotas: ReplicationQuotaSettings
+    tiers: TierSettings
+
+
+class DynamicConfigs:
+    """Checks changes, and gives the stored settings to the broker."""
+
+    def __init__(
+        self,
+        config: BrokerConfig,
+        entities: EntityConfigs,
+        security: ListenerSecurity,
+        apply: Callable[[Reconfiguration], None],
+    ) -> None:
+        """``apply`` gets the settings in force: at the start, and after each change."""
+        self._config = config
+        self._entities = entities
+        self._security = security
+        self._apply = apply
+        self._own = ""
+        """The entity of this broker, from the start on."""
+        self._is_started = False
+        self._topic_defaults: dict[str, dict[str, str]] = {}
+        """By entity, the last values that could be resolved."""
+        entities.resolve = self._resolve_topic_defaults
+
+    async def start(self, broker_id: int) -> None:
+        """Apply what is stored, and follow changes.
+
+        Raises ConfigError if a stored setting about security or data cannot be followed; ConnectionLoss.
+        """
+        self._own = f"brokers/{broker_id}"
+        for entity in (_DEFAULTS, self._own):
+            self._check_stored(entity)
+        try:
+            config = self._reconfigure()
+        except ConfigError as error:
+            raise ConfigError(
+                f"a dynamic setting cannot be used: {self._explain(error)}; correct it, or remove it from the znodes"
+                " below /config/brokers with `corral shell`",
+                *error.keys,
+            ) from None
+        self._entities.on_change(self._changed)
+        self._is_started = True
+        stored = self._entities[self._own]
+        if (marked := _with_cordon_mark(stored, config)) != stored:
+            await self._entities.write(self._own, marked)
+
+    def _changed(self, entity: str, _: Mapping[str, str]) -> None:
+        if not self._is_started or entity not in (_DEFAULTS, self._own):
+            return
+        try:
+            self._reconfigure()
+            self._check_stored(entity)
+        except ConfigError as error:
+            reason = self._explain(error)
+            log.error("a dynamic setting is not in force, and the next start will fail: %s", reason)  # noqa: TRY400
+
+    def _reconfigure(self) -> Reconfiguration:
+        """Raises ConfigError for a wrong value about security or data. Other wrong values are left out."""
+        dynamic = self._in_force(self._entities[_DEFAULTS], self._entities[self._own])
+        while True:
+            try:
+                config = self._with(dynamic)
+                break
+            except ConfigError as error:
+                wrong = [key for key in _broker_keys(error) if key in dynamic]
+                if not wrong or any(map(is_guarded, wrong)):
+                    raise
+                log.warning("the dynamic setting %s has a wrong value, and is ignored", wrong[0])
+                del dynamic[wrong[0]]
+        self._apply(config)
+        self._security.configure(dynamic)
+        return config
+
+    def _check_stored(self, entity: str) -> None:
+        """Apache's brokers and tools store keys that Corral cannot follow. Raises ConfigError for guarded ones."""
+        for key, text in self._entities[entity].items():
+            if self._takes_effect(key, entity) or self._asks_for_nothing(key, text) or key == ALL_CORDONED:
+                continue
+            if _is_harmful_to_ignore(key):
+                raise ConfigError(
+                    f"{key} in the znode /config/{entity} is refused, because Corral cannot follow it there; move it to"
+                    " server.properties, and remove it from the znode with `corral shell`",
+                    key,
+                )
+            log.warning("the dynamic setting %s in /config/%s has no effect", key, entity)
+
+    def change(self, entity: str, changes: Sequence[Change], *, is_replacement: bool) -> dict[str, str]:
+        """What is to be stored for this broker, or for all, after the changes. Raises ChangeError."""
+        keys = known_keys()
+        _check_scopes([change.name for change in changes], is_for_all=entity == _DEFAULTS)
+        current = {} if is_replacement else self._entities[entity]
+        try:
+            stored = apply_changes(
+                current,
+                [self._encrypted(change) for change in changes],
+                lambda key: key in keys and keys[key].type == "LIST",
+                lambda key: self._config.texts.get(key) or keys[key].default or "",
+            )
+            self._check_effect(entity, changes)
+            both = {_DEFAULTS: self._entities[_DEFAULTS], self._own: self._entities[self._own], entity: stored}
+            dynamic = self._in_force(both[_DEFAULTS], both[self._own])
+        except ConfigError as error:
+            raise ChangeError(ErrorCode.INVALID_REQUEST, redact_text(str(error))) from None
+        try:
+            if entity == _DEFAULTS:
+                # Other brokers use the values that this one overrides.
+                self._with(self._in_force(stored, {}))
+            config = self._with(dynamic)
+            self._security.check(dynamic)
+        except ConfigError as error:
+            raise ChangeError(ErrorCode.INVALID_REQUEST, self._explain(error, stored)) from None
+        return stored if entity == _DEFAULTS else _with_cordon_mark(stored, config)
+
+    def _encrypted(self, change: Change) -> Change:
+        """Passwords are stored encrypted. Raises ConfigError."""
+        if change.value is None or change.operation != Operation.SET or not is_password(change.name):
+            return change
+        return change._replace(value=self._config.encoder.encode(change.value))
+
+    def _check_effect(self, entity: str, changes: Iterable[Change]) -> None:
+        """Raise ConfigError for a change that would be stored without an effect."""
+        for key, operation, text in changes:
+            if operation == Operation.DELETE or text is None:
+                continue
+            if key == _HOST_LIMITS and not has_reference(text) and not all(map(is_address, parse_host_limits(text))):
+                # A look-up in DNS would stall the event loop.
+                raise ConfigError(f"{key} takes host names only in server.properties; use IP addresses", key)
+            if self._takes_effect(key, entity) or self._asks_for_nothing(key, text):
+                continue
+            if key.startswith(LISTENER_PREFIX) and (warning := check_listener_key(key, text, self._config.network)):
+                reason = warning
+            elif key in NO_EFFECT:
+                reason = "it tunes what Corral does not have"
+            elif key in RESTRICTED:
+                reason = RESTRICTED[key].reason
+            elif key in known_keys() or key.startswith(LISTENER_PREFIX):
+                reason = "a running broker does not follow it; see what server.properties accepts"
+            else:
+                reason = "the key is unknown"
+            raise ConfigError(f"Cannot update {key} dynamically: {reason}", key)
+
+    def _takes_effect(self, key: str, entity: str) -> bool:
+        if not key.startswith(LISTENER_PREFIX):
+            if entity == _DEFAULTS and key in (_ADVERTISED, CORDONED):
+                return False
+            return key in RECONFIGURABLE or key in _TOPIC_DEFAULTS_IN_USE or is_provider_key(key)
+        network = self._config.network
+        try:
+            listener, mechanism, own = split_listener_key(key, network)
+        except ConfigError:
+            return False
+        if mechanism or all(address.listener != listener for address in network.addresses):
+            return False
+        is_tls = own in TLS_KEYS and network.protocol(listener).endswith("SSL")
+        return own in LISTENER_LIMITS or (is_tls and entity != _DEFAULTS and known_keys()[own].scope is Scope.BROKER)
+
+    def _asks_for_nothing(self, key: str, text: str) -> bool:
+        """Whether a value is the one that is in force anyway."""
+        if key in RESTRICTED:
+            return RESTRICTED[key].accepts(text)
+        known = known_keys().get(key)
+        return not is_password(key) and text == self._config.texts.get(key, known and known.default)
+
+    def _in_force(self, of_all: Mapping[str, str], of_broker: Mapping[str, str]) -> dict[str, str]:
+        """The stored settings that take effect, decrypted and resolved. Raises ConfigError."""
+        dynamic: dict[str, str] = {}
+        for entity, stored in ((_DEFAULTS, of_all), (self._own, of_broker)):
+            dynamic |= self._resolve(stored, [key for key in stored if self._takes_effect(key, entity)])
+        return dynamic
+
+    def _resolve(self, stored: Mapping[str, str], keys: Iterable[str]) -> dict[str, str]:
+        """Some of the stored settings, decrypted and resolved. Raises ConfigError.
+
+        As in Kafka, dynamic settings may declare providers (KIP-421). They cannot get around those of the file.
+        """
+        static = self._config.texts
+        declaring = stored
+        if any(map(is_provider_key, static)):
+            declaring = static
+            for key in filter(is_provider_key, stored):
+                if stored[key] != static.get(key):
+                    raise ConfigError(f"{key} is refused, because server.properties declares the providers", key)
+        elif has_reference(stored.get(_ADVERTISED, "")):
+            # Metadata responses would show any file of this machine to the client that sets the key.
+            raise ConfigError(f"{_ADVERTISED} can only refer to providers of server.properties", _ADVERTISED)
+        providers = Providers(declaring, self._config.environment, system_properties(static).get(ALLOWED_CLASSES))
+        texts = self._config.encoder.read({key: stored[key] for key in keys if not is_provider_key(key)})
+        return {key: providers.resolve(key, text) for key, text in texts.items()}
+
+    def _resolve_topic_defaults(self, entity: str, stored: Mapping[str, str]) -> Mapping[str, str]:
+        """See :attr:`EntityConfigs.resolve`. Other references stay, because DescribeConfigs shows these values."""
+        if not entity.startswith("brokers/"):
+            return stored
+        referring = [key for key in stored if key in TOPIC_DEFAULTS and has_reference(stored[key])]
+        if not referring:
+            self._topic_defaults[entity] = {key: stored[key] for key in stored.keys() & TOPIC_DEFAULTS}
+            return stored
+        try:
+            resolved = self._resolve(stored, stored.keys() & TOPIC_DEFAULTS)
+            TopicConfigs(-1, {**self._config.texts, **resolved})
+            self._topic_defaults[entity] = resolved
+        except ConfigError:
+            # The file's retention could delete records, so the last values stay. _changed logs the error.
+            resolved = self._topic_defaults.get(entity, {})
+        return {key: text for key, text in stored.items() if key not in referring} | resolved
+
+    def _with(self, dynamic: Mapping[str, str]) -> Reconfiguration:
+        """Raises ConfigError."""
+        config, texts = self._config, {**self._config.texts, **dynamic}
+        TopicConfigs(config.broker_id, texts)
+        return Reconfiguration(
+            overridden(config.network, dynamic),
+            config.network.limits_of_listeners(texts),
+            overridden(config.storage, dynamic),
+            overridden(config.logs, dynamic),
+            overridden(config.replication, dynamic),
+            overridden(config.replication_quotas, dynamic),
+            overridden(config.tiers, dynamic),
+        )
+
+    def _explain(self, error: ConfigError, *changed: Mapping[str, str]) -> str:
+        """The message for a client or the log. It must not quote what a provider has read."""
+        keys = _broker_keys(error)
+        for stored in (*changed, self._entities[self._own], self._entities[_DEFAULTS]):
+            for key, text in stored.items():
+                if has_reference(text) and (key in keys or (key.startswith(LISTENER_PREFIX) and ".ssl." in key)):
+                    return f"{key}={text} cannot be resolved, or a setting is refused with that value"
+        message = str(error)
+        for key in error.keys:  # the broker's setting is checked as the one of topics that it stands for
+            message = message.replace(f" {key}:", f" {next((each.name for each in BROKER_KEYS.get(key, ())), key)}:")
+        return redact_text(message)
+
+
+def _broker_keys(error: ConfigError) -> list[str]:
+    """The keys of an error. A default of topics is checked under the key of topics, so that is translated."""
+    return [*(broker_key.name for key in error.keys for broker_key in BROKER_KEYS.get(key, ())), *error.keys]
+
+
+def _is_harmful_to_ignore(key: str) -> bool:
+    return is_guarded(key) and not key.endswith(tuple(NO_EFFECT))
+
+
+def _with_cordon_mark(stored: Mapping[str, str], config: Reconfiguration) -> dict[str, str]:
+    """Other brokers do not know the log directories of this one, so it stores whether all are cordoned."""
+    others = {key: text for key, text in stored.items() if key != ALL_CORDONED}
+    is_cordoned = config.storage.cordoned == set(config.storage.directories)
+    return {**others, ALL_CORDONED: "true"} if is_cordoned else others
+
+
+def _check_scopes(names: Sequence[str], *, is_for_all: bool) -> None:
+    """Kafka's rules for where a key may be set, with its messages. Raises ChangeError."""
+    scopes = {name: key.scope for name in names if (key := known_keys().get(name))}
+
+    def is_per_broker(name: str) -> bool:
+        if name.startswith(LISTENER_PREFIX):
+            return not name.endswith(tuple(LISTENER_LIMITS))
+        return name == CORDONED or scopes.get(name) is Scope.BROKER
+
+    for message, refused in (
+        (
+            "These security configs can be dynamically updated only per-listener using the listener prefix",
+            [name for name, scope in scopes.items() if name.startswith("ssl.") and scope is Scope.BROKER],
+        ),
+        (
+            "Cannot update these configs dynamically",
+            [name for name, scope in scopes.items() if scope in (Scope.STATIC, Scope.HIDDEN)],
+        ),
+        (
+            "Cannot update these configs at default cluster level, broker id must be specified",
+            [name for name in names if is_for_all and is_per_broker(name)],
+        ),
+    ):
+        if refused:
+            raise ChangeError(ErrorCode.INVALID_REQUEST, f"{message}: Set({', '.join(refused)})")

@@ -4,8 +4,10 @@ ARG PYTHON=3.13
 FROM python:${PYTHON}-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 COPY . /source
+# The build fails if the C extension does not compile: the image must not fall back to Python unnoticed.
 RUN python -m venv /opt/corral \
- && /opt/corral/bin/pip install --no-cache-dir --constraint /source/constraints.txt /source
+ && CORRAL_REQUIRE_NATIVE=1 /opt/corral/bin/pip install --no-cache-dir --constraint /source/constraints.txt \
+      "/source[s3,schemas,timeline]"
 
 FROM python:${PYTHON}-slim
 COPY --from=build /opt/corral /opt/corral

@@ -4,7 +4,8 @@
     ZOO_SERVERS, ZOO_MY_ID, …           a coordination server; also without any variable
     KAFKA_LISTENERS, KAFKA_BROKER_ID, … a broker
 
-Arguments choose otherwise: ``server``, ``broker``, or any other command of ``corral`` with its own arguments.
+Arguments choose otherwise: ``server``, ``broker``, any other command of ``corral`` with its own arguments, or a shell.
+A variable about the role, the members, security or data is followed, or the start is refused with its name.
 """
 
 from __future__ import annotations
@@ -20,9 +21,11 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 ADMIN_PORT: Final = "8080"
+PROMETHEUS: Final = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
 SERVER_WORDS: Final = ("server", "zkServer.sh")
 BROKER_WORDS: Final = ("broker", "/etc/kafka/docker/run")
 """Commands of this image, and those of the official ones."""
+SHELLS: Final = ("sh", "bash", "/bin/sh", "/bin/bash")
 
 ZOO_DEFAULTS: Final = {
     "ZOO_TICK_TIME": "2000",
@@ -32,7 +35,6 @@ ZOO_DEFAULTS: Final = {
     "ZOO_AUTOPURGE_SNAPRETAINCOUNT": "3",
     "ZOO_MAX_CLIENT_CNXNS": "60",
     "ZOO_STANDALONE_ENABLED": "true",
-    "ZOO_ADMINSERVER_ENABLED": "true",
 }
 ZOO_KEYS: Final = {
     "ZOO_TICK_TIME": "tickTime",
@@ -45,31 +47,76 @@ ZOO_KEYS: Final = {
     "ZOO_ADMINSERVER_ENABLED": "admin.enableServer",
     "ZOO_4LW_COMMANDS_WHITELIST": "4lw.commands.whitelist",
 }
+ZOO_OTHERS: Final = re.compile(
+    r"ZOO_(MY_ID|SERVERS|CFG_EXTRA|(DATA|DATA_LOG|CONF|LOG)_DIR|LOG4J_PROP|LOG_LEVEL|HEAP_SIZE)"
+)
+"""The other variables that are followed, or that are about the JVM."""
+ZOO_SYNONYMS: Final = {
+    "ZOOKEEPER_SERVER_ID": "ZOO_MY_ID",
+    "ZOOKEEPER_TICK_TIME": "ZOO_TICK_TIME",
+    "ZOOKEEPER_INIT_LIMIT": "ZOO_INIT_LIMIT",
+    "ZOOKEEPER_SYNC_LIMIT": "ZOO_SYNC_LIMIT",
+    "ZOOKEEPER_MAX_CLIENT_CNXNS": "ZOO_MAX_CLIENT_CNXNS",
+    "ZOO_SERVER_ID": "ZOO_MY_ID",
+}
+"""The names in the images of Confluent and Bitnami."""
+ZOO_GUARDED: Final = re.compile(
+    r"AUTH|SASL|SSL|TLS|SECURE|USER|PASSWORD|DIGEST|ACL|SERVER|PEER|GROUP|WEIGHT|DATA|_PORT_NUMBER"
+)
+"""Parts of the names of variables about security, members or data."""
+SERVICE_LINK: Final = re.compile(r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)")
+"""Kubernetes sets these in every pod, for each service."""
 
 KAFKA_DATA: Final = "/var/lib/kafka/data"
 KAFKA_DEFAULTS: Final = {
-    "listeners": "PLAINTEXT://0.0.0.0:9092",
     "admin.server.port": ADMIN_PORT,
     "admin.server.address": "0.0.0.0",
-    "log.dirs": KAFKA_DATA,
 }
-NOT_SETTINGS: Final = re.compile(r"KAFKA_(VERSION|OPTS|HEAP_OPTS|\w*_OPTS|LOG4J_\w+|TOOLS_LOG4J_\w+|HOME)")
-KRAFT: Final = ("process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers")
-CONTROLLER_LISTENERS: Final = "controller.listener.names"
+NOT_SETTINGS: Final = re.compile(r"KAFKA_(VERSION|OPTS|\w*_OPTS|LOG4J_\w+|TOOLS_LOG4J_\w+|HOME|JMX_\w+)")
+BITNAMI_SECURITY: Final = re.compile(
+    r"KAFKA_((CLIENT|INTER_BROKER|CONTROLLER|ZOOKEEPER)_(USERS?|PASSWORDS?)|CLIENT_LISTENER_NAME|ZOOKEEPER_PROTOCOL"
+    r"|(ZOOKEEPER_)?TLS_\w+|CERTIFICATE_PASSWORD)"
+)
+"""Variables from which the scripts of Bitnami's image make users and TLS settings."""
+KAFKA_SECRETS: Final = Path("/etc/kafka/secrets")
+STORE_FILES: Final = re.compile(r"KAFKA_SSL_((KEY|TRUST)STORE_(FILENAME|CREDENTIALS)|KEY_CREDENTIALS)")
+"""Variables of the images of Apache and Confluent that name files in :data:`KAFKA_SECRETS`."""
+OTHER_PLACES: Final = {
+    "broker": {
+        "/mnt/shared/config/server.properties": "run `broker /mnt/shared/config/server.properties`",
+        "/bitnami/kafka": "mount the volume's folder data at /var/lib/kafka/data",
+    },
+    "server": {
+        "/var/lib/zookeeper/data": "mount that volume at /data, and the one for the log at /datalog",
+        "/bitnami/zookeeper": "mount the volume's folder data at /data",
+    },
+}
+"""Where other images take settings or data from, and what to do instead."""
 
 
 def main() -> None:
     """Replace this process by the server, so that it gets the signals of the container."""
-    arguments = sys.argv[1:]
-    environment = os.environ
-    is_broker = any(name.startswith("KAFKA_") and not NOT_SETTINGS.fullmatch(name) for name in environment)
-    if not arguments:
-        arguments = ["broker" if is_broker else "server"]
+    arguments = sys.argv[1:] or ["broker" if kafka_variables(os.environ) else "server"]
     if arguments[0] in BROKER_WORDS and len(arguments) == 1:
-        run("broker", *broker_arguments(environment))
+        refuse_other_places("broker", os.environ)
+        os.environ.update(store_variables(os.environ))
+        run("broker", *broker_arguments(os.environ))
     if arguments[0] in SERVER_WORDS and arguments[1:] in ([], ["start-foreground"]):
-        run("server", str(write_configuration(environment)))
+        refuse_other_places("server", os.environ)
+        # Confluent's image gives KAFKA_OPTS to ZooKeeper too, and it may name the JAAS file.
+        os.environ["SERVER_JVMFLAGS"] = " ".join(os.environ.get(name, "") for name in ("KAFKA_OPTS", "SERVER_JVMFLAGS"))
+        run("server", str(write_configuration(os.environ)))
+    if arguments[0] in SHELLS:
+        os.execvp(arguments[0], arguments)
     run(*arguments)
+
+
+def refuse_other_places(role: str, environment: Mapping[str, str]) -> None:
+    """End if something is mounted where another image would use it, and no variable leads there."""
+    named = ",".join(environment.get(name, "") for name in ("KAFKA_LOG_DIRS", "KAFKA_CFG_LOG_DIRS", "ZOO_DATA_DIR"))
+    for place, remedy in OTHER_PLACES[role].items():
+        if Path(place).exists() and place not in named:
+            give_up(f"this image does not use {place}; {remedy}")
 
 
 def run(*arguments: str) -> NoReturn:
@@ -89,6 +136,7 @@ def give_up(reason: str) -> NoReturn:
 
 def write_configuration(environment: Mapping[str, str]) -> Path:
     """The zoo.cfg of the user if there is one, else a new one. Also writes the number of the server."""
+    environment = in_official_names(environment)
     data = Path(environment.get("ZOO_DATA_DIR") or "/data")
     logs = Path(environment.get("ZOO_DATA_LOG_DIR") or "/datalog")
     directory = Path(environment.get("ZOO_CONF_DIR") or "/conf")
@@ -100,8 +148,39 @@ def write_configuration(environment: Mapping[str, str]) -> Path:
         return given
     # The data directory can always be written to, the root of a container often not.
     path = data / "zoo.cfg"
+    # ZOO_CFG_EXTRA may have passwords, and an earlier start may have left a file that others can read.
+    path.unlink(missing_ok=True)
+    path.touch(mode=0o600)
     path.write_text("\n".join(configuration_lines(data, logs, environment)) + "\n")
     return path
+
+
+def in_official_names(environment: Mapping[str, str]) -> dict[str, str]:
+    """The variables as the image ``zookeeper`` names them. Ends for others about security, members or data."""
+    given = {ZOO_SYNONYMS.get(name, name): value for name, value in environment.items() if value}
+    port = given.pop("ZOOKEEPER_CLIENT_PORT", "")
+    members = [member.strip() for member in given.pop("ZOOKEEPER_SERVERS", "").split(";") if member.strip()]
+    if members:
+        lines = (f"server.{number}={member};{port or 2181}" for number, member in enumerate(members, 1))
+        given["ZOO_SERVERS"] = " ".join(lines)
+    elif port:
+        given["ZOO_CFG_EXTRA"] = f"clientPort={port} {given.get('ZOO_CFG_EXTRA', '')}"
+    if not all(line.startswith("server.") for line in given.get("ZOO_SERVERS", "").split()[:1]):
+        give_up("ZOO_SERVERS takes the lines of zoo.cfg, as in server.1=zk1:2888:3888;2181, with spaces between them")
+    for name, value in given.items():
+        if not name.startswith(("ZOO_", "ZOOKEEPER_")) or name in ZOO_KEYS or ZOO_OTHERS.fullmatch(name):
+            continue
+        if is_service_link(name, value) or value.lower() in ("no", "false"):
+            continue
+        if ZOO_GUARDED.search(name):
+            give_up(f"{name} is not followed; write that setting of zoo.cfg into ZOO_CFG_EXTRA or /conf/zoo.cfg")
+        print(f"entrypoint: {name} has no effect", file=sys.stderr)
+    return given
+
+
+def is_service_link(name: str, value: str) -> bool:
+    """Whether Kubernetes has set a variable for a service, such as one that is called kafka."""
+    return SERVICE_LINK.fullmatch(name) is not None or (name.endswith("_PORT") and value.startswith("tcp://"))
 
 
 def configuration_lines(data: Path, logs: Path, environment: Mapping[str, str]) -> list[str]:
@@ -111,10 +190,15 @@ def configuration_lines(data: Path, logs: Path, environment: Mapping[str, str]) 
     if logs.is_dir() and os.access(logs, os.W_OK):
         settings["dataLogDir"] = str(logs)
     settings |= {key: given[name] for name, key in ZOO_KEYS.items() if name in given}
-    if given["ZOO_ADMINSERVER_ENABLED"] == "true":
-        settings["admin.serverPort"] = ADMIN_PORT
+    extra = given.get("ZOO_CFG_EXTRA", "").split()
+    # Probes need no commands. The admin port serves them too, if the user wants it or has moved the metrics.
+    has_own_ports = any(entry.startswith(("admin.", "metricsProvider.")) for entry in extra)
+    if given.get("ZOO_ADMINSERVER_ENABLED", str(has_own_ports)).lower() == "true":
+        settings |= {"admin.enableServer": "true", "admin.serverPort": ADMIN_PORT}
+    else:
+        settings |= {"metricsProvider.className": PROMETHEUS, "metricsProvider.httpPort": ADMIN_PORT}
     servers = given.get("ZOO_SERVERS", "").split()
-    for entry in [*(servers or ["clientPort=2181"]), *given.get("ZOO_CFG_EXTRA", "").split()]:
+    for entry in [*(servers or ["clientPort=2181"]), *extra]:
         key, _, value = entry.partition("=")
         settings[key] = value
     return [f"{key}={value}" for key, value in settings.items()]
@@ -134,41 +218,77 @@ def write_number(data: Path, environment: Mapping[str, str]) -> None:
 
 
 def broker_arguments(environment: Mapping[str, str]) -> list[str]:
-    """The arguments of ``corral broker`` for these variables."""
-    settings = {**KAFKA_DEFAULTS, **kafka_settings(environment)}
+    """The arguments of ``corral broker``. They name the variables, because every user can see a command line."""
+    variables = kafka_variables(environment)
+    for name in filter(BITNAMI_SECURITY.fullmatch, variables.values()):
+        give_up(f"{name} is for Bitnami's image, and is not followed; use the variables for Kafka's own settings")
+    if "log.dir" in variables:
+        give_up(f"{variables['log.dir']} is not followed; use KAFKA_LOG_DIRS")
+    if environment.get("CLUSTER_ID"):
+        variables.setdefault("cluster.id", "CLUSTER_ID")
+    settings = {key: environment[name] for key, name in variables.items()}
+    derived = {**KAFKA_DEFAULTS, **listeners_for(settings)}
+    directories = [Path(name.strip()) for name in settings.get("log.dirs", KAFKA_DATA).split(",")]
+    data = directories[0]
+    if settings.get("zookeeper.connect"):
+        if (data / "kafka" / "meta.properties").exists() and (data / "version-2").exists():
+            give_up(f"{data} has the data of a broker with its own coordination service; unset KAFKA_ZOOKEEPER_CONNECT")
+        place = []
+        derived["log.dirs"] = KAFKA_DATA
+        if "node.id" not in settings:
+            derived["broker.id"] = broker_id(data, environment)
+    else:
+        # The coordination service runs in the same process, and shares the volume.
+        check_alone(settings, directories)
+        place = ["--data-dir", str(data)]
+        variables = {key: name for key, name in variables.items() if key not in ("log.dirs", "zookeeper.connect")}
+    if not os.access(data if data.exists() else data.parent, os.W_OK):
+        give_up(f"user {os.getuid()} cannot write to {data}; mount a volume there that belongs to this user")
+    options = [("--override", f"{key}={value}") for key, value in derived.items() if key not in variables]
+    options += [("--override-env", f"{key}={name}") for key, name in variables.items()]
+    return [*place, *(word for option in sorted(options) for word in option)]
+
+
+def check_alone(settings: Mapping[str, str], directories: list[Path]) -> None:
+    """End if the variables or the volume are those of a broker that has a cluster."""
     voters = settings.get("controller.quorum.voters") or settings.get("controller.quorum.bootstrap.servers") or ""
-    needs_others = "," in voters or settings.get("process.roles") == "controller"
-    if needs_others and not settings.get("zookeeper.connect"):
+    if "," in voters or settings.get("process.roles") in ("controller", "broker"):
         give_up(
             "several brokers need a coordination service: run this image as `server`, and set KAFKA_ZOOKEEPER_CONNECT"
             " instead of KAFKA_CONTROLLER_QUORUM_VOTERS"
         )
-    settings = with_listeners(without_kraft(settings))
-    settings.setdefault("advertised.listeners", re.sub(r"//(0\.0\.0\.0)?:", "//localhost:", settings["listeners"]))
-    data = Path(settings["log.dirs"].split(",")[0])
-    if not os.access(data if data.exists() else data.parent, os.W_OK):
-        give_up(f"user {os.getuid()} cannot write to {data}; mount a volume there that belongs to this user")
-    zookeeper = settings.pop("zookeeper.connect", "")
-    if zookeeper:
-        place = ["--zookeeper", zookeeper]
-        if not settings.keys() & {"broker.id", "node.id"}:
-            settings["broker.id"] = broker_id(data, environment)
-    else:
-        # The coordination service runs in the same process, and shares the volume.
-        place = ["--data-dir", str(data)]
-        del settings["log.dirs"]
-    overrides = [word for key, value in sorted(settings.items()) for word in ("--override", f"{key}={value}")]
-    return [*place, *overrides]
+    if len(directories) > 1:
+        give_up("several directories in KAFKA_LOG_DIRS need KAFKA_ZOOKEEPER_CONNECT")
+    data = directories[0]
+    if (data / "meta.properties").exists() and not (data / "kafka" / "meta.properties").exists():
+        give_up(f"{data} has the logs of a broker of a cluster; set KAFKA_ZOOKEEPER_CONNECT, or use an empty volume")
 
 
-def kafka_settings(environment: Mapping[str, str]) -> dict[str, str]:
-    """The settings in the variables: one underscore is a dot, two are an underscore, and three are a hyphen."""
-    found = {}
-    for name, value in environment.items():
-        if name.startswith("KAFKA_") and not NOT_SETTINGS.fullmatch(name):
-            key = name.removeprefix("KAFKA_").lower()
-            found[re.sub("_+", lambda run: {1: ".", 2: "_", 3: "-"}.get(len(run[0]), run[0]), key)] = value
-    return found
+def kafka_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """The names of the variables by their keys: one underscore is a dot, two are an underscore, three are a hyphen."""
+    variables = {}
+    for name, value in sorted(environment.items()):
+        if name.startswith("KAFKA_") and not NOT_SETTINGS.fullmatch(name) and not is_service_link(name, value):
+            # Bitnami's image has the longer prefix.
+            key = name.removeprefix("KAFKA_").removeprefix("CFG_").lower()
+            variables[re.sub("_+", lambda run: {1: ".", 2: "_", 3: "-"}.get(len(run[0]), run[0]), key)] = name
+    return {key: name for key, name in variables.items() if not STORE_FILES.fullmatch(name)}
+
+
+def store_variables(environment: Mapping[str, str], secrets: Path = KAFKA_SECRETS) -> dict[str, str]:
+    """The variables for key stores and their passwords, where others name files in /etc/kafka/secrets."""
+    variables = {}
+    for name in filter(STORE_FILES.fullmatch, environment):
+        path = secrets / environment[name]
+        if name.endswith("_FILENAME"):
+            variables[name.replace("_FILENAME", "_LOCATION")] = str(path)
+            continue
+        try:
+            variables[name.replace("_CREDENTIALS", "_PASSWORD")] = path.read_text().strip()
+        except OSError as error:
+            # The value is not shown, because the user may have given the password itself.
+            give_up(f"{name} does not name a file in {secrets} that can be read: {error.strerror}")
+    return variables
 
 
 def broker_id(data: Path, environment: Mapping[str, str]) -> str:
@@ -179,25 +299,12 @@ def broker_id(data: Path, environment: Mapping[str, str]) -> str:
     return ordinal[1] if ordinal else "-1"
 
 
-def with_listeners(settings: Mapping[str, str]) -> dict[str, str]:
-    """With a listener for each advertised one, as Confluent's image does it: its compose files leave them out."""
-    advertised = settings.get("advertised.listeners", "").split(",")
-    names = {each.partition("://")[0].strip() for each in advertised if each.strip()}
-    if settings["listeners"] != KAFKA_DEFAULTS["listeners"] or names <= {"PLAINTEXT"}:
-        return dict(settings)
-    listeners = (re.sub(r"//.*:", "//0.0.0.0:", each.strip()) for each in advertised if each.strip())
-    return {**settings, "listeners": ",".join(listeners)}
-
-
-def without_kraft(settings: Mapping[str, str]) -> dict[str, str]:
-    """Without what is for brokers that keep their metadata themselves, so that their compose files work."""
-    controllers = set(filter(None, settings.get(CONTROLLER_LISTENERS, "").split(",")))
-    kept = {key: value for key, value in settings.items() if key not in (*KRAFT, CONTROLLER_LISTENERS)}
-    for key, separator in (("listeners", "://"), ("listener.security.protocol.map", ":")):
-        if key in kept:
-            items = (item for item in kept[key].split(",") if item.strip().partition(separator)[0] not in controllers)
-            kept[key] = ",".join(items)
-    return kept
+def listeners_for(settings: Mapping[str, str]) -> dict[str, str]:
+    """Defaults for both lists. As in Confluent's image, the broker listens on each advertised port."""
+    advertised = [item.strip() for item in settings.get("advertised.listeners", "").split(",") if item.strip()]
+    derived = ",".join(re.sub(r"//.*:", "//0.0.0.0:", item) for item in advertised) or "PLAINTEXT://0.0.0.0:9092"
+    listeners = settings.get("listeners", derived)
+    return {"listeners": listeners, "advertised.listeners": re.sub(r"//(0\.0\.0\.0)?:", "//localhost:", listeners)}
 
 
 if __name__ == "__main__":

@@ -70,6 +70,8 @@ spec:
       containers:
         - name: broker
           image: corral:latest
+          # For the tag latest, Kubernetes would otherwise ask a registry, also if the image was built on the node.
+          imagePullPolicy: IfNotPresent
           args: [broker]
           env:
             - name: POD_NAME

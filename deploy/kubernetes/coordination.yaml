@@ -70,6 +70,8 @@ spec:
       containers:
         - name: server
           image: corral:latest
+          # For the tag latest, Kubernetes would otherwise ask a registry, also if the image was built on the node.
+          imagePullPolicy: IfNotPresent
           args: [server]
           env:
             # The number of a server is that of its pod plus 1.

@@ -13,18 +13,22 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
+import click
 import kubernetes_validate
 import pytest
 import yaml
 from tests.interop.kazoo_clients import wait_until
 from tests.interop.peers import free_port
 
-from corral.cli.broker_configuration import BrokerRequest
+from corral.cli.broker_configuration import broker_options
 from corral.zookeeper.server.config import read
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+    from corral.kafka.server.config import Reading
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 ENTRYPOINT = DEPLOY / "container/entrypoint.py"
@@ -83,14 +87,29 @@ def test_pods_of_the_coordination_service(tmp_path: Path) -> None:
     configuration.write_text("\n".join(lines))
     reading = read(configuration, arguments=(), environment={})
     assert (reading.config.server_id, len(reading.config.quorum.members)) == (3, 3)
-    assert (reading.config.client_port, reading.config.admin.port) == (2181, 8080)
+    admin = reading.config.admin
+    assert (reading.config.client_port, admin.is_enabled) == (2181, False)
+    assert (admin.exports_metrics, admin.metrics_http_port) == (True, 8080)
+    lines = entrypoint.configuration_lines(tmp_path, tmp_path, environment | {"ZOO_ADMINSERVER_ENABLED": "true"})
+    configuration.write_text("\n".join(lines))
+    admin = read(configuration, arguments=(), environment={}).config.admin
+    assert (admin.is_enabled, admin.port, admin.exports_metrics) == (True, 8080, False)
+
+
+def broker_of(environment: dict[str, str]) -> Reading:
+    """The configuration that `corral broker` reads when the entrypoint starts it."""
+    readings = []
+    command = click.command()(broker_options(lambda request: readings.append(request.read())))
+    with mock.patch.dict(os.environ, environment):
+        command.main(entrypoint.broker_arguments(environment), standalone_mode=False)
+    return readings[0]
 
 
 def test_pods_of_brokers(tmp_path: Path) -> None:
     environment = environment_of("brokers", "corral-broker-1") | {"KAFKA_LOG_DIRS": str(tmp_path)}
-    arguments = entrypoint.broker_arguments(environment)
-    overrides = tuple(arguments[n + 1] for n, word in enumerate(arguments) if word == "--override")
-    reading = BrokerRequest(zookeeper=arguments[1], overrides=overrides).read()
+    # Kubernetes adds these for a service that is called kafka.
+    links = {"KAFKA_PORT": "tcp://10.0.0.1:9092", "KAFKA_PORT_9092_TCP_PORT": "9092", "KAFKA_SERVICE_HOST": "10.0.0.1"}
+    reading = broker_of(environment | links)
     assert reading.warnings == ()
     assert reading.config.network.advertised_listeners == "PLAINTEXT://corral-broker-1.corral-brokers:9092"
     assert reading.config.controller.default_replication_factor == 3
@@ -103,10 +122,8 @@ def test_pods_of_brokers(tmp_path: Path) -> None:
 
 
 def test_names_of_variables() -> None:
-    given = {"KAFKA_LOG_DIRS": "/a", "KAFKA_A__B___C": "d", "KAFKA_HEAP_OPTS": "-Xmx1g", "KAFKA_OPTS": "x", "HOME": "/"}
-    assert entrypoint.kafka_settings(given) == {"log.dirs": "/a", "a_b-c": "d"}
-    with pytest.raises(SystemExit, match="KAFKA_ZOOKEEPER_CONNECT"):
-        entrypoint.broker_arguments({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093"})
+    given = {"KAFKA_CFG_LOG_DIRS": "/a", "KAFKA_A__B___C": "d", "KAFKA_HEAP_OPTS": "-Xmx1g", "KAFKA_JMX_PORT": "1"}
+    assert entrypoint.kafka_variables(given) == {"log.dirs": "KAFKA_CFG_LOG_DIRS", "a_b-c": "KAFKA_A__B___C"}
 
 
 def test_listeners_that_are_only_advertised(tmp_path: Path) -> None:
@@ -117,11 +134,78 @@ def test_listeners_that_are_only_advertised(tmp_path: Path) -> None:
         "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:29092,PLAINTEXT_HOST://localhost:9092",
         "KAFKA_LOG_DIRS": str(tmp_path),
     }
-    arguments = entrypoint.broker_arguments(given)
-    assert "listeners=PLAINTEXT://0.0.0.0:29092,PLAINTEXT_HOST://0.0.0.0:9092" in arguments
-    # A port that the container's host maps to another one.
+    config = broker_of(given).config
+    assert config.network.listeners == "PLAINTEXT://0.0.0.0:29092,PLAINTEXT_HOST://0.0.0.0:9092"
+    assert config.internal_topics.offsets_topic_replication_factor == 3
     given["KAFKA_ADVERTISED_LISTENERS"] = "PLAINTEXT://example.org:30001"
-    assert "listeners=PLAINTEXT://0.0.0.0:9092" in entrypoint.broker_arguments(given)
+    assert broker_of(given).config.network.listeners == "PLAINTEXT://0.0.0.0:30001"
+    # A port that the container's host maps to another one.
+    given["KAFKA_LISTENERS"] = "PLAINTEXT://0.0.0.0:9092"
+    assert broker_of(given).config.network.listeners == "PLAINTEXT://0.0.0.0:9092"
+
+
+def test_secrets_are_not_arguments(tmp_path: Path) -> None:
+    (tmp_path / "credentials").write_text("hunter2\n")
+    given = {
+        "KAFKA_LOG_DIRS": str(tmp_path),
+        "KAFKA_SSL_KEYSTORE_FILENAME": "broker.jks",
+        "KAFKA_SSL_KEYSTORE_CREDENTIALS": "credentials",
+        "KAFKA_SSL_KEY_PASSWORD": "hunter2",
+        "KAFKA_UNKNOWN": "hunter2",
+        "KAFKA_CONFIG_PROVIDERS": "env",
+        "KAFKA_CONFIG_PROVIDERS_ENV_CLASS": "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+        "KAFKA_SSL_TRUSTSTORE_PASSWORD": "${env:PASSWORD}",
+        "PASSWORD": "hunter2",
+        "CLUSTER_ID": "5L6g3nShT-eMCtK--X86sw",
+    }
+    given |= entrypoint.store_variables(given, tmp_path)
+    assert "hunter2" not in " ".join(entrypoint.broker_arguments(given))
+    config, warnings = broker_of(given)
+    assert warnings == ("variable KAFKA_UNKNOWN: unknown key unknown is ignored",)
+    tls = config.tls
+    assert {tls.ssl_keystore_password, tls.ssl_key_password, tls.ssl_truststore_password} == {"hunter2"}
+    assert (tls.ssl_keystore_location, config.cluster_id) == (str(tmp_path / "broker.jks"), given["CLUSTER_ID"])
+    assert config.internal_topics.offsets_topic_replication_factor == 1
+
+
+@pytest.mark.parametrize(
+    ("given", "files", "message"),
+    [
+        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093"}, [], "set KAFKA_ZOOKEEPER_CONNECT"),
+        ({"KAFKA_CLIENT_PASSWORDS": "hunter2"}, [], "KAFKA_CLIENT_PASSWORDS is for Bitnami's image"),
+        ({"KAFKA_LOG_DIRS": "/a,/b"}, [], "several directories"),
+        ({"KAFKA_LOG_DIR": "/a"}, [], "use KAFKA_LOG_DIRS"),
+        ({}, ["meta.properties"], "has the logs of a broker of a cluster"),
+        ({"KAFKA_ZOOKEEPER_CONNECT": "a:1"}, ["kafka/meta.properties", "version-2/log.1"], "its own coordination"),
+    ],
+)
+def test_a_broker_does_not_start_as_something_else(
+    tmp_path: Path, given: dict[str, str], files: list[str], message: str
+) -> None:
+    for name in files:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    with pytest.raises(SystemExit, match=message):
+        entrypoint.broker_arguments({"KAFKA_LOG_DIRS": str(tmp_path), **given})
+
+
+def test_variables_of_other_images_for_zookeeper(tmp_path: Path) -> None:
+    given = {
+        "ZOO_DATA_DIR": str(tmp_path),
+        "ZOO_DATA_LOG_DIR": str(tmp_path),
+        "ZOO_CONF_DIR": str(tmp_path / "none"),
+        "ZOOKEEPER_SERVER_ID": "2",
+        "ZOOKEEPER_CLIENT_PORT": "22181",
+        "ZOOKEEPER_SERVERS": "127.0.0.1:2888:3888;127.0.0.2:2888:3888;127.0.0.3:2888:3888",
+        "ZOOKEEPER_SERVICE_HOST": "10.0.0.1",
+    }
+    path = entrypoint.write_configuration(given)
+    assert path.stat().st_mode & 0o777 == 0o600
+    config = read(path, arguments=(), environment={}).config
+    assert (config.server_id, len(config.quorum.members), config.client_port) == (2, 3, 22181)
+    for name in ("ZOO_ENABLE_AUTH", "ZOOKEEPER_SECURE_CLIENT_PORT", "ZOOKEEPER_AUTH_PROVIDER_SASL", "ZOO_SERVERS"):
+        with pytest.raises(SystemExit, match=name):
+            entrypoint.in_official_names({name: "yes"})
 
 
 def test_the_image_with_the_variables_of_others(tmp_path: Path) -> None:

@@ -105,7 +105,7 @@ async def read_all(client: KafkaConnection, offset: int = 0, end: int = 40) -> l
 async def look_up(client: KafkaConnection, time: int) -> tuple[int, int]:
     wanted = ListOffsetsPartition(partition_index=0, timestamp=time)
     request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name="t", partitions=[wanted])])
-    (result,) = (await client.ask(request, 8)).topics[0].partitions
+    (result,) = (await client.ask(request, 11)).topics[0].partitions
     return result.error_code, result.offset
 
 

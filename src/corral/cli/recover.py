@@ -55,14 +55,14 @@ def recover(
 
     async def run() -> None:
         if new_name is not None:
-            check_name(new_name, {})
+            check_name(new_name)
         config = request.read().config
         if not any(directory.is_dir() for directory in config.storage.directories):
             raise RecoveryError(f"there is no log directory {config.storage.directories[0]}")
         async with AsyncExitStack() as stack:
             services = make_services(config, request)
-            stack.push_async_callback(services.stop)
             zookeeper = await services.connect()
+            stack.push_async_callback(services.stop)
             await _wait_until_stopped(zookeeper, config)
             broker_id, cluster_id = await _settle_identity(zookeeper, config, is_new_cluster=new_cluster)
             logs = LogManager(config.storage.directories, settings=config.logs)

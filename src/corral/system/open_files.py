@@ -6,6 +6,7 @@ Each cache of open files gets a fixed share of the limit. Connections get the re
 from __future__ import annotations
 
 import logging
+import os
 import resource
 import sys
 import time
@@ -39,6 +40,16 @@ def is_reserved(descriptor: int) -> bool:
     """
     limit = descriptor_limit()
     return descriptor >= limit - min(RESERVED, limit // 4)
+
+
+def has_room_for_clients() -> bool:
+    """Whether a connection that was just accepted leaves the reserve free."""
+    try:
+        descriptor = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+    except OSError as error:
+        return not is_shortage(error)
+    os.close(descriptor)
+    return not is_reserved(descriptor)
 
 
 def retry_during_shortage(call: Callable[[], T]) -> T:

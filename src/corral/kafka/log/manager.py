@@ -37,6 +37,7 @@ from corral.kafka.log.reloading import Reload
 from corral.kafka.log.retention import retain
 from corral.kafka.log.schedule import Schedule, Steps
 from corral.kafka.log.settings import ManagerSettings
+from corral.kafka.log.timestamp_checker import TimestampChecker
 from corral.kafka.log.trash import Trash
 from corral.system.errors import DiskError, StorageError, as_storage_error, is_shortage
 from corral.system.filesystem import replace_file
@@ -120,6 +121,7 @@ class LogManager:
         self._timer: asyncio.TimerHandle | None = None
         self._workers: dict[LogDirectory, Worker] = {}
         self._cleaner: Cleaner | None = None
+        self._checker: TimestampChecker | None = None
 
     # Start and stop
 
@@ -241,6 +243,8 @@ class LogManager:
             if directory.failure is None:
                 self._workers[directory] = self._machine.worker(f"logs in {directory.path.name}", loop)
         self._cleaner = Cleaner(self, self._machine.worker("compaction", loop), self._machine.clock)
+        self._checker = TimestampChecker(self._context, self._machine.worker("timestamp checks", loop))
+        self._context.check_timestamps = self._checker.submit
         self._context.flush_soon = self._flush_soon
         self._context.discard = self._trash.add
         settings = self.settings
@@ -343,6 +347,8 @@ class LogManager:
         self._loop = None
         if self._cleaner is not None:
             self._cleaner.stop()
+        if self._checker is not None:
+            self._checker.stop()
         self.moves.stop()
         for worker in self._workers.values():
             worker.stop()

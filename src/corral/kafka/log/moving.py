@@ -35,6 +35,7 @@ _LAST_PIECE_BYTES: Final = 64 << 10
 
 _UNSYNCED_BYTES: Final = 32 << 20
 """The copy is synced after this many bytes. Syncing each piece would make it slower than fast producers."""
+_NEW_COPY: Final = "this is the copy of a log that is being moved, and the original begins there"
 
 RunInThread = Callable[[LogDirectory, Callable[[], None], Callable[[], None]], None]
 
@@ -137,12 +138,12 @@ class Move:
     def _copy(self, piece: Slice) -> None:
         if piece.file is None:
             if not self._is_begun:
-                self.copy.restart_at(self.source.end_offset)
+                self.copy.restart_at(self.source.end_offset, reason=_NEW_COPY)
             return
         data = piece.file.read(piece.position, piece.size)
         if not self._is_begun:
             # The first batch may begin before the first offset that can be read.
-            self.copy.restart_at(BatchHeader.at(data).base_offset)
+            self.copy.restart_at(BatchHeader.at(data).base_offset, reason=_NEW_COPY)
             self._is_begun = True
         self.copy.append_as_follower(data, now_ms=self._now_ms)
 

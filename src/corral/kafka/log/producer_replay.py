@@ -15,7 +15,7 @@ from corral.kafka.log import producer_snapshot, transaction_index
 from corral.kafka.log.files import PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
 from corral.kafka.log.producers import KEPT_BATCHES, SEQUENCES, Producer, Producers, WrittenBatch, read_marker
 from corral.kafka.log.segment import Segment
-from corral.kafka.records.batch import NO_PRODUCER, BatchHeader
+from corral.kafka.records.batch import BatchHeader
 from corral.system.errors import DiskError, StorageError
 from corral.system.filesystem import FileSystem, remove_if_present
 
@@ -79,7 +79,7 @@ def load_producers(
 def _replay(segment: Segment, producers: Producers, offset: int, filesystem: FileSystem, *, is_checked: bool) -> None:
     found = segment.find(offset)
     for position, header in segment.headers(found[0]) if found else ():
-        if header.producer_id == NO_PRODUCER:
+        if header.producer_id < 0:
             continue
         if not header.is_control:
             producers.written(header, header.base_offset, header.last_offset)

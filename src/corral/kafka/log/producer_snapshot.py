@@ -13,7 +13,7 @@ from typing import Final
 import google_crc32c
 
 from corral.kafka.log.producers import SEQUENCES, Producer, Producers, WrittenBatch
-from corral.system.errors import StorageError
+from corral.system.errors import DiskError, StorageError
 
 _HEAD: Final = struct.Struct(">hIi")
 _ENTRY: Final = struct.Struct(">qhiqiqiq")
@@ -47,7 +47,7 @@ def read(path: Path) -> Producers:
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise StorageError(f"cannot read the producer snapshot: {error.strerror}", path) from error
+        raise DiskError("read the producer snapshot", error, path) from error
     return decode(data, path)
 
 

@@ -113,7 +113,9 @@ class Fetcher:
         if partition_log.leader_epochs.latest is None and partition_log.end_offset > partition_log.high_watermark:
             # Nothing tells which of these records the leader has.
             try:
-                partition_log.truncate_to(partition_log.high_watermark)
+                partition_log.truncate_to(
+                    partition_log.high_watermark, "no leader epoch tells which of these records the leader has"
+                )
             except StorageError as error:
                 log.warning("cannot follow the leader of %r: %s", partition, error)
                 return
@@ -339,9 +341,9 @@ class Fetcher:
                 return
         try:
             if latest < partition_log.end_offset:
-                partition_log.truncate_to(latest)
+                partition_log.truncate_to(latest, "the leader's log ends there")
             elif earliest > partition_log.end_offset:
-                partition_log.restart_at(earliest, producers)
+                partition_log.restart_at(earliest, producers, "the leader's log begins there")
             else:
                 self._pause(partition, "it has no records there")
                 return

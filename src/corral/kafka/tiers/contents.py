@@ -22,6 +22,7 @@ import re
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from random import Random
 from typing import Final, NamedTuple
 
 from corral.kafka.log.transaction_index import AbortedTransaction
@@ -43,6 +44,13 @@ _NAME: Final = re.compile(
 )
 _START_NAME: Final = re.compile(r"([0-9]{20})\.start", re.ASCII)
 _VERSION: Final = 1
+_CHECKED: Final = "c4ec"
+"""Prefix of the token of a segment whose timestamps come from its records. Earlier versions believed batch headers."""
+
+
+def new_token(rng: Random) -> str:
+    """The token of a new copy."""
+    return f"{_CHECKED}{rng.getrandbits(16):04x}"
 
 
 def topic_folder(topic: str, topic_id: bytes) -> str:
@@ -96,6 +104,18 @@ class StoredSegment(NamedTuple):
     @property
     def name(self) -> str:
         return segment_name(*self[:6])
+
+    @property
+    def has_checked_timestamps(self) -> bool:
+        """Whether the timestamps in the name and the description are right. Otherwise they can be too low."""
+        return self.token.startswith(_CHECKED)
+
+    @property
+    def newest_ms(self) -> int:
+        """The time by which retention goes. If the records' own one is not known, it is that of the upload."""
+        if self.has_checked_timestamps and self.largest_timestamp >= 0:
+            return self.largest_timestamp
+        return max(self.largest_timestamp, self.modified_ms)
 
 
 def segment_name(

@@ -13,7 +13,7 @@ import google_crc32c
 
 from corral.kafka.log.files import OpenFile
 from corral.kafka.log.indexes import OffsetIndex, TimeIndex
-from corral.kafka.log.segment import NO_TIMESTAMP
+from corral.kafka.log.segment import NO_TIMESTAMP, CheckedTimes
 from corral.kafka.log.transaction_index import AbortedTransaction
 from corral.kafka.records.batch import HEADER, HEADER_BYTES, make_header
 from corral.kafka.tiers.contents import DESCRIPTION, PRODUCERS, RECORDS, Description, Piece
@@ -46,6 +46,8 @@ class SegmentFiles(NamedTuple):
     """The snapshot of the producers after the segment."""
     epochs: Sequence[tuple[int, int]]
     aborted: Sequence[AbortedTransaction]
+    checked_times: CheckedTimes | None = None
+    """Set if the time index is built from wrong batch headers."""
 
 
 class _FileRange(io.RawIOBase):
@@ -107,7 +109,10 @@ def _describe(files: SegmentFiles) -> Description:
         if position - starts[-1][1] < PIECE_BYTES or position >= files.end:
             continue
         known = bisect_right(times, relative, key=lambda entry: entry[1])
-        newest.append(times[known - 1][0] if known else NO_TIMESTAMP)
+        if files.checked_times is not None:
+            newest.append(files.checked_times.largest_before(position))
+        else:
+            newest.append(times[known - 1][0] if known else NO_TIMESTAMP)
         header = make_header(HEADER.unpack(files.records.read(position, HEADER_BYTES)))
         starts.append((header.base_offset, position))
     newest.append(files.largest_timestamp)

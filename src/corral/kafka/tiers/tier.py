@@ -20,7 +20,7 @@ from corral.kafka.log.errors import OffsetOutOfRangeError
 from corral.kafka.log.files import OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name
 from corral.kafka.log.results import AWAITED, NOTHING, Slice, TimestampAndOffset
 from corral.kafka.log.segment import NO_OFFSET, find_batch, read_headers
-from corral.kafka.log.segments import find_record_since
+from corral.kafka.log.time_search import find_record_since
 from corral.kafka.tiers.contents import (
     DESCRIPTION,
     ENDINGS,
@@ -30,6 +30,7 @@ from corral.kafka.tiers.contents import (
     TOPIC,
     Contents,
     StoredSegment,
+    new_token,
     read_names,
     segment_name,
     topic_folder,
@@ -84,7 +85,7 @@ class TierContext:
     describe_topic: Callable[[str], StoredTopic]
     copy_slots: asyncio.Semaphore
     """A copy keeps its segment open, so no more copies begin than there are threads for."""
-    is_known: Callable[[str, int], bool] = lambda _topic, _partition: True
+    is_known: Callable[[str, int], bool] = lambda _topic, _partition: False
     """See :attr:`~corral.kafka.log.manager.LogManager.is_known`."""
     copied_bytes: int = 0
     copied_segments: int = 0
@@ -339,17 +340,26 @@ class Tier:
         await self._know()
         downloads = self._context.downloads
         start = self.start_offset
-        for segment in tuple(self.segments):
-            if segment.end_offset <= start or segment.largest_timestamp < timestamp:
+        segments = tuple(self.segments)
+        for index, segment in enumerate(segments):
+            is_checked = segment.has_checked_timestamps
+            times = [each.largest_timestamp for each in segments[index : index + 2]]
+            if (
+                segment.end_offset <= start
+                or segment.newest_ms < timestamp
+                or _is_older(times, timestamp, is_checked=is_checked)
+            ):
                 continue
             name = self.folder + segment.name
             description = await _wait(partial(downloads.description, name))
-            for number, each in enumerate(description.pieces):
-                if each.largest_timestamp < timestamp:
+            for number in range(len(description.pieces)):
+                times = [each.largest_timestamp for each in description.pieces[number : number + 2]]
+                if _is_older(times, timestamp, is_checked=is_checked):
                     continue
                 piece = await _wait(partial(downloads.piece, name, description, number))
                 batches = read_headers(piece, 0, piece.size)
-                found = find_record_since(batches, piece.read, timestamp, start, NO_OFFSET)
+                search = partial(find_record_since, batches, piece.read, timestamp, start, NO_OFFSET)
+                found = await self._context.readers.run(search)
                 if found is not None:
                     return found
         return None
@@ -464,7 +474,12 @@ class Tier:
         if found is None:
             return False
         segment, end_offset = found
-        files = self._files(segment, end_offset)
+        if segment.largest_record_timestamp is None:
+            # The next round copies it.
+            partition_log.check_timestamps()
+        if segment.largest_record_timestamp is None:
+            return False
+        files = self._files(segment, end_offset, segment.largest_record_timestamp)
         settings = context.settings
         limit = settings.remote_log_manager_copy_max_bytes_per_second
         while wait_ms := context.copy_rate.wait_ms(limit, context.clock.monotonic_ms()):
@@ -476,7 +491,7 @@ class Tier:
             files.largest_timestamp,
             last_epoch,
             context.broker_id,
-            f"{context.chance.getrandbits(32):08x}",
+            new_token(context.chance),
         )
         name = self.folder + segment_name(*identity)
         truncations = partition_log.truncations
@@ -513,7 +528,7 @@ class Tier:
                 return segment, end
         return None
 
-    def _files(self, segment: Segment, end_offset: int) -> SegmentFiles:
+    def _files(self, segment: Segment, end_offset: int, largest_timestamp: int) -> SegmentFiles:
         """What has to be copied of a segment. The rest is in the store, from a leader with other segments."""
         partition_log = self.partition.log
         found = segment.find(max(segment.base_offset, partition_log.copied_end))
@@ -532,12 +547,13 @@ class Tier:
             segment.size,
             max(first_offset, segment.base_offset),
             segment.base_offset,
-            segment.largest_timestamp.timestamp,
+            largest_timestamp,
             segment.path(OFFSET_INDEX),
             segment.path(TIME_INDEX),
             partition_log.directory / file_name(end_offset, PRODUCER_SNAPSHOT),
             [entry for entry in partition_log.leader_epochs.entries if entry[1] < end_offset],
             [entry for entry in aborted if entry.last_offset >= first_offset],
+            segment.checked_times,
         )
 
     # Deleting
@@ -549,8 +565,7 @@ class Tier:
         now_ms = self._context.clock.wall_ms()
 
         def is_old(segment: StoredSegment) -> bool:
-            timestamp = segment.largest_timestamp if segment.largest_timestamp >= 0 else segment.modified_ms
-            return config.retention_ms >= 0 and now_ms - timestamp > config.retention_ms
+            return config.retention_ms >= 0 and now_ms - segment.newest_ms > config.retention_ms
 
         excess = self.size + partition_log.size - config.retention_bytes if config.retention_bytes >= 0 else -1
         expired = []
@@ -612,11 +627,22 @@ def _continue_log(log: PartitionLog, offset: int, epochs: Sequence[tuple[int, in
     writes it again. Its outcome was known before the copy: the segments' descriptions list the aborted ones.
     """
     newest = log.leader_epochs.latest
-    log.restart_at(offset)
+    log.restart_at(offset, reason="the records in the store end there")
     for epoch, start in epochs:
         log.leader_epochs.assign(epoch, start)
     if newest is not None:
         log.begin_epoch(newest)
+
+
+def _is_older(times: Sequence[int], timestamp: int, *, is_checked: bool) -> bool:
+    """Whether a search can skip a segment or piece. ``times`` has its largest timestamp, and that of the next one.
+
+    An unchecked timestamp leaves out the batches with -1 in their headers. Those are taken to be no newer than the next
+    segment or piece: to read everything that was uploaded later than ``timestamp`` could take hours.
+    """
+    if is_checked:
+        return times[0] < timestamp
+    return len(times) > 1 and all(0 <= largest < timestamp for largest in times)
 
 
 def _nothing() -> None:

@@ -250,12 +250,6 @@ class Tiers:
                         name = f"{topic_folder(partition.topic, partition.topic_id)}{TOPIC}"
                         self._begin(self._ask(f"delete {name}", partial(self.context.store.delete, [name])))
 
-    def topics_deleted(self, topics: Collection[str]) -> None:
-        """See :meth:`metadata_received`."""
-        self.metadata_received(
-            {key[0]: tier.partition.topic_id for key, tier in self._tiers.items() if key[0] in topics}, topics
-        )
-
     def metadata_received(self, topic_ids: Mapping[str, bytes], deleted: Collection[str]) -> None:
         """The controller has sent the metadata of topics, and says that some of them are gone.
 

@@ -9,13 +9,16 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import pytest
+from tests.e2e.test_kafka_batch_work import look_up, outcomes, request_of
 from tests.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.interop.peers import LOOPBACK
+from tests.odd_batches import CASES, NOW_MS, packed, record
 from tests.running_broker import KafkaConnection, fetch_request
 
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data
 from corral.kafka.protocol.schema import Message, Struct
-from corral.kafka.records.batch import CRC_START, Codec, Record, build_batch, checksum
+from corral.kafka.records.batch import CRC_START, TRANSACTIONAL, BatchHeader, Codec, Record, build_batch, checksum
 from corral.testing import Server
 
 pytestmark = pytest.mark.timeout(300)
@@ -208,3 +211,43 @@ def rename(request: Any, seed: int) -> None:
     for topic in request.topic_data if isinstance(request, data.ProduceRequest) else request.topics:
         name = "name" if "name" in topic._fields else "topic"
         setattr(topic, name, f"{getattr(topic, name)}{seed}")
+
+
+_FAILS: Final = ErrorCode.UNKNOWN_SERVER_ERROR
+DIVERGENT: Final = {
+    "timestamp overflows": ((0, -1, 1, Codec.NONE), ErrorCode.INVALID_RECORD),
+    "offsets beyond the batch, compressed": (_FAILS, (0, NOW_MS, 2, Codec.ZSTD)),
+    **dict.fromkeys(
+        ("unknown codec", "not gzip", "truncated zstd", "lz4 with linked blocks"), (_FAILS, ErrorCode.INVALID_RECORD)
+    ),
+}
+"""Batches with other responses, Apache's first; docs/divergence.md has the reasons."""
+
+
+def test_odd_batches_and_requests_agree(brokers: tuple[KafkaBroker, KafkaBroker]) -> None:
+    async def observe(broker: KafkaBroker) -> dict[str, Any]:
+        seen: dict[str, Any] = {}
+        async with await connect(broker) as client:
+            await client.create_topic("t")
+            async with asyncio.timeout(120):
+                while (await client.fetch("t")).error_code:
+                    await asyncio.sleep(0.05)
+            orphan = packed(record(0), attributes=TRANSACTIONAL, producer_id=5, producer_epoch=0, base_sequence=0)
+            for name, (content, _) in {**CASES, "no transactional id": (orphan, None)}.items():
+                ((code, offset),) = outcomes(await client.ask(request_of(content), 9))
+                seen[name] = code
+                if not code:
+                    header = BatchHeader.at((await client.fetch("t", offset)).records or b"")
+                    seen[name] = code, header.max_timestamp, header.record_count, header.codec
+            seen["twice"] = await look_up(client, -1, -2)
+            for timestamp, version in ((-3, 6), (-4, 7), (-5, 8), (-6, 9), (-9, 9)):
+                seen[f"time {timestamp}"] = await look_up(client, timestamp, version=version)
+            for epoch, offset in ((0, 0), (4, 0), (0, 999)):
+                request = fetch_request("t", offset)
+                request.topics[0].partitions[0].last_fetched_epoch = epoch
+                result = (await client.ask(request, 12)).responses[0].partitions[0]
+                seen[f"epoch {epoch} at {offset}"] = result.error_code, result.diverging_epoch.epoch
+        return seen
+
+    apache, ours = (asyncio.run(observe(broker)) for broker in brokers)
+    assert {name: (apache[name], ours[name]) for name in apache if apache[name] != ours[name]} == DIVERGENT

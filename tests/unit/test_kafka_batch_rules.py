@@ -15,7 +15,9 @@ from corral.kafka.records.batch import (
     HEADER_BYTES,
     LOG_APPEND_TIME,
     BatchHeader,
+    build_batch,
     checksum,
+    read_records,
     scan_records,
 )
 from corral.kafka.records.budget import TURN_NS, Budget, OverBudgetError
@@ -109,3 +111,9 @@ def test_strong_compression_is_charged_before_it_begins(tmp_path: Path) -> None:
     log = opened(tmp_path, compression_type="zstd", compression_zstd_level=19)
     with pytest.raises(OverBudgetError):
         log.append(packed(record(0, value=bytes(50_000))), leader_epoch=0, now_ms=NOW_MS, budget=Budget(TURN_NS))
+
+
+def test_a_header_name_that_is_not_utf8_can_be_shown_and_copied() -> None:
+    data, _ = CASES["header name not UTF-8"]
+    assert next(read_records(data)).headers == (("\ufffd", None),)
+    assert build_batch(read_records(data, errors="surrogateescape"))[HEADER_BYTES:] == data[HEADER_BYTES:]

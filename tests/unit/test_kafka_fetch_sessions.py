@@ -134,3 +134,13 @@ def test_only_unused_sessions_give_way_to_others(sessions: FetchSessions, clock:
     assert begin(sessions, wanted(0)).session_id > 0
     assert sessions.open(request(second.session_id, 1))[0] == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert sessions.open(request(first.session_id, 2))[0] == ErrorCode.NONE
+
+
+def test_sessions_hold_a_limited_number_of_partitions(sessions: FetchSessions, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("corral.kafka.server.fetch_sessions.CACHED_PARTITIONS_MAX", 4)
+    assert not begin(sessions, wanted(0)._replace(topic="t" * 250)).session_id
+    first = begin(sessions, *map(wanted, range(3)))
+    assert not begin(sessions, wanted(0), wanted(1)).session_id
+    assert sessions.open(request(first.session_id, 1, wanted(3)))[0] == ErrorCode.NONE
+    assert sessions.open(request(first.session_id, 2, wanted(4)))[0] == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
+    assert begin(sessions, *map(wanted, range(4))).session_id

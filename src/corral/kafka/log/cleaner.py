@@ -227,7 +227,7 @@ class Cleaner:
         if not self._logs.settings.log_cleaner_enable or self._cleaning is not None:
             return
         best: Candidate | None = None
-        for _, each in self._logs:
+        for _, each in self._logs.managed():
             if each.config.is_compacted and each not in self._damaged:
                 found = self._find_candidate(each, now_ms)
                 if found is not None and (best is None or found.dirty_ratio > best.dirty_ratio):

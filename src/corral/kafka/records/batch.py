@@ -148,9 +148,12 @@ def as_copy(batch: bytes | memoryview) -> bytearray:
     return copy
 
 
-def read_records(batch: bytes | memoryview, header: BatchHeader | None = None) -> Iterator[Record]:
+def read_records(
+    batch: bytes | memoryview, header: BatchHeader | None = None, *, errors: str = "replace"
+) -> Iterator[Record]:
     """The records of one batch, in order.
 
+    ``errors`` is for header names that are not UTF-8: with "surrogateescape", :func:`build_batch` restores their bytes.
     Raises ProtocolError where the batch is not well-formed. The checksum is not looked at.
     """
     header = header or BatchHeader.at(batch)
@@ -180,14 +183,14 @@ def read_records(batch: bytes | memoryview, header: BatchHeader | None = None) -
                     if name is None:
                         raise ProtocolError("a record header has no name")
                     content, position = _read_bytes(data, position)
-                    found.append((name.decode(), content))
+                    found.append((name.decode(errors=errors), content))
                 headers = tuple(found)
             if position != end:
                 raise ProtocolError("a record does not have the length that it claims")
             timestamp = base_timestamp + timestamp_delta if append_time is None else append_time
             yield Record(header.base_offset + offset_delta, timestamp, key, value, headers)
-    except (IndexError, UnicodeDecodeError):
-        raise ProtocolError("a record batch ends within a record, or has a header name that is not UTF-8") from None
+    except IndexError:
+        raise ProtocolError("a record batch ends within a record") from None
     if position != len(data):
         raise ProtocolError("there are bytes after the last record of a batch")
 
@@ -229,7 +232,7 @@ def build_batch(
         _write_bytes(one, record.value)
         write_varint(one, len(record.headers))
         for name, content in record.headers:
-            _write_bytes(one, name.encode())
+            _write_bytes(one, name.encode(errors="surrogateescape"))
             _write_bytes(one, content)
         write_varint(body, len(one))
         body += one

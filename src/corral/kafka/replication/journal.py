@@ -149,7 +149,7 @@ class TopicJournal:
         """See :class:`Journal`."""
         replica = self._replicas.find(self._topic, partition)
         if replica is not None and replica.is_leader:
-            replica.log.delete_before(min(offset, replica.high_watermark))
+            replica.log.delete_before(min(offset, replica.high_watermark), "later snapshots replace them")
 
 
 def _once(done: Callable[[ErrorCode], None], timeout_ms: int) -> Callable[[ErrorCode], None]:

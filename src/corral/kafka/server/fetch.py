@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.controller.acls import Operation, ResourceType
+from corral.kafka.log.files import may_keep_open
 from corral.kafka.log.results import NOTHING
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.server import fetch_codec
@@ -15,13 +16,16 @@ from corral.kafka.server.throttling import FETCHED_BYTES
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from corral.kafka.server.authorizer import Authorizer
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.connection import Answer
     from corral.kafka.server.fetch_codec import FetchData, FetchedPartition
     from corral.kafka.server.fetch_sessions import FetchSession, Position
+
+_TURN_PARTITIONS: Final = 500
+"""Partitions that one request reads in a turn of the event loop. Each takes 10 to 30 µs."""
 
 
 def fetch(broker: Broker, answer: Answer, data: memoryview, position: int, version: int, head: bytes) -> None:
@@ -58,6 +62,7 @@ class _Fetch:
         "_broker",
         "_head",
         "_is_complete",
+        "_is_reading",
         "_is_woken",
         "_left",
         "_request",
@@ -79,12 +84,15 @@ class _Fetch:
         self._session = session
         self._timer: asyncio.TimerHandle | None = None
         self._is_woken = False
+        self._is_reading = False
+        """Whether the request is between two turns of :meth:`_read_in_turns`."""
 
     def start(self) -> None:
         """Answer at once, or wait for records."""
+        self._read_due(self._send_or_wait)
+
+    def _send_or_wait(self) -> None:
         session = self._session
-        self._begin()
-        self._read_due()
         if self._is_complete or self._size >= self._request.bytes_min or self._request.max_wait_ms <= 0:
             self._send()
             return
@@ -99,6 +107,8 @@ class _Fetch:
             if session.is_follower and position.is_behind:
                 # What a follower has got may let a coordinator write to partitions that were read before.
                 session.wake(position)
+        if session.woken:
+            self.wake()
 
     def wake(self) -> None:
         """Look again, after everything that arrived with the new records is handled."""
@@ -109,13 +119,19 @@ class _Fetch:
     def _look_again(self) -> None:
         """Look at what has changed, and at everything else only if that is enough for an answer."""
         self._is_woken = False
-        if self._timer is None:
+        if self._timer is None or self._is_reading:
             return
         session = self._session
+        if len(session.woken) > _TURN_PARTITIONS:
+            self._finish()
+            return
         woken = session.woken.copy()
         self._begin()
         self._read(woken)
         if self._is_complete or self._size >= self._request.bytes_min:
+            if len(session.due) > _TURN_PARTITIONS:
+                self._finish()
+                return
             self._stop()
             if len(session.due) > len(self._results):
                 self._read([each for each in session.due if each not in woken])
@@ -125,11 +141,9 @@ class _Fetch:
             position.watch()
 
     def _finish(self) -> None:
-        """The client's time is over."""
+        """Stop waiting, and respond with what there is now."""
         self._stop()
-        self._begin()
-        self._read_due()
-        self._send()
+        self._read_due(self._send)
 
     def give_way(self) -> None:
         """See :class:`~corral.kafka.server.fetch_sessions.WaitingRequest`."""
@@ -174,14 +188,39 @@ class _Fetch:
         self._is_complete = not self._session.positions
         """Whether the client should get the results without more waiting."""
 
-    def _read_due(self) -> None:
+    def _read_due(self, then: Callable[[], None]) -> None:
         """Read everything that is due. What a follower has got may end a transaction, whose markers make more due."""
-        due = self._session.due
+        self._begin()
+        session = self._session
+        due = session.due
+        if len(due) > _TURN_PARTITIONS:
+            session.woken.clear()
+            session.request = self
+            self._answer.on_lost = self._stop
+            self._is_reading = True
+            self._read_in_turns(list(due), then)
+            return
         looked = 0
         while looked < len(due):
             positions = tuple(due)[looked:]
             looked += len(positions)
             self._read(positions)
+        then()
+
+    def _read_in_turns(self, positions: list[Position], then: Callable[[], None]) -> None:
+        """Read the next positions. They are watched at once, because they may change before the response."""
+        done = len(self._results)
+        if done < len(positions):
+            self._timer = self._broker.loop.call_later(0, self._read_in_turns, positions, then)
+            for position in positions[done : done + _TURN_PARTITIONS]:
+                self._read((position,))
+                position.watch()
+            return
+        self._is_reading = False
+        for position in self._session.woken:
+            position.is_idle = False
+        self._stop()
+        then()
 
     def _read(self, positions: Iterable[Position]) -> None:
         """Add the results for some partitions."""
@@ -202,6 +241,9 @@ class _Fetch:
                 size = result.records.size
                 self._size += size
                 self._left -= size
+                if size and not may_keep_open(result.records.descriptor):
+                    # Each partition holds a file open until the response is sent. The rest comes with the next one.
+                    self._left, self._is_complete = 0, True
                 if position.reads_store:
                     # The next records may not be here yet, so there is nothing to gather.
                     self._is_complete = True

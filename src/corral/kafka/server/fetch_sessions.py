@@ -14,7 +14,7 @@ from random import Random
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.server.fetch_codec import FetchData, FetchedPartition, Wanted
+from corral.kafka.server.fetch_codec import ELEMENTS_MAX, FetchData, FetchedPartition, Wanted
 
 if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
@@ -28,6 +28,10 @@ _FULL: Final = 0
 _EPOCH_MAX: Final = 0x7FFFFFFF
 _UNUSED_MS: Final = 120_000
 """After this time without a request, a session gives its place to another one, as in Kafka."""
+
+CACHED_PARTITIONS_MAX: Final = 500_000
+"""Partitions in all sessions together. Each takes about 500 bytes. A client without a session is served, too."""
+_TOPIC_NAME_MAX: Final = 249
 
 _Key: TypeAlias = tuple[str, bytes, int]
 
@@ -187,6 +191,8 @@ class FetchSessions:
         self._random = random
         self._sessions: dict[int, FetchSession] = {}
         """The session that was not used for the longest time comes first."""
+        self._partitions = 0
+        """The number of partitions in all sessions."""
         self.followers_ms: dict[int, int] = {}
         """When each other broker has last asked for records, by its id."""
 
@@ -211,27 +217,38 @@ class FetchSessions:
             return ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR, None
         session.epoch = 1 if epoch == _EPOCH_MAX else epoch + 1
         session.used_ms = self._clock.monotonic_ms()
+        before = len(session.positions)
         session.update(request)
         self._sessions[session_id] = self._sessions.pop(session_id)
+        count = len(session.positions)
+        self._partitions += count - before
+        if (count > before or request.forgotten) and (
+            count > ELEMENTS_MAX or self._partitions > CACHED_PARTITIONS_MAX or _has_long_name(request)
+        ):
+            self._end(session_id)
+            return ErrorCode.FETCH_SESSION_ID_NOT_FOUND, None
         return ErrorCode.NONE, session
 
     def _end(self, session_id: int) -> None:
         session = self._sessions.pop(session_id, None)
         if session is not None:
+            self._partitions -= len(session.positions)
             session.close()
 
     def _begin(self, request: FetchData, *, may_stay: bool) -> FetchSession:
         now_ms = self._clock.monotonic_ms()
-        is_follower = request.replica_id >= 0
-        session_id = self._free_id(now_ms, is_follower=is_follower) if may_stay and request.partitions else NO_SESSION
+        session_id = NO_SESSION
+        if may_stay and request.partitions and not _has_long_name(request):
+            session_id = self._free_id(now_ms, len(request.partitions), is_follower=request.replica_id >= 0)
         session = FetchSession(session_id, request, now_ms)
         if session_id != NO_SESSION:
             self._sessions[session_id] = session
+            self._partitions += len(session.positions)
         return session
 
-    def _free_id(self, now_ms: int, *, is_follower: bool) -> int:
+    def _free_id(self, now_ms: int, partitions: int, *, is_follower: bool) -> int:
         """An id for a new session; NO_SESSION if there are too many. A follower takes the place of a consumer."""
-        if len(self._sessions) >= self._slots:
+        while len(self._sessions) >= self._slots or self._partitions + partitions > CACHED_PARTITIONS_MAX:
             oldest = next(iter(self._sessions.values()), None)
             if oldest is not None and now_ms - oldest.used_ms < _UNUSED_MS:
                 consumers = (each for each in self._sessions.values() if not each.is_follower)
@@ -243,3 +260,8 @@ class FetchSessions:
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = self._random.randrange(1, _EPOCH_MAX)
         return session_id
+
+
+def _has_long_name(request: FetchData) -> bool:
+    """No topic has such a name, and a session would keep it in memory."""
+    return any(len(each.topic) > _TOPIC_NAME_MAX for each in request.partitions)

@@ -52,7 +52,7 @@ _ATTRIBUTES_POSITION: Final = 22
 """The lower byte of the attributes."""
 _LEAST_LENGTH: Final = 14
 """The length of the smallest message of the oldest format."""
-_PARTITION_NS: Final = 50_000
+_PARTITION_NS: Final = 100_000
 """Cost of one partition of a request, apart from its records."""
 REQUEST_DECOMPRESSED_BYTES_MAX: Final = 1 << 30
 """Once the batches of a request have expanded to this size, its other compressed batches are refused."""

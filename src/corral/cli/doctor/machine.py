@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.cli.doctor.findings import Finding, advice, error, warning
+from corral.system.filesystem import FileSystem
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -121,7 +122,7 @@ def measure_sync_ms(directory: Path) -> float:
             file.write(_RECORD)
             file.flush()
             begun = time.perf_counter()
-            os.fdatasync(file.fileno())
+            FileSystem().sync_data(file.fileno())
             times.append(time.perf_counter() - begun)
     return sorted(times)[_SYNCS // 2] * 1000
 

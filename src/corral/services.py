@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 from typing import TYPE_CHECKING
 
 from corral import client
+from corral.kafka.controller.znode_acls import broker_acl, warn_while_exposed
 from corral.kafka.server.broker import Broker
-from corral.kafka.server.config.zookeeper_client import access_of
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
@@ -32,6 +33,9 @@ class Services:
     def __init__(
         self, config: BrokerConfig, coordination: Server | None = None, machine: Machine | None = None
     ) -> None:
+        """Raises ConfigError."""
+        if coordination is not None:
+            config.zookeeper_client.check_own_coordination()
         self.stopped = asyncio.Event()
         self.config = config
         self.coordination = coordination
@@ -40,7 +44,7 @@ class Services:
         self.admin_port: AdminPort | None = None
         """Open if the configuration asks for it."""
         self._client: client.Client | None = None
-        self._watch: asyncio.Task[None] | None = None
+        self._watches: list[asyncio.Task[None]] = []
         self._ending: asyncio.Task[None] | None = None
 
     @property
@@ -93,16 +97,20 @@ class Services:
             await self.coordination.start()
             address, properties = f"127.0.0.1:{self.coordination.port}", {}
         session_ms = zookeeper.zookeeper_session_timeout_ms
+        security = self.config.zookeeper_client
+        acl_of = functools.partial(broker_acl, is_private=security.is_private)
         self._client = await client.connect(
             address,
             session_timeout=session_ms / 1000,
             connect_timeout=(zookeeper.zookeeper_connection_timeout_ms or session_ms) / 1000,
             properties=properties,
-            default_acl=access_of if self.config.zookeeper_client.sets_acl and self.coordination is None else None,
+            default_acl=acl_of if security.sets_acl else None,
         ).start()
         self.broker = self.make_broker(self._client)
         await self.broker.start()
-        self._watch = asyncio.create_task(self._end_with_either())
+        self._watches = [asyncio.create_task(self._end_with_either())]
+        if self.broker.authorizer is not None:
+            self._watches.append(asyncio.create_task(warn_while_exposed(self._client, is_private=security.is_private)))
 
     def make_broker(self, zookeeper: client.Client) -> Broker:
         """The broker of these services; not started."""
@@ -121,8 +129,8 @@ class Services:
 
     async def stop(self) -> None:
         """Stop the broker first, because it writes its farewell to the coordination service."""
-        if self._watch is not None:
-            self._watch.cancel()
+        for watch in self._watches:
+            watch.cancel()
         if self.broker is not None:
             await self.broker.stop()
         if self._client is not None:
@@ -144,8 +152,8 @@ class Services:
 
     def crash(self) -> None:
         """End as if killed: answer and write nothing more. ``stopped`` is set once that is done."""
-        if self._watch is not None:
-            self._watch.cancel()
+        for watch in self._watches:
+            watch.cancel()
         if self.coordination is not None:
             self.coordination.crash()
         self._ending = asyncio.create_task(self._crash())

@@ -41,6 +41,8 @@ SECTIONS: Final = {
             "corral.cli.messaging.topic", "Topics and their records, on any broker of Kafka's protocol."
         ),
         "group": Subcommand("corral.cli.messaging.group", "Consumer groups, on any broker of Kafka's protocol."),
+        "acl": Subcommand("corral.cli.messaging.acl", "ACLs of topics and groups, on any broker of Kafka's protocol."),
+        "user": Subcommand("corral.cli.messaging.user", "SCRAM users, on any broker of Kafka's protocol."),
         "shell": Subcommand("corral.cli.shell.entry", "Znodes: all commands of Apache's zkCli, and more."),
     },
     "Copy and evaluate": {
@@ -56,6 +58,7 @@ SECTIONS: Final = {
         "restore": Subcommand("corral.cli.backup.command", "Write a backup into an empty or another cluster."),
         "tiers": Subcommand("corral.cli.tiers", "Old segments of topics in a folder or an object store."),
         "certs": Subcommand("corral.cli.certs", "Make certificates for tests."),
+        "secure-znodes": Subcommand("corral.cli.secure_znodes", "Close the existing znodes to all but the brokers."),
         "simulate": Subcommand("corral.cli.simulate", "Try programs on simulated servers, networks and disks."),
     },
     "Files of a coordination server": {
@@ -65,7 +68,7 @@ SECTIONS: Final = {
         "purge": Subcommand("corral.cli.purge", "Remove old snapshots and logs."),
     },
 }
-"""All subcommands, in the order of the help. In its module a command has the same name."""
+"""All subcommands, in the order of the help. In its module a command has the same name, with _ for -."""
 
 
 class Subcommands(click.Group):
@@ -88,7 +91,7 @@ class Subcommands(click.Group):
         """The command with a name; None if there is no such command."""
         if cmd_name not in self._subcommands:
             return None
-        command = getattr(importlib.import_module(self._subcommands[cmd_name].module), cmd_name)
+        command = getattr(importlib.import_module(self._subcommands[cmd_name].module), cmd_name.replace("-", "_"))
         assert isinstance(command, click.Command)
         return command
 

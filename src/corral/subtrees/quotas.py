@@ -126,7 +126,8 @@ async def _create_missing(client: Client, path: str, data: bytes) -> bool:
     if await client.exists(path) is not None:
         return False
     try:
-        await client.create(path, data)
+        # ZooKeeper does not inherit ACLs. With an open one, every client could change a quota in a closed tree.
+        await client.create(path, data, acl=(await client.get_acl(path.rpartition("/")[0])).acl)
     except NodeExistsError:
         return False
     return True

@@ -18,6 +18,7 @@ from corral.cli.doctor import machine
 from corral.cli.doctor.certificates import check_certificates
 from corral.cli.doctor.coordination import ANSWER_S, ask_member, log_in
 from corral.cli.doctor.findings import Finding, Level, advice, error, warning
+from corral.cli.doctor.znode_acls import check_znode_acls
 from corral.cli.messaging.cluster import Cluster
 from corral.cli.messaging.replicas import minimums, read_state, without_coming_replicas, without_ended_brokers
 from corral.kafka.controller.topic_configs import TopicConfigs
@@ -124,6 +125,8 @@ def _check_coordination(config: BrokerConfig) -> Iterator[Finding]:
             "start it, or remove it from zookeeper.connect",
         )
     yield from asyncio.run(_check_registrations(config, properties))
+    if config.authorizer.authorizer_class_name is not None or config.zookeeper_client.sets_acl:
+        yield from asyncio.run(check_znode_acls(config))
 
 
 async def _check_registrations(config: BrokerConfig, properties: Mapping[str, str]) -> list[Finding]:

@@ -14,6 +14,7 @@ from corral.kafka.controller.acl_matching import applies_to
 from corral.kafka.controller.acls import (
     CLUSTER_NAME,
     EVERYTHING,
+    OPERATIONS,
     AclTable,
     Entry,
     Operation,
@@ -34,6 +35,8 @@ log: Final = logging.getLogger("kafka.authorizer.logger")
 """The audit log. It has the name and the lines of the one of Apache's brokers, for programs that read those."""
 
 ACL_AUTHORIZER: Final = "kafka.security.authorizer.AclAuthorizer"
+_STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+"""Its name in Kafka with KRaft."""
 
 _REFUSED: Final = "Connection is Denied from host = %s on listener = %s: %s"
 
@@ -47,36 +50,6 @@ _IMPLYING: Final = {
     Operation.DESCRIBE_CONFIGS: (Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS),
 }
 """Operations that are allowed to everybody who may do one of several."""
-
-OPERATIONS: Final = {
-    ResourceType.TOPIC: (
-        Operation.READ,
-        Operation.WRITE,
-        Operation.CREATE,
-        Operation.DESCRIBE,
-        Operation.DELETE,
-        Operation.ALTER,
-        Operation.DESCRIBE_CONFIGS,
-        Operation.ALTER_CONFIGS,
-    ),
-    ResourceType.GROUP: (
-        Operation.READ,
-        Operation.DESCRIBE,
-        Operation.DELETE,
-        Operation.DESCRIBE_CONFIGS,
-        Operation.ALTER_CONFIGS,
-    ),
-    ResourceType.CLUSTER: (
-        Operation.CREATE,
-        Operation.CLUSTER_ACTION,
-        Operation.DESCRIBE_CONFIGS,
-        Operation.ALTER_CONFIGS,
-        Operation.IDEMPOTENT_WRITE,
-        Operation.ALTER,
-        Operation.DESCRIBE,
-    ),
-}
-"""What clients are told that they may do, by type of resource."""
 
 
 def note_refused_client(host: str, listener: str, reason: str) -> None:
@@ -100,13 +73,13 @@ class RefusedHandshakes:
 class _AuthorizerName(Value[str | None]):
     """The class of Apache's authorizer, whose rules this one reads; None and nothing stand for no authorizer."""
 
-    accepts = ACL_AUTHORIZER
+    accepts = f"{ACL_AUTHORIZER} or {_STANDARD_AUTHORIZER}"
 
     def parse(self, text: str) -> str | None:
         return text or None
 
     def admit(self, value: str | None) -> str | None:
-        if value not in (None, ACL_AUTHORIZER):
+        if value not in (None, ACL_AUTHORIZER, _STANDARD_AUTHORIZER):
             raise ValueError("another class")
         return value
 

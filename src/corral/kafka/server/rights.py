@@ -163,7 +163,7 @@ def admit(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
     message = request.message
     kind = type(message)
     for need in NEEDS.get(kind, ()):
-        name = getattr(message, need.field) if need.field else CLUSTER_NAME
+        name = (getattr(message, need.field) or "") if need.field else CLUSTER_NAME
         if not _demand(authorizer, request, need.operation, need.resource_type, name):
             return _refuse(request, ERRORS[need.resource_type])
     parts = PARTS.get(kind)
@@ -550,7 +550,8 @@ def _describe_share_offsets(_: Broker, authorizer: Authorizer, request: Request)
     refused: dict[str, list[share_groups.DescribeShareGroupOffsetsResponseTopic]] = {}
     for group in message.groups:
         if group.topics is not None:
-            named, group.topics, hidden = group.topics, [], []
+            hidden: list[share_groups.DescribeShareGroupOffsetsRequestTopic] = []
+            named, group.topics = group.topics, []
             for topic in named:
                 is_allowed = _demand(authorizer, request, Operation.DESCRIBE, TOPIC, topic.topic_name)
                 (group.topics if is_allowed else hidden).append(topic)

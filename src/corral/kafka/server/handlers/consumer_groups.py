@@ -15,7 +15,9 @@ if TYPE_CHECKING:
 def heartbeat(broker: Broker, request: Request) -> None:
     """Join, stay in, or leave a consumer group."""
     assert isinstance(request.message, ConsumerGroupHeartbeatRequest)
-    member = caller(request)._replace(may_describe=broker.authorizer and broker.authorizer.topic_filter(request))
+    member = caller(request)
+    if broker.authorizer is not None:
+        member = member._replace(may_describe=broker.authorizer.topic_filter(request))
     broker.groups.consumer_group_heartbeat(request.message, member, request.reply, broker.clock.monotonic_ms())
 
 

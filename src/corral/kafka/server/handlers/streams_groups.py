@@ -31,7 +31,9 @@ async def heartbeat(broker: Broker, request: Request) -> None:
     message = request.message
     assert isinstance(message, StreamsGroupHeartbeatRequest)
     stored: asyncio.Future[StreamsGroupHeartbeatResponse] = broker.loop.create_future()
-    member = caller(request)._replace(may_describe=broker.authorizer and broker.authorizer.topic_filter(request))
+    member = caller(request)
+    if broker.authorizer is not None:
+        member = member._replace(may_describe=broker.authorizer.topic_filter(request))
     missing = broker.groups.streams_group_heartbeat(message, member, stored.set_result, broker.clock.monotonic_ms())
     problems = filter(None, await asyncio.gather(*(_create(broker, request, topic) for topic in missing)))
     response = await stored

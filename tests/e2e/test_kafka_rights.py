@@ -215,6 +215,11 @@ def test_denied_address_range_and_damaged_znode(tmp_path: Path) -> None:
                 await admin.ask(CreateAclsRequest(creations=[denial]), 3)
                 assert [(await each.fetch("a")).error_code for each in (guest, admin)] == [REFUSED, 0]
 
+                # As while a broker of Apache Kafka is in the cluster.
+                services.broker.member.peers.have_new_transactions = False
+                (result,) = (await admin.ask(CreateAclsRequest(creations=[denial]), 3)).results
+                assert result.error_code == 35
+
                 # The znode may have got a DENY for anybody.
                 before = acls.table.version
                 await zookeeper.set("/kafka-acl/Topic/a", b'{"version":2,"acls":[]}')

@@ -7,16 +7,19 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
+import time
 from collections.abc import Iterator
 from typing import Any, Final
 
 import pytest
+from click.testing import CliRunner
 from tests.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S, KafkaBroker
 from tests.interop.peers import KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path
 from tests.interop.test_kafka_admin_crosscheck import comparable
 from tests.running_broker import KafkaConnection, fetch_request, produce_request
 
 from corral import client
+from corral.cli.main import corral
 from corral.kafka.controller.acl_store import AclStore
 from corral.kafka.controller.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.kafka.protocol.messages import (
@@ -320,3 +323,23 @@ def test_each_obeys_the_rules_of_the_other(peers: list[Peer]) -> None:
         assert "by-tool" in done.stdout
         assert asyncio.run(follow(peer.zookeeper)) == (right(Operation.READ, STRANGER),)
         asyncio.run(wait_for_right(peer))
+
+
+def test_corral_acl_and_corral_user_work_with_both(peers: list[Peer]) -> None:
+    def run(peer: Peer, command: str, *, until: str) -> None:
+        """Apache's broker learns of its own changes through ZooKeeper, a moment later."""
+        deadline = time.monotonic() + LIMIT_S
+        arguments = [*command.split(), "-b", peer.broker.address]
+        while until not in (said := CliRunner().invoke(corral, arguments, env={"CORRAL_PASSWORD": "secret"}).output):
+            assert time.monotonic() < deadline, said
+            time.sleep(0.1)
+
+    producer = "--allow-principal User:shop --producer --topic by-corral --transactional-id shop"
+    for peer in peers:
+        run(peer, f"acl add {producer}", until="TransactionalId  shop")
+        run(peer, "acl list --topic by-corral", until="User:shop")
+        run(peer, f"acl remove {producer}", until="User:shop")
+        run(peer, f"acl remove {producer} --dry-run", until="no ACL matches")
+        run(peer, "user create shop", until="shop: can log in")
+        run(peer, "user list", until="shop  SCRAM-SHA-512")
+        run(peer, "user delete shop", until="shop: deleted")

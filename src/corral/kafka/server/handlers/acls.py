@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.request import Request
 
 _NO_AUTHORIZER: Final = "No Authorizer is configured."
+_RANGES_UNSUPPORTED: Final = "Apache's brokers in this cluster would ignore an address range. Name single addresses."
 
 
 class _RefusedError(ValueError):
@@ -90,12 +91,18 @@ async def create(broker: Broker, request: Request) -> None:
         request.reply(CreateAclsResponse(results=[result] * len(message.creations)))
         return
     results = [AclCreationResult(error_message=None) for _ in message.creations]
+    await broker.member.peers.settled()
+    # Of the brokers that use ZooKeeper, only Corral's have this feature, and only they evaluate ranges.
+    all_know_ranges = broker.member.peers.have_new_transactions
     wanted: dict[Pattern, dict[Entry, list[AclCreationResult]]] = {}
     for creation, result in zip(message.creations, results, strict=True):
         try:
             pattern, entry = _parse(creation)
         except _RefusedError as error:
             result.error_code, result.error_message = ErrorCode.INVALID_REQUEST, str(error)
+            continue
+        if "/" in entry.host and not all_know_ranges:
+            result.error_code, result.error_message = ErrorCode.UNSUPPORTED_VERSION, _RANGES_UNSUPPORTED
         else:
             wanted.setdefault(pattern, {}).setdefault(entry, []).append(result)
     for pattern, entries in wanted.items():

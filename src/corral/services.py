@@ -89,7 +89,8 @@ class Services:
 
         return server_metrics(self.coordination.words)
 
-    async def _start(self) -> None:
+    async def connect(self) -> client.Client:
+        """Start the coordination service if it runs here, and connect to it as the broker does."""
         zookeeper = self.config.zookeeper
         address = zookeeper.zookeeper_connect
         properties = self.config.zookeeper_client.properties(self.config.texts)
@@ -106,11 +107,16 @@ class Services:
             properties=properties,
             default_acl=acl_of if security.sets_acl else None,
         ).start()
-        self.broker = self.make_broker(self._client)
+        return self._client
+
+    async def _start(self) -> None:
+        zookeeper = await self.connect()
+        self.broker = self.make_broker(zookeeper)
         await self.broker.start()
         self._watches = [asyncio.create_task(self._end_with_either())]
         if self.broker.authorizer is not None:
-            self._watches.append(asyncio.create_task(warn_while_exposed(self._client, is_private=security.is_private)))
+            is_private = self.config.zookeeper_client.is_private
+            self._watches.append(asyncio.create_task(warn_while_exposed(zookeeper, is_private=is_private)))
 
     def make_broker(self, zookeeper: client.Client) -> Broker:
         """The broker of these services; not started."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import re
 import ssl
@@ -22,10 +23,11 @@ from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.schema import Struct
+from corral.zookeeper.server.admin import commands, own_commands, transfers
 from corral.zookeeper.server.words import WORDS
 
 SECRET = "top-secret"
-HIDDEN = (SECRET, "orders", "later", "billing", "alice", "hers", "CN=")
+HIDDEN = (SECRET, "orders", "new-topic", "billing", "alice", "hers", "CN=")
 """Each of these is in a topic, an ACL or a znode."""
 PATIENCE_S = 60
 
@@ -53,7 +55,8 @@ def listening_ports(pids: Iterable[int]) -> set[int]:
 
 
 def assert_reveals_nothing(response: bytes, request: bytes = b"") -> None:
-    assert not [word for word in HIDDEN if word.encode() in response and word.encode() not in request], response
+    named = [word for word in HIDDEN if re.search(rb"(?<![a-z])" + word.encode(), response)]
+    assert not [word for word in named if word.encode() not in request], response
 
 
 def fill(kind: type[Struct], version: int, topic_id: bytes, *, asks_for_all: bool) -> Any:
@@ -138,7 +141,9 @@ class Stranger:
         async with self.zookeeper("admin", port) as admin, self.zookeeper("eve", port) as eve:
             assert ("x509", "CN=eve,O=Corral") in await eve.who_am_i()
             paths = [path async for path, _ in admin.walk("/")]
-            assert {"/zookeeper/config", "/zookeeper/quota/hers", "/brokers/topics/later", "/controller"} < set(paths)
+            assert {"/zookeeper/config", "/zookeeper/quota/hers", "/brokers/topics/new-topic", "/controller"} < set(
+                paths
+            )
             for path in paths:
                 reads = (eve.get, eve.exists, eve.get_children, eve.get_acl, eve.count_descendants)
                 attempts = [read(path) for read in reads]
@@ -213,6 +218,25 @@ class Stranger:
         response = await self.exchange(port, (head + body).encode(), uses_tls=uses_tls)
         assert_reveals_nothing(response.partition(b"\r\n\r\n")[2], path.encode())
         return response
+
+    async def try_zookeeper_admin_port(self, port: int) -> None:
+        allowed = set()
+        names = {*commands.COMMANDS, *own_commands.READING, *own_commands.CHANGING, *transfers.NAMES}
+        credentials = ("", "Authorization: x509\r\n", "Authorization: digest nobody:nothing\r\n")
+        for name, method, header in itertools.product(names, ("GET", "POST"), credentials):
+            response = await self.http(
+                port, method, f"/commands/{name}?path=/brokers/topics&traceMask=1", header=header
+            )
+            # As with Apache's server, an unknown command has the status 200 and an error.
+            if response.startswith(b"HTTP/1.1 200") and not re.search(rb'"error" ?: ?"', response):
+                allowed.add(name)
+        assert {"ruok"} <= allowed <= {"ruok", "srvr", "server_stats"}, allowed
+        assert (await self.http(port, "GET", "/metrics")).startswith(b"HTTP/1.1 200")
+
+    async def try_broker_admin_port(self, port: int) -> None:
+        assert (await self.http(port, "GET", "/metrics", uses_tls=False)).startswith(b"HTTP/1.1 200")
+        for path in ("/", "/livez", "/readyz"):
+            await self.http(port, "GET", path, uses_tls=False)
 
     async def try_console(self, port: int) -> None:
         for route in find_routes():

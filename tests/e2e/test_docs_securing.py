@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 PAGE: Final = (Path(__file__).parents[2] / "docs" / "securing.md").read_text(encoding="utf-8")
 PATIENCE_S: Final = 90.0
-PORTS: Final = ("2181", "2281", "9092", "9093", "9094", "8090")
+PORTS: Final = ("2181", "2281", "9092", "9093", "9094", "8080", "8081", "8090")
 SERVICES: Final = {"zoo.cfg": "server", "server.properties": "broker"}
 AS_ADMIN: Final = "-b localhost:9093 --command-config certs/admin-kafka.properties"
 
@@ -159,7 +159,7 @@ def test_the_guide_shuts_out_a_user_without_acls(reader: Reader) -> None:
     reader.prove(f"{as_super_user}{reader.other_client_port} ls /brokers/topics", "orders")
     reader.restart("server.properties")
     reader.prove(f"echo {stranger.SECRET} | corral topic produce orders {AS_ADMIN}")
-    reader.prove(f"corral topic create later {AS_ADMIN}")
+    reader.prove(f"corral topic create new-topic {AS_ADMIN}")
     reader.prove(f"{as_super_user}2281 setquota -n 100 /hers")
     assert reader.log.count(warning) == warnings
 
@@ -169,6 +169,8 @@ def test_the_guide_shuts_out_a_user_without_acls(reader: Reader) -> None:
         reader.other_client_port: eve.try_zookeeper,
         reader.ports["9093"]: eve.try_broker,
         reader.ports["9094"]: eve.try_broker_without_login,
+        reader.ports["8080"]: eve.try_zookeeper_admin_port,
+        reader.ports["8081"]: eve.try_broker_admin_port,
         reader.ports["8090"]: eve.try_console,
         **dict.fromkeys(reader.member_ports[::2], eve.try_quorum_port),
         **dict.fromkeys(reader.member_ports[1::2], eve.try_election_port),

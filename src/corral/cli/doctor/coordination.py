@@ -122,7 +122,8 @@ def _check_settings(config: ServerConfig) -> Iterator[Finding]:
         )
     if config.auth.skip_acl:
         yield warning("skipACL=yes", "every client may read and change everything", "remove skipACL from the file")
-    if config.admin.is_enabled and config.admin.server_address in (None, "0.0.0.0", "::"):
+    is_public = config.admin.is_enabled and config.admin.server_address in (None, "0.0.0.0", "::")
+    if is_public and not config.requires_authentication:
         yield advice(
             "the admin port listens on all addresses, and asks for no password",
             "everybody in the network can read the state of the server",
@@ -130,6 +131,14 @@ def _check_settings(config: ServerConfig) -> Iterator[Finding]:
         )
     if not config.is_member:
         return
+    quorum = config.quorum
+    checks_members = quorum.server_requires_sasl or (quorum.tls_enabled and not quorum.port_unification)
+    if config.requires_authentication and not checks_members:
+        yield warning(
+            "clients must authenticate, but members of the ensemble need not",
+            "every client that reaches the quorum port can copy all znodes, whatever their ACLs are",
+            "use TLS or logins between the members; see docs/securing.md",
+        )
     voters = sum(each.is_participant for each in config.quorum.members.values())
     may_fail = (voters - 1) // 2
     if voters > 1 and voters % 2 == 0:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.kafka.controller.acl_matching import applies_to
 from corral.kafka.controller.acls import (
@@ -216,7 +216,8 @@ class Authorizer:
         )
 
 
-class DescribableTopics(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class DescribableTopics:
     """The :data:`~corral.kafka.groups.ports.TopicFilter` of a client."""
 
     authorizer: Authorizer

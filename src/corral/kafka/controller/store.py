@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from corral.client import Client, ConnectionLoss, NoNodeError, NotEmptyError, TransactionError
@@ -21,14 +22,16 @@ from corral.kafka.controller.znodes import (
     state_path,
     topic_path,
 )
+from corral.system.turns import gather_in_turns, slices
 
 log: Final = logging.getLogger(__name__)
 
 STATES_IN_TRANSACTION: Final = 200
 """States written in one transaction: about 60 KB, far below the 1 MB that a server accepts."""
 
-_TRANSACTIONS_IN_FLIGHT: Final = 8
-_DELETED_IN_TRANSACTION: Final = 1000
+_TRANSACTIONS_IN_FLIGHT: Final = 2
+_DELETED_IN_TRANSACTION: Final = 500
+_TOPIC_US: Final = 50
 
 
 class DeposedError(RuntimeError):
@@ -51,15 +54,13 @@ class Store:
         states = [each for each in writes if isinstance(each, StateWrite)]
         others = [each for each in writes if not isinstance(each, StateWrite)]
         await self._write_states(states, cluster)
-        await asyncio.gather(*[self._write_topic(each, cluster) for each in others])
+        await gather_in_turns(partial(self._write_topic, cluster=cluster), others, _TOPIC_US)
 
     async def _write_states(self, writes: Sequence[StateWrite], cluster: Cluster) -> None:
         new_topics = dict.fromkeys(each.topic for each in writes if each.version is None)
-        await asyncio.gather(*[self._create(partitions_path(topic)) for topic in new_topics])
-        chunks = [writes[at : at + STATES_IN_TRANSACTION] for at in range(0, len(writes), STATES_IN_TRANSACTION)]
+        await gather_in_turns(self._create, map(partitions_path, new_topics), _TOPIC_US)
         # Not all at once: each takes some milliseconds of this broker's time.
-        for at in range(0, len(chunks), _TRANSACTIONS_IN_FLIGHT):
-            some = chunks[at : at + _TRANSACTIONS_IN_FLIGHT]
+        for some in slices(slices(writes, STATES_IN_TRANSACTION), _TRANSACTIONS_IN_FLIGHT):
             await asyncio.gather(*[self._write_together(chunk, cluster) for chunk in some])
 
     async def _create(self, path: str, data: bytes = b"") -> bool:

@@ -132,14 +132,22 @@ def _repartition_counts(
     """The number of partitions of each repartition topic. Raises TopologyError."""
     asked = {topic.name: topic.partitions for each in subtopologies for topic in each.repartition_source_topics}
     counts = {name: count for name, count in asked.items() if count}
+    readers: dict[str, list[int]] = {}
+    for number, each in enumerate(subtopologies):
+        for topic in sources[each.subtopology_id]:
+            readers.setdefault(topic, []).append(number)
+    changed: Iterable[int] = range(len(subtopologies))
     while len(counts) < len(asked):
-        # A topic gets as many partitions as the largest one from which its records come. That may be such a topic, too.
-        found = {}
-        for name in asked.keys() - counts.keys():
-            upstream = [sources[each.subtopology_id] for each in subtopologies if name in each.repartition_sink_topics]
-            sizes = [counts.get(topic) or topics.partition_count(topic) for read in upstream for topic in read]
-            if any(sizes):
-                found[name] = max(sizes)
+        # A topic gets as many partitions as the largest one from which its records come. That may be such a topic, too,
+        # so the next round looks at the subtopologies that read the topics of this round.
+        found: dict[str, int] = {}
+        for number in changed:
+            each = subtopologies[number]
+            size = max((counts.get(t) or topics.partition_count(t) for t in sources[each.subtopology_id]), default=0)
+            for name in each.repartition_sink_topics:
+                if size and name in asked and name not in counts:
+                    found[name] = max(found.get(name, 0), size)
+        changed = {number for name in found for number in readers.get(name, ())}
         if not found:
             text = f"The number of partitions cannot be found out for {_listed(asked.keys() - counts.keys())}."
             raise TopologyError(Status.INCORRECTLY_PARTITIONED_TOPICS, text)

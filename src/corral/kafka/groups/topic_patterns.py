@@ -19,6 +19,8 @@ def matching_topics(pattern: str, names: Iterable[str]) -> frozenset[str]:
     """The names that the whole expression matches. Raises InvalidPatternError."""
     options = re2.Options()
     options.log_errors = False
+    # This bounds the time to compile an expression. The library keeps 128 compiled ones.
+    options.max_mem = 1 << 20
     try:
         compiled = re2.compile(pattern, options)
     except re2.error as error:

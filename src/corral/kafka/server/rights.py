@@ -307,7 +307,7 @@ def _fetch_offsets(broker: Broker, authorizer: Authorizer, request: Request) -> 
     assert isinstance(message, offsets.OffsetFetchRequest)
 
     def judge_topic(topic: Any) -> ErrorCode:
-        name = topic.name or broker.metadata.topic_name(topic.topic_id)
+        name = topic.name or broker.metadata.topic_name(getattr(topic, "topic_id", NO_UUID))
         is_allowed = name is None or _demand(authorizer, request, Operation.DESCRIBE, TOPIC, name)
         return ErrorCode.NONE if is_allowed else ERRORS[TOPIC]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.client import BadArgumentsError, KeeperError
+from corral.client import BadArgumentsError, KeeperError, RequestTooLargeError
 from corral.jute.paths import validate_path
 from corral.kafka.controller.acl_matching import entry_problem
 from corral.kafka.controller.acl_store import znode_path
@@ -38,6 +38,7 @@ from corral.kafka.protocol.messages.security import (
     DescribeAclsResource,
     DescribeAclsResponse,
 )
+from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.controller.acl_store import AclStore
@@ -52,7 +53,7 @@ class _RefusedError(ValueError):
     """An access right, or a filter for some, makes no sense."""
 
 
-def describe(broker: Broker, request: Request) -> None:
+async def describe(broker: Broker, request: Request) -> None:
     """List the access rights that a filter takes."""
     message = request.message
     assert isinstance(message, DescribeAclsRequest)
@@ -66,7 +67,7 @@ def describe(broker: Broker, request: Request) -> None:
         request.reply(DescribeAclsResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=str(error)))
         return
     resources: dict[Pattern, DescribeAclsResource] = {}
-    for pattern, entry in broker.acls.table.find(wanted):
+    async for pattern, entry in in_turns(tuple(broker.acls.table.find(wanted)), cost_us=3):
         if pattern not in resources:
             resources[pattern] = DescribeAclsResource(
                 resource_type=pattern.resource_type, resource_name=pattern.name, pattern_type=pattern.pattern_type
@@ -132,7 +133,7 @@ async def delete(broker: Broker, request: Request) -> None:
         except _RefusedError as error:
             result.error_code, result.error_message = ErrorCode.INVALID_REQUEST, str(error)
             continue
-        for pattern, entry in acls.table.find(wanted):
+        async for pattern, entry in in_turns(tuple(acls.table.find(wanted)), cost_us=3):
             found.setdefault(pattern, {}).setdefault(entry, result)
     for pattern, entries in found.items():
         code, text = await _change(acls, pattern, list(entries), is_removal=True)
@@ -158,6 +159,8 @@ async def _change(
 ) -> tuple[ErrorCode, str | None]:
     try:
         await (acls.remove if is_removal else acls.add)(pattern, entries)
+    except RequestTooLargeError as error:
+        return ErrorCode.INVALID_REQUEST, f"The ACLs of one resource must fit into a znode: {error}"
     except (KeeperError, ZnodeDataError) as error:
         return ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}"
     return ErrorCode.NONE, None

@@ -20,6 +20,7 @@ from corral.kafka.protocol.messages.security import (
     ScramCredentialUpsertion,
 )
 from corral.sasl.scram import ITERATIONS_MIN, ScramCredential
+from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -27,8 +28,10 @@ if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.request import Request
 
+_USER_US: Final = 20
 
-def describe_scram(broker: Broker, request: Request) -> None:
+
+async def describe_scram(broker: Broker, request: Request) -> None:
     """Which users have passwords for SCRAM."""
     message = request.message
     assert isinstance(message, DescribeUserScramCredentialsRequest)
@@ -37,9 +40,11 @@ def describe_scram(broker: Broker, request: Request) -> None:
         counts = Counter(user.name for user in message.users)
     else:
         users = [path.removeprefix("users/") for path in configs.entities("users") if path.count("/") == 1]
-        counts = Counter(desanitize(user) for user in users if _credentials(configs[f"users/{user}"]))
+        counts = Counter(
+            [desanitize(user) async for user in in_turns(users, _USER_US) if _credentials(configs[f"users/{user}"])]
+        )
     results = []
-    for user, count in counts.items():
+    async for user, count in in_turns(counts.items(), _USER_US):
         result = DescribeUserScramCredentialsResult(user=user)
         results.append(result)
         found = _credentials(configs[f"users/{sanitize(user)}"])
@@ -79,7 +84,7 @@ async def alter_scram(broker: Broker, request: Request) -> None:
         if count > 1:
             text = "A user credential cannot be altered twice in the same request"
             refuse(user, ErrorCode.DUPLICATE_RESOURCE, text)
-    for upsertion in message.upsertions:
+    async for upsertion in in_turns(message.upsertions, _USER_US):
         user = upsertion.name
         problem = _problem(upsertion)
         if problem is not None:
@@ -92,7 +97,9 @@ async def alter_scram(broker: Broker, request: Request) -> None:
     for deletion in message.deletions:
         user = deletion.name
         config = changed.setdefault(user, dict(configs[f"users/{sanitize(user)}"]))
-        if deletion.mechanism not in MECHANISMS:
+        if not user:
+            refuse(user, ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
+        elif deletion.mechanism not in MECHANISMS:
             refuse(user, ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
         elif config.pop(MECHANISMS[deletion.mechanism], None) is None and user not in results:
             text = "Attempt to delete a user credential that does not exist"

@@ -634,7 +634,7 @@ class LogManager:
             elif not is_shortage(failure[0]):
                 self._fail(directory, failure[0])
             elif self._loop is not None:
-                self._complaints.warn("shortage", "%s; trying again: %s", failure[0], ADVICE)
+                self._complaints.warn("retry", "%s; trying again: %s", failure[0], ADVICE)
                 self._loop.call_later(_RETRY_S, retry)
 
         def retry() -> None:

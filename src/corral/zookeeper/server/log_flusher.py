@@ -24,7 +24,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from corral.system.disk_thread import DiskThread
-from corral.system.errors import StorageError
+from corral.system.errors import StorageError, is_shortage
 from corral.system.filesystem import REAL
 from corral.system.kernel_sync import KernelSync
 from corral.system.native import NATIVE
@@ -41,6 +41,7 @@ log = logging.getLogger(__name__)
 THREAD_EVERY_S: Final = 0.05
 QUICK_FLUSH_MS: Final = 2.0
 PATIENCE_S: Final = QUICK_FLUSH_MS / 1000
+_RETRY_S: Final = 0.5
 QUICK_BATCH_BYTES: Final = 256 * 1024
 """Larger batches take so long to write that the hand-over does not matter."""
 
@@ -74,6 +75,7 @@ class LogFlusher:
         self._is_device_quick = False
         self._can_be_quick = machine.filesystem is REAL and txn_log.force_sync
         self._disk: DiskThread | None = None
+        self._disk_write: tuple[int, bytes, int]
         if self._can_be_quick and NATIVE is not None:
             self._disk = DiskThread()
             loop.add_reader(self._disk.descriptor, self._done_by_disk)
@@ -91,6 +93,7 @@ class LogFlusher:
         is_single = batch.count == 1 == self._last_count
         self._last_count = batch.count
         if self._disk is not None and (write := self._txn_log.begin_write(batch)) is not None:
+            self._disk_write = write
             self._disk.submit(*write)
             if is_single and self._is_device_quick and self._is_lone() and self._disk.wait(PATIENCE_S):
                 self._done_by_disk()
@@ -165,6 +168,11 @@ class LogFlusher:
         """The thread of the compiled module has written a batch."""
         assert self._disk is not None
         error, is_written, sync_ms = self._disk.result()
+        if error is not None and is_shortage(error):
+            # The batch is written again, because a failed sync may have dropped its pages.
+            log.warning("cannot write to the log: %s; trying again", error.strerror)
+            self._loop.call_later(_RETRY_S, self._write_again)
+            return
         if error is not None:
             failed = self._txn_log.sync_failed if is_written else self._txn_log.write_failed
             self._failed(failed(error))
@@ -172,6 +180,10 @@ class LogFlusher:
         self._txn_log.last_sync_ms = sync_ms
         self._is_device_quick = self._txn_log.last_sync_ms < QUICK_FLUSH_MS
         self._done()
+
+    def _write_again(self) -> None:
+        if self._disk is not None:
+            self._disk.submit(*self._disk_write)
 
     def _close_kernel(self) -> None:
         assert self._kernel is not None

@@ -20,6 +20,7 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeLogDirsTopic,
 )
 from corral.system.errors import StorageError
+from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.log.directory import LogDirectory
@@ -29,18 +30,20 @@ if TYPE_CHECKING:
 log: Final = logging.getLogger(__name__)
 
 
-def describe(broker: Broker, request: Request) -> None:
+async def describe(broker: Broker, request: Request) -> None:
     """The size of each replica, by directory."""
     message = request.message
     assert isinstance(message, DescribeLogDirsRequest)
     wanted = None
     if message.topics is not None:
         wanted = {(topic.topic, index) for topic in message.topics for index in topic.partitions}
-    results = [_describe(broker, directory, wanted) for directory in broker.logs.directories]
+    results = [await _describe(broker, directory, wanted) for directory in broker.logs.directories]
     request.reply(DescribeLogDirsResponse(results=results))
 
 
-def _describe(broker: Broker, directory: LogDirectory, wanted: set[tuple[str, int]] | None) -> DescribeLogDirsResult:
+async def _describe(
+    broker: Broker, directory: LogDirectory, wanted: set[tuple[str, int]] | None
+) -> DescribeLogDirsResult:
     result = DescribeLogDirsResult(
         log_dir=str(directory.path.absolute()), is_cordoned=directory.path in broker.logs.cordoned
     )
@@ -48,8 +51,9 @@ def _describe(broker: Broker, directory: LogDirectory, wanted: set[tuple[str, in
         result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
         return result
     topics: dict[str, DescribeLogDirsTopic] = {}
-    for (topic, index), opened in sorted(directory.logs.items(), key=lambda each: each[0]):
-        if wanted is None or (topic, index) in wanted:
+    async for topic, index in in_turns(sorted(directory.logs), cost_us=5):
+        opened = directory.logs.get((topic, index))
+        if opened is not None and (wanted is None or (topic, index) in wanted):
             lag = max(opened.high_watermark - opened.end_offset, 0)
             size = DescribeLogDirsPartition(partition_index=index, partition_size=opened.size, offset_lag=lag)
             topics.setdefault(topic, DescribeLogDirsTopic(name=topic)).partitions.append(size)

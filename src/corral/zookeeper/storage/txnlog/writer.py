@@ -318,10 +318,10 @@ class TxnLogWriter:
             end = position + len(data)
             if end > file.written:
                 zeros = _zeros_behind(data, end, size)
-                write_fully(self._filesystem, file.descriptor, data + _ZEROS[:zeros] if zeros else data, position)
+                if zeros:
+                    data += _ZEROS[:zeros]
                 file.written = end + zeros
-            else:
-                write_fully(self._filesystem, file.descriptor, data, position)
+            retry_during_shortage(lambda: write_fully(self._filesystem, file.descriptor, data, position))
             if size > max(file.size, file.written):
                 self._filesystem.truncate(file.descriptor, size)
             file.position = end

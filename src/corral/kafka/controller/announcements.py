@@ -175,7 +175,7 @@ class Announcements:
         """``for_all`` is the news that every broker gets."""
         roles = self._roles.get(broker, {})
         own = self._metadata_of.get(broker)
-        news = for_all if own is None else self._topic_states(own | self._metadata)
+        news = for_all if own is None else SharedList(self._topic_states(own | self._metadata))
         metadata = self._update_metadata(live.epoch, news)
         is_newcomer = broker in self._newcomers
         if is_newcomer:

@@ -160,6 +160,8 @@ class Term:
             if writes:
                 await self._store.perform(writes, self.cluster)
             for broker, message in self.cluster.take_messages():
+                if broker != self.cluster.controller_id:
+                    await Turn().run(message.encode_shared_in_steps(message.VERSIONS[-1]))
                 self._deliver(broker, message)
                 # A message to this broker is a call, which takes time: clients have their turn before the next one.
                 await asyncio.sleep(0)
@@ -207,6 +209,9 @@ class Term:
         if restarted:
             self.cluster.replace_brokers({broker: live for broker, live in brokers.items() if broker not in restarted})
             await self._carry_out()
+            # The watch on a registration is lost if it fired while the znode was gone.
+            for broker in sorted(restarted):
+                self._queue.put_nowait((partial(self._read_registration, broker), None))
         if brokers != known:
             self.cluster.replace_brokers(dict(sorted(brokers.items())))
             self._watch_brokers()

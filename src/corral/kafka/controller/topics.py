@@ -7,6 +7,7 @@ import logging
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from itertools import chain
 from random import Random
 from typing import Final, NamedTuple
 
@@ -16,7 +17,7 @@ from corral.kafka.controller.controller import Controller
 from corral.kafka.controller.entity_configs import EntityConfigs
 from corral.kafka.controller.internal_topics import INTERNAL_TOPICS, InternalTopicSettings, internal_topic
 from corral.kafka.controller.metadata_cache import MetadataCache
-from corral.kafka.controller.placement import PlacementError, place_more_replicas, place_replicas
+from corral.kafka.controller.placement import ALL_CORDONED, PlacementError, place_more_replicas, place_replicas
 from corral.kafka.controller.registration import random_id
 from corral.kafka.controller.topic_configs import TopicConfigs
 from corral.kafka.controller.znodes import (
@@ -171,7 +172,9 @@ class Topics:
 
     def _check_chosen(self, topic: CreatableTopic) -> list[tuple[int, ...]]:
         self._check_size(topic.name, len(topic.assignments), len(topic.assignments))
-        return _check_assignment({each.partition_index: each.broker_ids for each in topic.assignments})
+        placed = _check_assignment({each.partition_index: each.broker_ids for each in topic.assignments})
+        self._check_cordons(placed)
+        return placed
 
     async def _write_new(self, path: str, data: bytes) -> bool:
         """Create a znode. False if another one is there already; not if only the answer was lost."""
@@ -201,7 +204,20 @@ class Topics:
             raise TopicError(ErrorCode.INVALID_REPLICATION_FACTOR, str(error)) from None
 
     def _racks(self) -> dict[int, str | None]:
-        return {broker.id: broker.rack for broker in self._metadata.brokers.values()}
+        """The brokers that take new replicas: not those whose log directories are all cordoned (KIP-1066)."""
+        return {each.id: each.rack for each in self._metadata.brokers.values() if not self._is_cordoned(each.id)}
+
+    def _is_cordoned(self, broker: int) -> bool:
+        return ALL_CORDONED in self._entity_configs[f"brokers/{broker}"]
+
+    def _check_cordons(self, placed: Sequence[Sequence[int]]) -> None:
+        for broker in sorted(set(chain.from_iterable(placed)) & self._metadata.brokers.keys()):
+            if self._is_cordoned(broker):
+                raise TopicError(
+                    ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                    f"The manual partition assignment includes broker {broker}, but all its log directories are "
+                    "cordoned.",
+                )
 
     def _check_config(self, topic: CreatableTopic) -> dict[str, str]:
         missing = [each.name for each in topic.configs if each.value is None]
@@ -306,6 +322,7 @@ class Topics:
                 f"Unknown broker(s) in replica assignment: {', '.join(map(str, unknown))}.",
             )
         _check_assignment({0: first, **dict(enumerate(placed, 1))})
+        self._check_cordons(placed)
         return placed
 
     # Deletion
@@ -383,6 +400,8 @@ def _check_assignment(assignment: Mapping[int, Sequence[int]]) -> list[tuple[int
     for index, replicas in assignment.items():
         if not replicas:
             raise refuse(f"Cannot have replication factor of 0 for partition id {index}.")
+        if min(replicas) < 0:
+            raise refuse(f"The replica assignment of partition id {index} has a negative broker id.")
         if len(set(replicas)) != len(replicas):
             listed = ", ".join(map(str, replicas))
             raise refuse(f"Duplicate brokers not allowed in replica assignment: {listed} for partition id {index}.")

@@ -7,6 +7,7 @@ sent after that record is replicated.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from random import Random
 from typing import Final, NoReturn, TypeVar
@@ -32,6 +33,8 @@ from corral.kafka.protocol.messages import consumer_groups, groups, offsets, sha
 from corral.kafka.records.batch import BatchHeader, Record
 from corral.kafka.replication.journal import Journal
 from corral.system.timers import Timers
+
+log: Final = logging.getLogger(__name__)
 
 _DESCRIBE_WITH_ERRORS: Final = 6
 """From this version on, DescribeGroups answers GROUP_ID_NOT_FOUND instead of a dead group."""
@@ -336,6 +339,7 @@ class GroupCoordinator:
             result.error_code = ErrorCode.NON_EMPTY_GROUP
             done()
             return
+        log.info("deleting group %r and its committed offsets, as a client asked", group.group_id)
         self._registry.remove(group)
         group.stop(ErrorCode.UNKNOWN_MEMBER_ID)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
@@ -13,8 +14,12 @@ from corral.kafka.groups.registry import GroupRegistry
 from corral.kafka.protocol.errors import ErrorCode
 from corral.system.turns import Steps, Turn
 
+log: Final = logging.getLogger(__name__)
+
+_EXPIRED: Final = "they have expired (offsets.retention.minutes)"
+_DELETED: Final = "their topics no longer exist"
 _MINUTE_MS: Final = 60_000
-_GROUP_US: Final = 3
+_GROUP_US: Final = 8
 _DELETION_US: Final = 100
 """Estimated time to write the tombstones of a group, apart from the time for each."""
 _TOMBSTONE_US: Final = 10
@@ -34,7 +39,9 @@ class OffsetExpiry:
         """Begin the next round after one interval."""
         if not self._context.timers.is_running(_TIMER):
             deadline_ms = now_ms + self._context.config.offsets_retention_check_interval_ms
-            self._context.timers.start(_TIMER, deadline_ms, partial(self._take_turn, _TIMER, self._walk(self._expired)))
+            self._context.timers.start(
+                _TIMER, deadline_ms, partial(self._take_turn, _TIMER, self._walk(self._expired, _EXPIRED))
+            )
 
     def topics_deleted(self, names: Iterable[str]) -> None:
         """Delete the offsets that are committed for these topics now. With few groups that is done at once."""
@@ -49,7 +56,7 @@ class OffsetExpiry:
         elif timer == _TIMER:
             self.start(now_ms)
 
-    def _walk(self, select: Callable[[Group], list[TopicAndPartition] | None]) -> Steps[None]:
+    def _walk(self, select: Callable[[Group], list[TopicAndPartition] | None], reason: str) -> Steps[None]:
         """Delete the offsets that ``select`` returns for a group, and the group if it is unused then. None skips it."""
         for group_id in [group.group_id for group in self._registry.all_groups()]:
             group = self._registry.find(group_id)
@@ -57,6 +64,8 @@ class OffsetExpiry:
                 continue
             cost_us = _GROUP_US + sum(map(len, group.offsets.by_topic.values())) // 2
             offsets = select(group)
+            if offsets:
+                log.info("deleting %d committed offsets of group %r: %s", len(offsets), group_id, reason)
             if offsets or (offsets is not None and group.is_unused):
                 self._forget(group, offsets)
                 cost_us += _DELETION_US + _TOMBSTONE_US * len(offsets)
@@ -65,7 +74,7 @@ class OffsetExpiry:
     def _walk_for_deleted(self) -> Steps[None]:
         while self._deleted:
             deleted, self._deleted = self._deleted, {}
-            yield from self._walk(partial(_of_deleted_topics, deleted))
+            yield from self._walk(partial(_of_deleted_topics, deleted), _DELETED)
 
     def _expired(self, group: Group) -> list[TopicAndPartition]:
         wall_ms = self._context.wall_ms()

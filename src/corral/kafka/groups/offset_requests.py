@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -42,6 +43,8 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.kafka.replication.journal import Journal
+
+log: Final = logging.getLogger(__name__)
 
 _COMMIT_BY_TOPIC_ID: Final = 10
 """From this version on, OffsetCommit and OffsetFetch name topics by id."""
@@ -360,6 +363,8 @@ class OffsetRequests:
             removed(group)
             reply(response)
 
+        if keys:
+            log.info("deleting %d committed offsets of group %r, as a client asked", len(keys), group_id)
         self.forget(group, keys, stored)
 
     def forget(self, group: Group, keys: Sequence[tuple[str, int]], done: Callable[[ErrorCode], None]) -> None:

@@ -325,6 +325,18 @@ class Message(Struct):
         self._check(version)
         self.codec(version, is_flexible=version in self.FLEXIBLE).write(out, self)
 
+    def encode_shared_in_steps(self, version: int) -> Steps[None]:
+        """Encode the shared lists of structures in advance, so that :meth:`write` only has to copy them."""
+        is_flexible = version in self.FLEXIBLE
+        for name, field in self._fields.items():
+            values = getattr(self, name)
+            if isinstance(values, SharedList) and isinstance(field.element, type):
+                key = field.element.codec(version, is_flexible=is_flexible).write
+                if key not in values.encodings:
+                    chunk = Chunk()
+                    _variable(name, field, version, is_flexible).write(chunk, list(values))
+                    values.encodings[key] = yield from write_in_steps(chunk)
+
     @classmethod
     def _check(cls, version: int) -> None:
         if version not in cls.VERSIONS:
@@ -351,16 +363,8 @@ class SharedList(list[Any]):
 
     def __init__(self, values: Iterable[Any]) -> None:
         super().__init__(values)
-        self._encoded: dict[object, bytearray] = {}
-        """By what has written it: each version of a message has its own."""
-
-    def encoded(self, write: Callable[[bytearray, list[Any]], None]) -> bytearray:
-        """What ``write`` appends for this array."""
-        data = self._encoded.get(write)
-        if data is None:
-            data = self._encoded[write] = bytearray()
-            write(data, self)
-        return data
+        self.encodings: dict[object, bytearray] = {}
+        """By the function that has written the elements: each version of a message has its own."""
 
 
 class Encoded:
@@ -630,7 +634,11 @@ def _array(
             write_count(out, -1)
             return
         if isinstance(values, SharedList):
-            out += values.encoded(write_all)
+            if write_element not in values.encodings:
+                data = bytearray()
+                write_all(data, values)
+                values.encodings[write_element] = data
+            out += values.encodings[write_element]
         else:
             write_all(out, values)
 

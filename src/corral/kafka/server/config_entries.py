@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import Final
 
 from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.log.config import COPIED_BY, TOPIC_KEYS, ConfigType, LogConfig, text_of
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
 from corral.kafka.server.config.known_keys import Scope, known_keys
+from corral.system.redaction import redact_value
 
 
 class Source(enum.IntEnum):
@@ -63,11 +65,12 @@ def describe_topic(
 
 def broker_entries(configs: TopicConfigs, broker_id: int) -> list[DescribeConfigsResourceResult]:
     """The settings of this broker."""
+    places = (configs.of_broker, configs.of_all_brokers, configs.static)
     entries = []
     for name, key in known_keys().items():
         if key.scope is Scope.HIDDEN:
             continue
-        if key.scope is Scope.DYNAMIC and name not in {**configs.of_broker, **configs.of_all_brokers}:
+        if key.scope is Scope.DYNAMIC and not any(name in each for each in places):
             continue
         synonyms = list(_synonyms(configs, [name, *_related(name)]))
         value = synonyms[0].value if synonyms else key.default
@@ -98,6 +101,11 @@ def _broker_entry(
     if is_sensitive:
         for synonym in synonyms:
             synonym.value = None
+    elif key is not None and key.type == "STRING":
+        # A URL may contain a password.
+        value = value and redact_value(name, value)
+        for synonym in synonyms:
+            synonym.value = synonym.value and redact_value(name, synonym.value)
     return DescribeConfigsResourceResult(
         name=name,
         value=None if is_sensitive else value,
@@ -110,6 +118,7 @@ def _broker_entry(
     )
 
 
+@cache
 def _related(name: str) -> list[str]:
     """Keys that say the same in other units, such as ``log.retention.hours`` for ``log.retention.ms``."""
     for keys in BROKER_KEYS.values():
@@ -126,7 +135,7 @@ def _synonyms(configs: TopicConfigs, names: list[str]) -> Iterator[DescribeConfi
     """
     defaults = {name: key.default for name in names if (key := known_keys().get(name)) and key.default is not None}
     static = configs.static
-    if "broker.id" in static:
+    if "node.id" in names and "broker.id" in static:
         static = {**static, "node.id": static["broker.id"]}
     places: list[tuple[Mapping[str, str], Source]] = [
         (configs.of_broker, Source.BROKER),

@@ -45,13 +45,13 @@ def _split(items: str, results: str, size: int) -> Split:
 
 
 _PARTITIONS: Final = "topics.partitions"
-_COMMITS: Final = _split(_PARTITIONS, _PARTITIONS, 1000)
+_COMMITS: Final = _split(_PARTITIONS, _PARTITIONS, 500)
 _DESCRIBED_GROUPS: Final = _split("group_ids", "groups", 4)
 _SHARE_STATES: Final = _split(_PARTITIONS, "results.partitions", 200)
 
 SPLITS: Final[Mapping[type[Message], Sequence[Split]]] = {
     configs.AlterClientQuotasRequest: [_split("entries", "entries", 50)],
-    configs.DescribeConfigsRequest: [_split("resources", "results", 4)],
+    configs.DescribeConfigsRequest: [_split("resources", "results", 2)],
     consumer_groups.ConsumerGroupDescribeRequest: [_DESCRIBED_GROUPS],
     data.DeleteRecordsRequest: [_split(_PARTITIONS, _PARTITIONS, 100)],
     data.OffsetForLeaderEpochRequest: [_split(_PARTITIONS, _PARTITIONS, 500)],

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import struct
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -24,7 +23,7 @@ from corral.kafka.protocol.messages.transactions import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from corral.kafka.records.batch import CONTROL, TRANSACTIONAL, Record, build_batch
+from corral.kafka.server.marker_batches import marker_batch
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -32,9 +31,6 @@ if TYPE_CHECKING:
     from corral.kafka.server.request import Request
 
 log: Final = logging.getLogger(__name__)
-
-_KEY: Final = struct.Struct(">hh")
-_VALUE: Final = struct.Struct(">hi")
 
 
 def write_markers(
@@ -86,16 +82,9 @@ def _write(
         finish(ErrorCode.NOT_ENOUGH_REPLICAS)
         return
     now_ms = broker.now_ms()
-    record = Record(0, now_ms, _KEY.pack(0, marker.transaction_result), _VALUE.pack(0, marker.coordinator_epoch))
-    batch = build_batch(
-        [record],
-        attributes=TRANSACTIONAL | CONTROL,
-        producer_id=marker.producer_id,
-        producer_epoch=marker.producer_epoch,
-    )
     try:
         appended = partition.append(
-            bytearray(batch), now_ms, Origin.COORDINATOR, transaction_version=marker.transaction_version
+            marker_batch(marker, now_ms), now_ms, Origin.COORDINATOR, transaction_version=marker.transaction_version
         )
     except AppendError as error:
         log.info("%r refused the end of a transaction of producer %d: %s", partition, marker.producer_id, error)

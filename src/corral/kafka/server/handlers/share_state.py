@@ -52,11 +52,18 @@ def _read(states: ShareStates, key: ShareKey, asked: share_state.ReadPartition, 
 
 
 def _write(states: ShareStates, key: ShareKey, asked: share_state.WritePartition, answer: Answer) -> None:
+    try:
+        batches = read_batches(asked.state_batches)
+    except ValueError:
+        batches = None
+    if batches is None or any(not 0 <= batch.first <= batch.last for batch in batches):
+        _changed(asked.partition, answer, ErrorCode.INVALID_REQUEST)
+        return
     states.write(
         key,
         (asked.state_epoch, asked.leader_epoch),
         asked.start_offset,
-        read_batches(asked.state_batches),
+        batches,
         partial(_changed, asked.partition, answer),
     )
 

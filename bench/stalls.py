@@ -24,7 +24,7 @@ _SETTINGS = (
 )
 _GROUPS_FOR_PARTITION = 3
 _TIMEOUT_MS = 600_000
-_QUIET_S = 0.5
+_QUIET_S = 0.3
 """A step is over when the broker has been almost idle for this long: deletions go on after their response."""
 _LIMIT_S = 900.0
 _TOPIC = 2
@@ -220,7 +220,7 @@ def _run(broker: Broker, step: _Step) -> tuple[float, float]:
         while not (received and step.is_complete(received)) or time.monotonic() < busy_s + _QUIET_S:
             if time.monotonic() > begun_s + _LIMIT_S:
                 raise BenchError(f"{step.title} has not ended after {_LIMIT_S:g} s")
-            readable, writable, _ = select.select([connection], [connection] if unsent else [], [], 0.002)
+            readable, writable, _ = select.select([connection], [connection] if unsent else [], [], 0.003)
             if writable:
                 unsent = unsent[connection.send(unsent) :]
             if readable:
@@ -234,7 +234,7 @@ def _run(broker: Broker, step: _Step) -> tuple[float, float]:
             used_ms = cpu_ms() - before_ms
             before_ms += used_ms
             longest_ms = max(longest_ms, used_ms)
-            if used_ms > 1.5:
+            if used_ms > 2:
                 busy_s = time.monotonic()
     os.sched_setaffinity(0, cores)
     step.check(received)

@@ -1,12 +1,13 @@
 """Tunes Python's collector of reference cycles for a server, whose clients all wait while it runs.
 
-A collection takes time for each object that it examines. The oldest generation holds the server's state, so it is never
-collected. The middle one is collected before it has grown large.
+A collection takes time for each object that it examines. The middle generation is collected before it has grown large.
+The oldest one holds the server's state, so it is collected only when memory has doubled, which bounds its garbage.
 """
 
 from __future__ import annotations
 
 import gc
+import sys
 from typing import Final
 
 YOUNG_OBJECTS: Final = 20_000
@@ -15,18 +16,31 @@ _MIDDLE_OBJECTS: Final = 20_000
 """Survivors of young collections after which the middle generation is collected."""
 _YOUNG_COLLECTIONS: Final = 100
 """Young collections after which the middle generation is collected even if it is small."""
+_GROWTH_BLOCKS_MIN: Final = 5_000_000
+"""About 400 MB. Less growth is not worth the pause of a full collection."""
 _NEVER: Final = 1_000_000
+_OLDEST: Final = 2
 
 
 def shorten_pauses() -> None:
     """Exempt all existing objects from collection, and keep later collections short."""
     survivors = 0
+    blocks = sys.getallocatedblocks()
+    has_grown = False
 
     def collected(phase: str, info: dict[str, int]) -> None:
-        nonlocal survivors
-        if phase == "stop":
-            survivors = 0 if info["generation"] else survivors + max(YOUNG_OBJECTS - info["collected"], 0)
-            gc.set_threshold(YOUNG_OBJECTS, 0 if survivors >= _MIDDLE_OBJECTS else _YOUNG_COLLECTIONS, _NEVER)
+        nonlocal survivors, blocks, has_grown
+        if phase != "stop":
+            return
+        if info["generation"] == _OLDEST:
+            blocks = sys.getallocatedblocks()
+        if info["generation"]:
+            survivors = 0
+            has_grown = sys.getallocatedblocks() > blocks + max(blocks, _GROWTH_BLOCKS_MIN)
+        else:
+            survivors += max(YOUNG_OBJECTS - info["collected"], 0)
+        middle = 0 if survivors >= _MIDDLE_OBJECTS else _YOUNG_COLLECTIONS
+        gc.set_threshold(YOUNG_OBJECTS, middle, 0 if has_grown else _NEVER)
 
     gc.freeze()
     gc.set_threshold(YOUNG_OBJECTS, _YOUNG_COLLECTIONS, _NEVER)

@@ -20,7 +20,7 @@ from corral.system.turns import slices
 
 _SETTINGS = (
     "authorizer.class.name=kafka.security.authorizer.AclAuthorizer\nallow.everyone.if.no.acl.found=true\n"
-    "offsets.retention.check.interval.ms=5000\n"
+    "offsets.retention.check.interval.ms=5000\nadmin.server.metrics.show.names=true\n"
 )
 _GROUPS_FOR_PARTITION = 3
 _TIMEOUT_MS = 600_000

@@ -109,8 +109,7 @@ class Topics:
 
     async def _create(self, topic: CreatableTopic, *, validate_only: bool) -> NewTopic:
         name = topic.name
-        check_name(name)
-        if name in self._metadata.topics or await self._zookeeper.exists(topic_path(name)):
+        if await self._exists(name):
             raise TopicError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
         if topic.assignments and (topic.num_partitions != -1 or topic.replication_factor != -1):
             raise TopicError(
@@ -118,11 +117,14 @@ class Topics:
                 "Both numPartitions or replicationFactor and replicasAssignments were set. "
                 "Both cannot be used at the same time.",
             )
-        if colliding := self._metadata.colliding_topics(name):
-            message = f"Topic '{name}' collides with existing topics: {', '.join(colliding)}"
-            raise TopicError(ErrorCode.INVALID_TOPIC_EXCEPTION, message)
         async with self._planning:
-            placed = self._check_chosen(topic) if topic.assignments else self._place(topic)
+            # The order of the checks is Kafka's.
+            placed = None if topic.assignments else self._place(topic)
+            check_name(name)
+            if colliding := self._metadata.colliding_topics(name):
+                message = f"Topic '{name}' collides with existing topics: {', '.join(colliding)}"
+                raise TopicError(ErrorCode.INVALID_TOPIC_EXCEPTION, message)
+            placed = placed or self._check_chosen(topic)
             config = self._check_config(topic)
             topic_id = random_id(self._random)
             data = await self._grow(name, TopicAssignment(topic_id, {}), placed, validate_only=validate_only)
@@ -134,6 +136,16 @@ class Topics:
                 if not await self._write_new(topic_path(name), data):
                     raise TopicError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
         return NewTopic(topic_id, len(placed), len(placed[0]))
+
+    async def _exists(self, name: str) -> bool:
+        """Whether a topic exists. ZooKeeper is not asked about an invalid name, which might be another path."""
+        if name in self._metadata.topics:
+            return True
+        try:
+            check_name(name)
+        except TopicError:
+            return False
+        return await self._zookeeper.exists(topic_path(name)) is not None
 
     def _check_size(self, name: str, count: int, added: int) -> None:
         """Raise TopicError or CapacityError unless a topic may get ``added`` partitions, to have ``count`` in all."""
@@ -329,12 +341,8 @@ class Topics:
 
     async def delete(self, name: str) -> None:
         """Mark a topic for deletion, but do not wait for its end. Raises TopicError."""
-        try:
-            check_name(name)
-        except TopicError:
-            raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) from None
         with _reported_to_client():
-            if name not in self._metadata.topics and await self._zookeeper.exists(topic_path(name)) is None:
+            if not await self._exists(name):
                 raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
             # If the znode is there, the deletion is already under way.
             await self._write_new(f"{TOPIC_DELETIONS}/{name}", b"")

@@ -128,6 +128,7 @@ class Stranger:
     async def state(self) -> object:
         """All znodes and records."""
         async with self.zookeeper("admin", self.zookeeper_port) as admin:
+            await admin.sync("/")
             znodes = {
                 path: ((await admin.get(path)).data, (await admin.get_acl(path)).acl)
                 async for path, _ in admin.walk("/")
@@ -140,6 +141,7 @@ class Stranger:
     async def try_zookeeper(self, port: int) -> None:
         async with self.zookeeper("admin", port) as admin, self.zookeeper("eve", port) as eve:
             assert ("x509", "CN=eve,O=Corral") in await eve.who_am_i()
+            await admin.sync("/")
             paths = [path async for path, _ in admin.walk("/")]
             assert {"/zookeeper/config", "/zookeeper/quota/hers", "/brokers/topics/new-topic", "/controller"} < set(
                 paths

@@ -208,7 +208,9 @@ def _copy(group: list[tuple[BatchHeader, memoryview]], first: int, max_bytes: in
 
 
 def _records(group: list[tuple[BatchHeader, memoryview]], first: int) -> list[Record]:
-    return [record for header, batch in group for record in read_records(batch, header) if record.offset >= first]
+    # A header name need not be UTF-8, and its bytes must stay as they are.
+    records = (record for header, batch in group for record in read_records(batch, header, errors="surrogateescape"))
+    return [record for record in records if record.offset >= first]
 
 
 def _fit(

@@ -202,7 +202,8 @@ async def walk(
         except ProtocolError as error:
             raise PartitionError(place, f"cannot read from {links.address}: {error}") from error
         for batch in batches:
-            for offset, record in zip(batch.offsets(), read_records(bytes(batch.data)), strict=True):
+            records = read_records(bytes(batch.data), errors="surrogateescape")
+            for offset, record in zip(batch.offsets(), records, strict=True):
                 if stop is not None and offset >= stop:
                     return
                 yield offset, record

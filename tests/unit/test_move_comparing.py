@@ -1,0 +1,75 @@
+"""The comparison behind ``corral move verify``."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from corral.move.comparing import compare_keys, compare_logs
+from corral.move.consuming import Consumed
+
+
+def log(text):
+    """A record for each letter."""
+    return lambda: (Consumed(offset, 0, None, False, ord(letter)) for offset, letter in enumerate(text))
+
+
+def table(text):
+    """Words of a key and a value, which is also the timestamp. The value - is a tombstone."""
+    words = text.split()
+    return lambda: (
+        Consumed(offset, ord(word[1]), word[0].encode(), word[1] == "-", hash(word))
+        for offset, word in enumerate(words)
+    )
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "missing", "extra", "duplicates", "is_reordered"),
+    [
+        ("abc", "abc", "", 0, 0, False),
+        ("", "ab", "", 2, 0, False),
+        ("abc", "XaYbcZ", "", 3, 0, False),
+        ("abc", "", "0 to 2", 0, 0, False),
+        ("abcdef", "acd", "1, 4 to 5", 0, 0, False),
+        ("abc", "aXc", "1", 1, 0, False),
+        ("aab", "ab", "1", 0, 0, False),
+        ("abc", "abbc", "", 0, 1, False),
+        ("abc", "abcabc", "", 0, 3, False),
+        ("abc", "acb", "", 0, 0, True),
+    ],
+)
+def test_logs(source, target, missing, extra, duplicates, is_reordered):
+    result = compare_logs(log(source), log(target), has_deleted=False)
+    assert result.records == len(source)
+    assert (result.describe_missing(), result.extra) == (missing, extra)
+    assert (result.duplicates, result.is_reordered) == (duplicates, is_reordered)
+
+
+def test_equal_records_that_the_source_has_deleted_are_no_duplicates():
+    result = compare_logs(log("aab"), log("Xaaaab"), has_deleted=True)
+    assert (result.missing, result.duplicates, result.extra) == ([], 0, 3)
+
+
+@given(st.text("abc", max_size=12), st.text("abcX", max_size=12))
+def test_every_missing_record_is_counted(source, target):
+    result = compare_logs(log(source), log(target), has_deleted=False)
+    assert result.missing_count == sum(max(0, source.count(letter) - target.count(letter)) for letter in "abc")
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "missing"),
+    [
+        ("a1 b1 a2", "b1 a2", ""),
+        ("b1 a2", "a1 b1 a2", ""),
+        ("a1 a-", "", ""),
+        ("a1", "a1 a2", ""),
+        ("a1 b1 a2", "a1 b1", "2"),
+        ("a2 a1", "a2", "1"),
+        ("a1 a2", "a2 a1", "1"),
+        ("a1 a-", "a1", "1"),
+        ("a1", "", "0"),
+    ],
+)
+def test_compacted_logs(source, target, missing):
+    assert compare_keys(table(source), table(target)).describe_missing() == missing

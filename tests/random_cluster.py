@@ -153,7 +153,7 @@ class RandomCluster:
         self.broker, self.name, self.rng = broker, name, rng
         self.settings = {
             f"{name}-plain": {},
-            f"{name}-small": {"max_message_bytes": rng.randrange(2000, 9000)},
+            f"{name}-small": {"max_message_bytes": rng.randrange(1500, 2500)},
             f"{name}-stamped": {"message_timestamp_type": "LogAppendTime"},
             f"{name}-compact": {"cleanup_policy": "compact", "segment_bytes": 2000, "min_cleanable_dirty_ratio": 0},
             f"{name}-tiered": {"remote_storage_enable": "true", "local_retention_ms": 1, "segment_bytes": 3000},

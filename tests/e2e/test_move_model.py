@@ -80,10 +80,7 @@ def build(brokers, store, monkeypatch):
         monkeypatch.setattr(records, "_OBJECT_BYTES", 4000)
         return cluster
 
-    yield build
-    monkeypatch.undo()
-    for broker in brokers:
-        broker.clear()
+    return build
 
 
 class KilledError(Exception):
@@ -160,7 +157,15 @@ def check_backup(cluster, target, folder):
     cluster.create_groups()
     expected = copy.deepcopy(cluster.logs)
     hidden = cluster.begin([place])
-    backup = ["backup", folder, "-b", cluster.broker.address, "--wait", 1]
+    backup = [
+        "backup",
+        folder,
+        "-b",
+        cluster.broker.address,
+        "--wait",
+        1,
+        *(f"--topic={topic}" for topic in cluster.settings),
+    ]
     with killed(archive.Archive, "put", rng, 4):
         command(*backup, status=1)
     output = command(*backup, status=None)

@@ -13,7 +13,7 @@ from corral.move.endpoints import TIMEOUT_S, PartitionError, silent_logger
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from confluent_kafka import Consumer
+    from confluent_kafka import Consumer, Message
 
     from corral.move.endpoints import Endpoint
 
@@ -50,6 +50,14 @@ class Consumed(NamedTuple):
     is_tombstone: bool
     digest: int
     """Of timestamp, key, value and headers. Only comparable within this process."""
+
+
+def _headers_of(message: Message) -> str:
+    try:
+        return repr(message.headers())
+    except (SystemError, UnicodeDecodeError) as error:
+        # The library cannot return headers if a name is not UTF-8. Its error has that name, which is then compared.
+        return repr(error.__cause__ or error)
 
 
 class PlainConsumer:
@@ -114,7 +122,7 @@ class PlainConsumer:
                 if error is None and offset >= position:
                     position = offset + 1
                     key, value, timestamp = message.key(), message.value(), message.timestamp()[1]
-                    digest = hash((timestamp, key is None, key, value is None, value, repr(message.headers())))
+                    digest = hash((timestamp, key is None, key, value is None, value, _headers_of(message)))
                     yield Consumed(offset, timestamp, key, value is None, digest)
                 elif error is not None and error.code() == KafkaError._PARTITION_EOF:
                     # The event counts only for the offset that it names.

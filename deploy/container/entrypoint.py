@@ -257,8 +257,8 @@ def check_alone(settings: Mapping[str, str], directories: list[Path]) -> None:
             "several brokers need a coordination service: run this image as `server`, and set KAFKA_ZOOKEEPER_CONNECT"
             " instead of KAFKA_CONTROLLER_QUORUM_VOTERS"
         )
-    if len(directories) > 1:
-        give_up("several directories in KAFKA_LOG_DIRS need KAFKA_ZOOKEEPER_CONNECT")
+    if len(directories) > 1 or "${" in str(directories[0]):
+        give_up("several directories, or a reference, in KAFKA_LOG_DIRS need KAFKA_ZOOKEEPER_CONNECT")
     data = directories[0]
     if (data / "meta.properties").exists() and not (data / "kafka" / "meta.properties").exists():
         give_up(f"{data} has the logs of a broker of a cluster; set KAFKA_ZOOKEEPER_CONNECT, or use an empty volume")

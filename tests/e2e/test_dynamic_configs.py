@@ -12,6 +12,7 @@ from tests.broker_cluster import broker_cluster
 from tests.running_broker import KafkaConnection, run, running_broker
 from tests.three_brokers import until
 
+from corral.kafka.controller.config_changes import Operation
 from corral.kafka.controller.topic_configs import BROKER_KEYS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import configs
@@ -35,11 +36,13 @@ ENDLESS_WINDOW = {"quota_window_num": 2, "quota_window_size_seconds": 3600}
 """A rate of 1 then allows 3,600 connections, however slow the machine is."""
 
 
-async def alter(client: KafkaConnection, name: object, changes: dict[str, Any]) -> str | None:
+async def alter(
+    client: KafkaConnection, name: object, changes: dict[str, Any], operation: Operation = Operation.SET
+) -> str | None:
     """Set keys of a broker, or with None delete them. Returns the error message."""
     wanted = [
         configs.IncrementalAlterConfigsAlterableConfig(
-            name=key, config_operation=int(text is None), value=text and str(text)
+            name=key, config_operation=Operation.DELETE if text is None else operation, value=text and str(text)
         )
         for key, text in changes.items()
     ]
@@ -106,6 +109,11 @@ def test_each_key_of_kafka_takes_effect_or_is_refused(tmp_path: Path) -> None:
                 ("cordoned.log.dirs", "/other", "which log.dirs does not have"),
             ):
                 assert reason in await alter(client, 0, {key: text})
+            assert "does not follow it" in await alter(
+                client, 0, {"sasl.enabled.mechanisms": "GSSAPI"}, Operation.SUBTRACT
+            )
+            large = {f"config.providers.{number}.class": "a" * 30_000 for number in range(40)}
+            assert "does not fit into a znode" in await alter(client, 0, large)
             assert await alter(client, 0, {"num.io.threads": 8, "max.connections.per.ip.overrides": "::1:7"}) is None
             assert broker.connections._max_of_hosts == {"::1": 7}
             for value in (0.0, -1.0, float("nan"), float("inf")):
@@ -220,6 +228,7 @@ def test_advertised_listeners_and_cordoned_directories_in_a_cluster(tmp_path: Pa
                 await until(
                     lambda: first.member.entity_configs["brokers/2"] == second.member.entity_configs["brokers/2"]
                 )
+                assert await replicas_of_new("all") == {1}
 
             await cluster.stop(2)
             second = await cluster.start(2, **own)

@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from corral.cli.main import corral
+from corral.testing import Server
 
 PATIENCE_S = 60
 
@@ -100,6 +101,14 @@ def test_a_wrong_setting_ends_the_start_with_its_place(tmp_path: Path) -> None:
         _, errors = process.communicate(timeout=PATIENCE_S)
     assert process.returncode == 1
     assert "server.properties, line 2: num.partitions=none is refused" in errors
+
+
+def test_a_lone_broker_of_an_outside_service_names_the_settings_that_it_needs(tmp_path: Path) -> None:
+    with Server() as zookeeper, broker(tmp_path, "--port", "0", "--zookeeper", zookeeper.address) as process:
+        port_in(process, r"ready for Kafka clients on 127\.0\.0\.1:(\d+)")
+        process.send_signal(signal.SIGTERM)
+        _, errors = process.communicate(timeout=PATIENCE_S)
+    assert "If this one stays alone, set offsets.topic.replication.factor=1" in errors
 
 
 def test_without_its_coordination_service_a_broker_says_so(tmp_path: Path) -> None:

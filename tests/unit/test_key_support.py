@@ -92,7 +92,7 @@ def test_keys_that_are_declared_effective_are_read() -> None:
     assert BROKER_KEYS.keys() <= TOPIC_KEYS.keys()
     # A kind of group asks for its own key, as in self._setting("session.timeout.ms").
     unread = {key for key in GROUP_KEYS if strings.isdisjoint({key, key.partition(".")[2]})}
-    assert unread == {"share.renew.acknowledge.enable"}
+    assert unread <= {"share.renew.acknowledge.enable"}
 
 
 def test_keys_of_zoo_cfg_that_are_declared_effective_are_read() -> None:

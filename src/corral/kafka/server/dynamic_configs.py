@@ -179,7 +179,9 @@ class DynamicConfigs:
                 lambda key: key in keys and keys[key].type == "LIST",
                 lambda key: self._config.texts.get(key) or keys[key].default or "",
             )
-            self._check_effect(entity, changes)
+            self._check_effect(
+                entity, {change.name: stored[change.name] for change in changes if change.name in stored}
+            )
             both = {_DEFAULTS: self._entities[_DEFAULTS], self._own: self._entities[self._own], entity: stored}
             dynamic = self._in_force(both[_DEFAULTS], both[self._own])
         except ConfigError as error:
@@ -200,11 +202,9 @@ class DynamicConfigs:
             return change
         return change._replace(value=self._config.encoder.encode(change.value))
 
-    def _check_effect(self, entity: str, changes: Iterable[Change]) -> None:
+    def _check_effect(self, entity: str, changed: Mapping[str, str]) -> None:
         """Raise ConfigError for a change that would be stored without an effect."""
-        for key, operation, text in changes:
-            if operation == Operation.DELETE or text is None:
-                continue
+        for key, text in changed.items():
             if key == _HOST_LIMITS and not has_reference(text) and not all(map(is_address, parse_host_limits(text))):
                 # A look-up in DNS would stall the event loop.
                 raise ConfigError(f"{key} takes host names only in server.properties; use IP addresses", key)

@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from corral.client import CREATOR, OPEN, READ_ONLY, Acl
 from corral.kafka.server.config.authentication import JAAS_FILE
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import system_properties
 from corral.system.settings.values import Items, OneOf, Secret, Switch, Text
-
-_OPEN_TO_ALL: Final = "/consumers"
-"""Old consumers write there themselves."""
-_SECRET: Final = ("/config/users", "/config/brokers", "/delegation_token/tokens")
-"""Below these are passwords, as hashes or encrypted."""
 
 _STORE: Final = OneOf(("PEM", "PKCS12", "JKS"))
 
@@ -90,10 +84,3 @@ class ZooKeeperClientSettings:
             JAAS_FILE: texts.get(JAAS_FILE),
         }
         return {key: text for key, text in properties.items() if text}
-
-
-def access_of(path: str) -> Sequence[Acl]:
-    """The access rights that a new znode gets with ``zookeeper.set.acl``, as from Apache's brokers."""
-    if path == _OPEN_TO_ALL:
-        return OPEN
-    return CREATOR if path.startswith(_SECRET) else (*CREATOR, *READ_ONLY)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from corral.client import KeeperError
+from corral.client import KeeperError, RequestTooLargeError
 from corral.kafka.controller.config_changes import Change, ChangeError, Operation, apply_changes
 from corral.kafka.controller.znodes import DEFAULT_ENTITY
 from corral.kafka.log.config import TOPIC_KEYS, ConfigType, text_of
@@ -97,6 +97,8 @@ async def _alter(
                 await configs.write(entity, config)
     except ChangeError as error:
         return error.code, str(error)
+    except RequestTooLargeError as error:
+        return ErrorCode.INVALID_CONFIG, f"The configuration does not fit into a znode: {error}"
     except KeeperError as error:
         return ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}"
     return ErrorCode.NONE, None

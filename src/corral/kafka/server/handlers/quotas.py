@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.client import KeeperError
+from corral.client import KeeperError, RequestTooLargeError
 from corral.kafka.controller.quotas import (
     Match,
     QuotaChange,
@@ -29,13 +29,14 @@ from corral.kafka.protocol.messages.configs import (
     DescribeClientQuotasResponse,
     DescribeClientQuotasValueData,
 )
+from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.request import Request
 
 
-def describe(broker: Broker, request: Request) -> None:
+async def describe(broker: Broker, request: Request) -> None:
     """The quotas of those users, clients and addresses that a filter matches."""
     message = request.message
     assert isinstance(message, DescribeClientQuotasRequest)
@@ -46,7 +47,8 @@ def describe(broker: Broker, request: Request) -> None:
         return
     configs = broker.member.entity_configs
     entries = []
-    for path in (path for kind in ("users", "clients", "ips") for path in sorted(configs.entities(kind))):
+    paths = [path for kind in ("users", "clients", "ips") for path in sorted(configs.entities(kind))]
+    async for path in in_turns(paths, cost_us=15):
         entity, quotas = parse_entity(path), read_quotas(configs[path])
         if quotas and is_wanted(entity, wanted, is_strict=message.strict):
             entries.append(
@@ -91,6 +93,8 @@ async def _alter(
                 await configs.write(path, changed)
     except QuotaError as error:
         return error.code, str(error)
+    except RequestTooLargeError as error:
+        return ErrorCode.INVALID_REQUEST, f"The quotas do not fit into a znode: {error}"
     except KeeperError as error:
         return ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}"
     return ErrorCode.NONE, None

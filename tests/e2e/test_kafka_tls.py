@@ -59,8 +59,9 @@ def test_listeners_with_tls(tmp_path, caplog):
     alice = write_pem(tmp_path / "alice.pem", "CN=alice,O=Example")
     forged = write_pem(tmp_path / "forged.pem", "CN=alice,O=Example", stranger())
     settings = {
-        "listeners": "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,OPEN://127.0.0.1:0,LOGIN://127.0.0.1:0",
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,OPEN:SSL,LOGIN:SASL_SSL",
+        "listeners": "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,OPEN://127.0.0.1:0,LOGIN://127.0.0.1:0,OWN://127.0.0.1:0",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,OPEN:SSL,LOGIN:SASL_SSL,OWN:SSL",
+        "listener.name.own.ssl.principal.mapping.rules": "RULE:CN=(.*?),.*/own-$1/",
         "ssl.keystore.location": str(tmp_path / "server.p12"),
         "ssl.keystore.password": PASSWORD,
         "ssl.truststore.location": str(tmp_path / "trust.pem"),
@@ -81,6 +82,10 @@ def test_listeners_with_tls(tmp_path, caplog):
             await asyncio.to_thread(admin.list_topics, timeout=60)
             assert "User:ALICE" in {connection.principal for connection in broker.connections}
             del admin
+
+            admin = AdminClient({**known, "bootstrap.servers": places["OWN"]})
+            await asyncio.to_thread(admin.list_topics, timeout=60)
+            assert "User:own-alice" in {connection.principal for connection in broker.connections}
 
             nameless = {**security(tmp_path, None), "bootstrap.servers": places["OPEN"]}
             admin = AdminClient(nameless)

@@ -177,6 +177,8 @@ def test_client_properties(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
         read_client_properties(path)
     with pytest.raises(ConfigError, match="line 3"):
         read_client_security(path)
+    path.write_text(DECLARED + "sasl.mechanisms=PLAIN\nsasl.password=${env:PASSWORD}\n")
+    assert read_client_properties(path) == {"sasl.mechanisms": "PLAIN", "sasl.password": SECRET}
     # A specification that is submitted over HTTP must not read the server's environment.
     with pytest.raises(click.ClickException, match="only in a file"):
         translate_client_properties(PROVIDERS | {"sasl.jaas.config": jaas}, path)

@@ -27,6 +27,11 @@ _SAME_IN_BOTH: Final = {
     "ssl.key.password",
     "ssl.keystore.password",
 }
+_OF_LIBRDKAFKA: Final = re.compile(
+    r"sasl\.(username|password|mechanisms)|ssl\.(ca|certificate|key|crl)\.(location|pem)"
+    r"|enable\.ssl\.certificate\.verification"
+)
+"""The security settings of a file that is written for librdkafka, such as that of kcat."""
 _HOST_NAME_CHECK: Final = "ssl.endpoint.identification.algorithm"
 _OTHER_NAMES: Final = {
     "ssl.keystore.certificate.chain": "ssl.certificate.pem",
@@ -81,7 +86,7 @@ def _translate(entries: Mapping[str, str], path: Path) -> tuple[dict[str, str], 
     settings: dict[str, str] = {}
     unknown: dict[str, str] = {}
     for name, value in entries.items():
-        if name in _SAME_IN_BOTH:
+        if name in _SAME_IN_BOTH or _OF_LIBRDKAFKA.fullmatch(name):
             settings[name] = value
         elif name == _HOST_NAME_CHECK:
             # Java turns the check off with an empty value.

@@ -25,6 +25,7 @@ enum {
     CODEC_MASK = 0x07,
     UNUSUAL_ATTRIBUTES = ~CODEC_MASK, /* transactions, control records, timestamps of the broker */
     KEPT_BATCHES = 5,
+    RECORDS_MAX = 1000000,
     LONG_WRITE = 64 << 10,
     LARGEST_BATCH = 2 << 20, /* Python checks a larger one within its budget, or in a thread. */
 };
@@ -222,7 +223,9 @@ int append_batch(PyObject *log, uint8_t *batch, Py_ssize_t size, int64_t leader_
     if (size > number_in(rules, in_rules.segment_bytes, 0)) return 0;
     uint16_t attributes = get16(batch + 21);
     int64_t count = (int32_t)get32(batch + 57);
-    if (attributes & UNUSUAL_ATTRIBUTES || count <= 0 || count != (int64_t)(int32_t)get32(batch + 23) + 1) return 0;
+    if (attributes & UNUSUAL_ATTRIBUTES || count <= 0 || count > RECORDS_MAX ||
+        count != (int64_t)(int32_t)get32(batch + 23) + 1)
+        return 0;
 
     PyObject *producer = NULL;
     if ((int64_t)get64(batch + 43) >= 0) {

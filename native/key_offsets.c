@@ -2,6 +2,8 @@
  *
  * A dictionary of Python would read five places of the memory for each record. Here the hash of a key stands beside its
  * offset. It has 128 bits and a secret, so that nobody can find two keys with the same.
+ *
+ * One thread at a time uses an object: large batches are read without the GIL.
  */
 #include "records.h"
 
@@ -72,19 +74,19 @@ static KeyOffset *find_slot(const KeyOffsets *self, const uint64_t hash[2]) {
     return &self->slots[at];
 }
 
+/* Returns -1 without an exception if there is no memory: it may run without the GIL. */
 static int grow(KeyOffsets *self) {
     KeyOffsets old = *self;
     size_t slots = self->slots ? 2 * (self->mask + 1) : FIRST_SLOTS;
-    self->slots = PyMem_Calloc(slots, sizeof *self->slots);
+    self->slots = PyMem_RawCalloc(slots, sizeof *self->slots);
     if (!self->slots) {
         self->slots = old.slots;
-        PyErr_NoMemory();
         return -1;
     }
     self->mask = slots - 1;
     for (size_t i = 0; old.slots && i <= old.mask; i++)
         if (old.slots[i].hash[0]) *find_slot(self, old.slots[i].hash) = old.slots[i];
-    PyMem_Free(old.slots);
+    PyMem_RawFree(old.slots);
     return 0;
 }
 
@@ -119,12 +121,14 @@ static PyObject *note(KeyOffsets *self, PyObject *args) {
     const uint8_t *p = data.buf, *end = p + data.len;
     Record record;
     int result = 0;
+    PyThreadState *thread = begin_parse(data.len);
     for (; result == 0 && count > 0 && read_record(p, end, &record); count--, p = record.end)
         if (record.key_size >= 0)
             result = set_offset(self, record.key, (size_t)record.key_size, offset_of(&record, base_offset));
+    end_parse(thread);
     bool are_good = !count && p == end;
     PyBuffer_Release(&data);
-    return result < 0 ? NULL : PyBool_FromLong(are_good);
+    return result < 0 ? PyErr_NoMemory() : PyBool_FromLong(are_good);
 }
 
 static PyObject *keep(KeyOffsets *self, PyObject *args) {
@@ -138,6 +142,7 @@ static PyObject *keep(KeyOffsets *self, PyObject *args) {
     long long kept = 0, newest = INT64_MIN;
     Py_ssize_t size = 0;
     bool has_tombstone = false;
+    PyThreadState *thread = begin_parse(data.len);
     for (; body && count > 0 && read_record(p, end, &record); count--, p = record.end) {
         int64_t offset = offset_of(&record, base_offset);
         if (offset < end_offset && (record.key_size < 0 || (drops_tombstones && record.value_size < 0) ||
@@ -149,6 +154,7 @@ static PyObject *keep(KeyOffsets *self, PyObject *args) {
         has_tombstone = has_tombstone || record.value_size < 0;
         if (record.timestamp_delta > newest) newest = record.timestamp_delta;
     }
+    end_parse(thread);
     bool are_good = body && !count && p == end;
     PyBuffer_Release(&data);
     if (are_good && _PyBytes_Resize(&body, size) == 0)
@@ -163,7 +169,7 @@ static PyObject *set(KeyOffsets *self, PyObject *args) {
     Py_ssize_t size;
     long long offset;
     if (!PyArg_ParseTuple(args, "y#L", &key, &size, &offset)) return NULL;
-    if (set_offset(self, (const uint8_t *)key, (size_t)size, offset) < 0) return NULL;
+    if (set_offset(self, (const uint8_t *)key, (size_t)size, offset) < 0) return PyErr_NoMemory();
     Py_RETURN_NONE;
 }
 
@@ -178,7 +184,7 @@ static PyObject *is_older(KeyOffsets *self, PyObject *args) {
 static Py_ssize_t length(KeyOffsets *self) { return (Py_ssize_t)self->count; }
 
 static void destroy(KeyOffsets *self) {
-    PyMem_Free(self->slots);
+    PyMem_RawFree(self->slots);
     Py_TYPE(self)->tp_free((PyObject *)self);
 }
 

@@ -4,8 +4,7 @@
 
 #include <string.h>
 
-/* Other threads run while this many bytes or more are parsed. For fewer, getting the GIL back would take longer. */
-enum { LONG_PARSE = 1 << 20, INT_BYTES_MAX = 5 };
+enum { INT_BYTES_MAX = 5 };
 
 /* Returns the position after the number, or NULL if that is not well-formed. */
 static const uint8_t *read_varint(const uint8_t *p, const uint8_t *end, int64_t *value) {
@@ -80,9 +79,9 @@ static PyObject *summarize_records(PyObject *module, PyObject *args) {
     if (!PyArg_ParseTuple(args, "y*LL", &data, &count, &base_timestamp)) return NULL;
     const uint8_t *p = data.buf;
     Summary summary;
-    PyThreadState *thread = data.len >= LONG_PARSE ? PyEval_SaveThread() : NULL;
+    PyThreadState *thread = begin_parse(data.len);
     bool are_good = summarize(p, p + data.len, count, base_timestamp, &summary);
-    if (thread) PyEval_RestoreThread(thread);
+    end_parse(thread);
     PyBuffer_Release(&data);
     if (!are_good) Py_RETURN_NONE;
     return Py_BuildValue("LLOO", (long long)summary.largest_timestamp, (long long)summary.smallest_timestamp,
@@ -97,10 +96,10 @@ static PyObject *find_since(PyObject *module, PyObject *args) {
     const uint8_t *p = data.buf, *end = p + data.len;
     Record record = {0};
     bool is_found = false;
-    PyThreadState *thread = data.len >= LONG_PARSE ? PyEval_SaveThread() : NULL;
+    PyThreadState *thread = begin_parse(data.len);
     for (; !is_found && count > 0 && read_record(p, end, &record); count--, p = record.end)
         is_found = record.timestamp_delta >= timestamp_delta && record.offset_delta >= offset_delta;
-    if (thread) PyEval_RestoreThread(thread);
+    end_parse(thread);
     PyBuffer_Release(&data);
     if (is_found) return Py_BuildValue("LL", (long long)record.timestamp_delta, (long long)record.offset_delta);
     return count ? Py_NewRef(Py_None) : Py_NewRef(Py_False);

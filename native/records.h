@@ -13,6 +13,13 @@ typedef struct {
 /* Reads one uncompressed record with its headers. Returns false if it is not well-formed. */
 bool read_record(const uint8_t *p, const uint8_t *end, Record *record);
 
+/* Releases the GIL for a parse of many bytes. For fewer, getting it back would take longer than the parse. */
+static inline PyThreadState *begin_parse(Py_ssize_t size) { return size >= 1 << 20 ? PyEval_SaveThread() : NULL; }
+
+static inline void end_parse(PyThreadState *thread) {
+    if (thread) PyEval_RestoreThread(thread);
+}
+
 /* See `Summary` in `corral/kafka/records/summary.py`. */
 typedef struct {
     int64_t largest_timestamp, smallest_timestamp;

@@ -6,8 +6,10 @@ import random
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.odd_batches import CASES, NOW_MS, framed, packed, sized, varint
+from tests.odd_batches import CASES, NOW_MS, framed, packed, record, sized, varint
 from tests.property.test_native_records import append_all
+from tests.record_batches import everything
+from tests.unit import test_kafka_compaction as compacted
 
 from corral.kafka.log import partition_log
 from corral.kafka.log.config import LogConfig
@@ -103,3 +105,12 @@ def test_the_fast_path_takes_a_batch_without_a_largest_timestamp(tmp_path: Path,
     log.append(data, leader_epoch=0, now_ms=0)
     assert NATIVE is not None
     assert NATIVE.append(log, bytearray(data), 0, partition_log.Budget()) == 3
+
+
+def test_batches_that_are_parsed_without_the_gil(tmp_path: Path) -> None:
+    records = [record(index, index, b"%d" % (index % 5000), bytes(200)) for index in range(6000)]
+    log = compacted.opened(tmp_path, segment_bytes=1 << 20)
+    log.append(packed(*records, codec=Codec.ZSTD), leader_epoch=0, now_ms=NOW_MS)
+    assert log.offset_for_time(NOW_MS + 5999, 6000) == (NOW_MS + 5999, 5999, 0)
+    compacted.compact(log, memory_bytes=1 << 24)
+    assert [offset for offset, _ in everything(log)] == list(range(1000, 6000))

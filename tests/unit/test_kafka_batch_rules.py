@@ -117,3 +117,8 @@ def test_a_header_name_that_is_not_utf8_can_be_shown_and_copied() -> None:
     data, _ = CASES["header name not UTF-8"]
     assert next(read_records(data)).headers == (("\ufffd", None),)
     assert build_batch(read_records(data, errors="surrogateescape"))[HEADER_BYTES:] == data[HEADER_BYTES:]
+
+
+def test_the_number_of_records_is_checked_before_they_are_decompressed(tmp_path: Path) -> None:
+    data = packed(record(0), codec=Codec.ZSTD, record_count=1_000_001, last_offset_delta=1_000_000)
+    assert "the limit is 1000000" in refusal(opened(tmp_path), data).message

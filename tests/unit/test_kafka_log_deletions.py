@@ -10,7 +10,7 @@ from tests.unit.test_kafka_compaction import compact
 
 from corral.kafka.log import segment
 from corral.kafka.log.config import LogConfig
-from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.partition_log import LastStop, PartitionLog
 from corral.kafka.log.retention import retain
 from corral.system.errors import DiskError
 
@@ -80,3 +80,22 @@ def test_recovery_truncates_nothing_if_a_file_cannot_be_opened(tmp_path: Path, m
     with pytest.raises(DiskError):
         PartitionLog.open(tmp_path, now_ms=0)
     assert files == {path: path.read_bytes() for path in tmp_path.glob("*.log")}
+
+
+@pytest.mark.parametrize(("position", "recovery_point"), [(70 + 9, 0), (70 + 16, 0), (3 * 70 - 1, 3)])
+def test_recovery_keeps_what_a_crash_cannot_have_torn(tmp_path: Path, position: int, recovery_point: int) -> None:
+    """The length or the magic byte of a batch in the middle is damaged, or the last batch, which was synced."""
+    path = tmp_path / f"{0:020d}.log"
+    removed = []
+    for value in (b"1", b"2"):
+        log = PartitionLog.open(tmp_path, now_ms=0)
+        while log.end_offset < 3:
+            log.append(batch(value, key=b"k"), leader_epoch=0, now_ms=0)
+        log.release()
+        content = bytearray(path.read_bytes())
+        content[position] ^= 0x40
+        path.write_bytes(content)
+        log = PartitionLog.open(tmp_path, now_ms=0, last_stop=LastStop(recovery_point=recovery_point))
+        assert log.end_offset == position // 70
+        removed.append(bytes(content[log.size :]))
+    assert sorted(each.read_bytes() for each in tmp_path.glob("*.damaged")) == sorted(removed)

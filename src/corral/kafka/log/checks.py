@@ -48,6 +48,8 @@ from corral.system.filesystem import Data
 Admitted: TypeAlias = tuple[Data, BatchHeader]
 """A batch as the topic stores it, and its header."""
 
+RECORDS_MAX: Final = 1_000_000
+"""Records in one batch: the largest ``batch.num.messages`` of librdkafka. Compaction needs memory for each."""
 _MAX_RECORD_ERRORS: Final = 100
 """A client gets the errors of at most this many records: a response does not grow with a bad batch."""
 _RECORD_NS: Final = 4000
@@ -148,7 +150,7 @@ class BatchRules:
             # The ids of another cluster's producers may belong to others here.
             raise _invalid("a batch of a copy belongs to no producer and no transaction")
         count, first, last = header.record_count, header.base_offset, header.last_offset
-        if not (0 <= first <= last <= _LARGEST_OFFSET and count <= last - first + 1):
+        if not (0 <= first <= last <= _LARGEST_OFFSET and count <= min(last - first + 1, RECORDS_MAX)):
             raise _invalid(f"the batch has {count} records and the offsets {first} to {last}")
         self._check_segment_size(len(batch))
         body = memoryview(batch)[HEADER_BYTES:]
@@ -247,6 +249,8 @@ def _check_header(header: BatchHeader) -> None:
     _, _, _, _, _, attributes, last_offset_delta, _, _, producer_id, _, base_sequence, count = header
     if count != last_offset_delta + 1 or count <= 0:
         raise _invalid(f"the batch has {count} records, but its offsets are for {last_offset_delta + 1}")
+    if count > RECORDS_MAX:
+        raise _invalid(f"the batch has {count} records, and the limit is {RECORDS_MAX}")
     if attributes & CONTROL:
         raise _invalid("clients are not allowed to write control records")
     if producer_id >= 0 and base_sequence < 0:

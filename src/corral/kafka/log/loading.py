@@ -7,9 +7,10 @@ have been synced is checked: the log is cut at the first one that is not whole, 
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import zip_longest
+from itertools import count, zip_longest
 from pathlib import Path
 from typing import Final
 
@@ -34,13 +35,16 @@ from corral.kafka.log.producers import Producers
 from corral.kafka.log.segment import Segment
 from corral.kafka.records.batch import CRC_START, HEADER_BYTES, BatchHeader
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import FileSystem, remove_if_present, write_fully
+from corral.system.filesystem import FileSystem, write_fully
 
 log = logging.getLogger(__name__)
 
 _CHUNK_BYTES: Final = 1 << 20
 """Batches are checked in pieces of this size, because a damaged length may claim gigabytes."""
 _MAX_RELATIVE_OFFSET: Final = 2**31
+_MAGIC_POSITION: Final = 16
+_TRIES_MAX: Final = 100
+"""With more possible batches after a damaged one, the bytes are kept without computing further checksums."""
 _KEPT: Final = ".damaged"
 """Ending of files with what was cut off behind a damaged batch."""
 
@@ -115,8 +119,10 @@ class _Loading:
         self._may_have_gaps = config.is_compacted or bool(config.corral_copied_by)
         self._now_ms = now_ms
         self._progress = progress
+        self._synced_end = 0
 
     def run(self, last_stop: LastStop) -> LoadedLog:
+        self._synced_end = last_stop.recovery_point
         sizes = unfinished.finish(self._directory, self._filesystem)
         segments = self._open_segments(sizes, last_stop.start_offset)
         epochs, has_epochs = self._load_epochs(sizes)
@@ -213,7 +219,7 @@ class _Loading:
             position = error.offset or 0
             reason = "it is not complete"
         if reason:
-            self._cut(segment, position, reason)
+            self._cut(segment, position, reason, was_synced=next_offset < self._synced_end)
         elif end is not None and next_offset < end and not self._may_have_gaps:
             # A disk may have written the next segment before the end of this one.
             reason = "its last records are missing"
@@ -231,46 +237,49 @@ class _Loading:
             start += len(data)
         return crc
 
-    def _cut(self, segment: Segment, position: int, reason: str) -> None:
+    def _cut(self, segment: Segment, position: int, reason: str, *, was_synced: bool) -> None:
+        """Truncate a segment at a damaged batch. Only what a crash has evidently torn is discarded."""
         path = segment.path(LOG)
-        after = self._next_batch(segment, position)
-        if after is None:
-            log.warning("%s: cut off the last %d bytes: %s", path, segment.size - position, reason)
-        else:
-            kept = path.with_name(path.name + _KEPT)
+        if was_synced or self._has_batch_after(segment, position):
+            kept = _unused_name(path)
             log.error(
                 "%s: the record batch at position %d is damaged: %s. The log ends before it now; what followed is kept "
-                "in files with the ending %s",
+                "in %s",
                 path,
                 position,
                 reason,
-                _KEPT,
+                kept.name,
             )
             self._keep(segment, position, kept)
+        else:
+            log.warning("%s: cut off the last %d bytes: %s", path, segment.size - position, reason)
         segment.size = position
         try:
             self._filesystem.truncate(segment.file().descriptor, position)
         except OSError as error:
             raise DiskError("shorten the log", error, path, position) from error
 
-    def _next_batch(self, segment: Segment, position: int) -> int | None:
-        """Where a whole batch follows the damaged one: then this is not the end that a crash has torn."""
-        header = BatchHeader.at(
-            segment.read(position, min(HEADER_BYTES, segment.size - position)).ljust(HEADER_BYTES, b"\0")
-        )
-        after = position + header.size
-        if header.length <= 0 or after >= segment.size:
-            return None
-        try:
-            following = next(segment.headers(after))[1]
-        except DiskError:
-            raise
-        except StorageError:
-            return None
-        return after if self._checksum(segment, after, following) == following.crc else None
+    def _has_batch_after(self, segment: Segment, position: int) -> bool:
+        """Whether an intact batch follows the damaged one, whose length may be wrong, too."""
+        # The magic byte, with the upper half of the base offset in its place before it.
+        upper = segment.base_offset >> 32
+        either = b"|".join(re.escape(half.to_bytes(4)) for half in (upper, upper + 1))
+        magic = re.compile(b"\x02(?<=(?:%b).{13})" % either, re.DOTALL)
+        tries = 0
+        for start in range(position + 1, segment.size, _CHUNK_BYTES):
+            chunk = segment.read(start, min(_CHUNK_BYTES + HEADER_BYTES, segment.size - start))
+            for match in magic.finditer(chunk):
+                at = match.start() - _MAGIC_POSITION
+                if at + HEADER_BYTES > len(chunk):
+                    break
+                header = BatchHeader.at(chunk, at)
+                if HEADER_BYTES <= header.size <= segment.size - start - at:
+                    tries += 1
+                    if tries > _TRIES_MAX or self._checksum(segment, start + at, header) == header.crc:
+                        return True
+        return False
 
     def _keep(self, segment: Segment, position: int, path: Path) -> None:
-        remove_if_present(path, self._filesystem)
         descriptor = self._filesystem.create(path)
         try:
             start = position
@@ -278,8 +287,10 @@ class _Loading:
                 data = segment.read(start, min(_CHUNK_BYTES, segment.size - start))
                 write_fully(self._filesystem, descriptor, data, start - position)
                 start += len(data)
+            self._filesystem.sync_data(descriptor)
         finally:
             self._filesystem.close(descriptor)
+        self._filesystem.sync_directory(self._directory)
 
     def _drop_after(self, segments: list[Segment], last: Segment) -> None:
         """Remove the segments after the last one, because no record may follow a gap that a leader could fill."""
@@ -288,7 +299,7 @@ class _Loading:
             path = segment.path(LOG)
             if segment.size:
                 log.error("%s: no longer part of the log, which ends earlier; kept with the ending %s", path, _KEPT)
-                self._filesystem.rename(path, path.with_name(path.name + _KEPT))
+                self._filesystem.rename(path, _unused_name(path))
             self._delete(segment)
 
     def _build_indexes(self, segment: Segment) -> None:
@@ -337,6 +348,12 @@ class _Loading:
                 if header.leader_epoch >= 0 and (epochs.latest is None or header.leader_epoch > epochs.latest):
                     epochs.assign(header.leader_epoch, header.base_offset)
         epochs.delete_before(start)
+
+
+def _unused_name(path: Path) -> Path:
+    """A name for what is kept of a log file. It must not replace what an earlier recovery has kept."""
+    names = (path.with_name(f"{path.name}.{number}{_KEPT}" if number else path.name + _KEPT) for number in count())
+    return next(name for name in names if not name.exists())
 
 
 def _has_indexes(segment: Segment, *, is_active: bool) -> bool:

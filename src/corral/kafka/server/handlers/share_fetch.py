@@ -40,6 +40,7 @@ _STRICT: Final = 1
 """Acquire mode in which a member never gets more records than it has asked for."""
 
 Result = tuple[ErrorCode, str | None]
+_MAY_RENEW: Final = "share.renew.acknowledge.enable"
 
 
 async def fetch(broker: Broker, request: Request) -> None:
@@ -116,10 +117,13 @@ async def _acknowledge(
                 is_stored.set()
 
         reader = _open(broker, request, session, key)
+        renews = any(AcknowledgeType.RENEW in batch.types for batch in batches)
         if not isinstance(reader, ShareReader):
             done(reader, None)
-        elif not is_renewal and any(AcknowledgeType.RENEW in batch.types for batch in batches):
+        elif renews and not is_renewal:
             done(ErrorCode.INVALID_REQUEST, "the request renews locks, but does not say so")
+        elif renews and broker.share_groups.settings.text(session.group_id, _MAY_RENEW) == "false":
+            done(ErrorCode.INVALID_RECORD_STATE, f"the group does not allow renewing locks: {_MAY_RENEW}=false")
         else:
             reader.acknowledge(session.member_id, batches, now_ms, done)
     if acknowledged:

@@ -50,13 +50,14 @@ class Worker:
         )
         return await self.client.ask(request, 2)
 
-    async def accept(self, epoch: int, first: int, last: int) -> Any:
-        batch = ShareAcknowledgement(first_offset=first, last_offset=last, acknowledge_types=[1])
+    async def accept(self, epoch: int, first: int, last: int, *, renews: bool = False) -> Any:
+        batch = ShareAcknowledgement(first_offset=first, last_offset=last, acknowledge_types=[4 if renews else 1])
         partition = AcknowledgePartition(partition_index=0, acknowledgement_batches=[batch])
         request = ShareAcknowledgeRequest(
             group_id="g",
             member_id=self.member_id,
             share_session_epoch=epoch,
+            is_renew_ack=renews,
             topics=[AcknowledgeTopic(topic_id=self.topic_id, partitions=[partition])],
         )
         return await self.client.ask(request, 2)
@@ -96,6 +97,14 @@ def test_records_of_a_lost_client_go_to_the_next(tmp_path: Path) -> None:
                 assert (await other.fetch(1)).error_code == ErrorCode.INVALID_SHARE_SESSION_EPOCH
                 assert (await lost.accept(2, 0, 0)).responses[0].partitions[0].error_code == ErrorCode.NONE
                 refused = await other.accept(2, 1, 1)
+                assert refused.responses[0].partitions[0].error_code == ErrorCode.INVALID_RECORD_STATE
+
+                renewed = await lost.accept(3, 1, 1, renews=True)
+                assert renewed.responses[0].partitions[0].error_code == ErrorCode.NONE
+                await services.broker.member.entity_configs.write(
+                    "groups/g", {"share.renew.acknowledge.enable": "false"}
+                )
+                refused = await lost.accept(4, 1, 1, renews=True)
                 assert refused.responses[0].partitions[0].error_code == ErrorCode.INVALID_RECORD_STATE
 
                 waiting = asyncio.ensure_future(other.fetch(3, max_wait_ms=15_000))

@@ -54,7 +54,7 @@ def test_no_key_about_security_or_data_is_only_a_warning() -> None:
 
 @functools.cache
 def names_read_in(*packages: str) -> tuple[set[str], set[str]]:
-    """The attributes that the source reads, and its strings. The tables of keys do not count."""
+    """The attributes that the source reads, and the strings that it passes or names. Keys of tables do not count."""
     attributes, strings = set(), set()
     for package in packages:
         root = Path(corral.__file__).parent / package
@@ -64,8 +64,8 @@ def names_read_in(*packages: str) -> tuple[set[str], set[str]]:
             for node in ast.walk(ast.parse(path.read_text("utf-8"))):
                 if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
                     attributes.add(node.attr)
-                elif isinstance(node, (ast.Call, ast.JoinedStr)):
-                    parts = node.args if isinstance(node, ast.Call) else node.values
+                elif isinstance(node, (ast.Call, ast.Assign, ast.AnnAssign)):
+                    parts = node.args if isinstance(node, ast.Call) else [node.value]
                     strings |= {part.value for part in parts if isinstance(part, ast.Constant)}
     return attributes, strings
 
@@ -91,8 +91,7 @@ def test_keys_that_are_declared_effective_are_read() -> None:
     assert {key for key in TOPIC_KEYS if key.replace(".", "_") not in attributes} == harmless
     assert BROKER_KEYS.keys() <= TOPIC_KEYS.keys()
     # A kind of group asks for its own key, as in self._setting("session.timeout.ms").
-    unread = {key for key in GROUP_KEYS if strings.isdisjoint({key, key.partition(".")[2]})}
-    assert unread <= {"share.renew.acknowledge.enable"}
+    assert {key for key in GROUP_KEYS if strings.isdisjoint({key, key.partition(".")[2]})} == set()
 
 
 def test_keys_of_zoo_cfg_that_are_declared_effective_are_read() -> None:

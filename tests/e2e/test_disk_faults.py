@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import threading
 import time
 from pathlib import Path
+from typing import ClassVar
 
 import pytest
 from tests.e2e.in_thread import Running, running
@@ -131,6 +133,29 @@ def test_full_disk_while_appending_loses_nothing_acknowledged(tmp_path: Path, sp
         assert_all_there(server, acknowledged)
         with Client(server.port) as client:
             client.do(OpCode.CREATE, create(b"/space-again"))
+
+
+def test_a_new_log_waits_for_a_file_descriptor(tmp_path: Path) -> None:
+    class ShortOfDescriptors(FileSystem):
+        refused: ClassVar[set[Path]] = set()
+
+        def create(self, path: Path) -> int:
+            if path.name.startswith("log.") and path not in self.refused:
+                self.refused.add(path)
+                raise OSError(errno.EMFILE, "Too many open files")
+            return super().create(path)
+
+    with running(tmp_path, ShortOfDescriptors()) as server, Client(server.port) as client:
+        client.do(OpCode.CREATE, create(b"/a"))
+        assert ShortOfDescriptors.refused
+        assert server.server.failed is None
+
+
+def test_data_files_are_closed_to_other_users(tmp_path: Path) -> None:
+    with running(tmp_path) as server, Client(server.port) as client:
+        client.do(OpCode.CREATE, create(b"/a"))
+    files = [*tmp_path.glob("version-2/log.*"), *tmp_path.glob("version-2/snapshot.*")]
+    assert {path.stat().st_mode & 0o007 for path in files} == {0}
 
 
 def test_full_disk_again_and_again(tmp_path: Path) -> None:

@@ -385,6 +385,27 @@ def test_zookeeper_3701_a_truncation_that_fails_is_not_passed_over(tmp_path: Pat
     play(tmp_path, script, disk)
 
 
+def test_a_truncation_that_lacks_descriptors_is_repeated(tmp_path: Path) -> None:
+    disk = FailingFileSystem()
+
+    def fail_once() -> OSError:
+        disk.failures.clear()
+        return OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    async def script(leader: ScriptedLeader) -> None:
+        await leader.bring_into_step(creations(1, 6))
+        leader.stream.abort()
+        await leader.greet(2)
+        disk.fail("open", fail_once)
+        leader.stream.write(pack(PacketType.TRUNC, zxid(4)))
+        leader.send_new_leader(2)
+        assert (await leader.greet(3)).zxid == zxid(4)
+        assert leader.peer.failed is None
+        assert not disk.failures
+
+    play(tmp_path, script, disk)
+
+
 def reconfiguration(counter: int, members: bytes) -> tuple[int, bytes]:
     number = zxid(counter)
     return number, log_entry(number, OpCode.RECONFIG, 0, SetDataTxn(b"/zookeeper/config", members, 1).to_bytes())

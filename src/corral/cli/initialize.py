@@ -75,6 +75,7 @@ def initialize(configuration: str | None, myid: int | None, snapshot: Path | Non
             # A server that runs would go on, and lose everything that it has acknowledged.
             DirectoryLock(database).close()
         for database in existing:
+            click.echo(f"Deleting {database}, because of --force.", err=True)
             shutil.rmtree(database)
         for database in databases:
             database.mkdir(parents=True)

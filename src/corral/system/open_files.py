@@ -6,18 +6,21 @@ Each cache of open files gets a fixed share of the limit. Connections get the re
 from __future__ import annotations
 
 import logging
-import os
 import resource
 import sys
 import time
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from corral.system.clock import Clock
 from corral.system.errors import is_shortage
+from corral.system.repeated_warnings import Complaints
 
 if TYPE_CHECKING:
+    import asyncio
     from collections.abc import Callable
 
 log = logging.getLogger(__name__)
+_complaints: Final = Complaints(Clock(), log)
 
 T = TypeVar("T")
 
@@ -33,23 +36,22 @@ def descriptor_limit() -> int:
     return sys.maxsize if limit == resource.RLIM_INFINITY else limit
 
 
-def is_reserved(descriptor: int) -> bool:
-    """Whether a new descriptor comes from the reserve, so that it must not stay open.
+def is_reserved(descriptor: int, *, share: float = 1.0) -> bool:
+    """Whether a new descriptor comes from the reserve, or from the last ``share`` of it.
 
     The system always gives the lowest free number, so a high number means that all lower ones are in use.
     """
     limit = descriptor_limit()
-    return descriptor >= limit - min(RESERVED, limit // 4)
+    return descriptor >= limit - share * min(RESERVED, limit // 4)
 
 
-def has_room_for_clients() -> bool:
-    """Whether a connection that was just accepted leaves the reserve free."""
-    try:
-        descriptor = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-    except OSError as error:
-        return not is_shortage(error)
-    os.close(descriptor)
-    return not is_reserved(descriptor)
+def admit_client(transport: asyncio.BaseTransport) -> bool:
+    """Whether a new connection leaves the reserve free. If not, the caller has to close it."""
+    connection = transport.get_extra_info("socket")
+    if connection is None or not is_reserved(connection.fileno()):
+        return True
+    _complaints.warn("refused", "refused a connection, because few file descriptors are left: %s", ADVICE)
+    return False
 
 
 def retry_during_shortage(call: Callable[[], T]) -> T:

@@ -7,6 +7,7 @@ deletes it. Files that were replaced stay for a while, because queries may still
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import secrets
@@ -28,6 +29,8 @@ from corral.timeline import manifest as manifests
 from corral.timeline.columns import TIME, Column, ColumnType, Merge, quote, stored_types, text
 from corral.timeline.errors import TimelineError
 from corral.timeline.manifest import Manifest, Segment
+
+log = logging.getLogger(__name__)
 
 SEGMENT_UNITS: Final = ("hour", "day", "week", "month", "quarter", "year")
 """How much time one file can cover."""
@@ -199,6 +202,7 @@ class DataSet:
         deleted = 0
         for path in self.directory.glob("*.parquet"):
             if path.name not in listed and path.stat().st_mtime <= limit:
+                log.info("deleting %s, which the manifest does not list", path)
                 remove_if_present(path, self._filesystem)
                 deleted += 1
         return deleted

@@ -38,9 +38,10 @@ def file_name(offset: int, ending: str) -> str:
 def may_keep_open(descriptor: int) -> bool:
     """Whether a response that holds this log file open may hold another one, too.
 
-    Pools take a quarter of the process's descriptors, and responses at most another eighth.
+    Pools take a quarter of the process's descriptors, and responses at most another eighth. If connections have
+    taken everything else, responses can use half of the reserve.
     """
-    return len(_descriptors) < descriptor_limit() * 3 // 8 and not is_reserved(descriptor)
+    return len(_descriptors) < descriptor_limit() * 3 // 8 and not is_reserved(descriptor, share=0.5)
 
 
 class OpenFile:

@@ -10,6 +10,7 @@ from typing import Final
 
 _CGROUP_LIMITS: Final = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
 """Where a container sees its limit, with cgroup v2 and v1."""
+_M_ARENA_MAX: Final = -8
 
 
 def memory_limit_bytes() -> int:
@@ -23,3 +24,13 @@ def memory_limit_bytes() -> int:
         with suppress(OSError, ValueError):
             limits.append(int(path.read_text("ascii")))
     return min(limits)
+
+
+def save_address_space() -> None:
+    """Under ``ulimit -v``, let all threads share one heap. glibc would reserve 64 MiB of the limit for each thread."""
+    if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
+        # Imported here because most servers start sooner without it.
+        import ctypes
+
+        with suppress(AttributeError):  # not every C library has the function
+            ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)

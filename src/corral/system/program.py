@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from corral.system import supervision
 from corral.system.collector import shorten_pauses
 from corral.system.errors import StorageError
+from corral.system.memory import save_address_space
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -88,6 +89,7 @@ def run_on_fast_loop(main: Coroutine[None, None, int]) -> int:
 async def _serve(make: Callable[[], P], ready: Callable[[P], None] | None) -> int:
     asked_to_stop = asyncio.Event()
     _on_ending_signals(asked_to_stop.set)
+    save_address_space()
     program = make()
     # A server may load a million objects, none of them in a reference cycle: collections would only stall it.
     gc.disable()

@@ -14,7 +14,7 @@ from typing import Final, NoReturn, TypeVar
 
 from corral.kafka.groups import consumer_classic, consumer_requests, conversion, membership, share, streams_requests
 from corral.kafka.groups.classic import ClassicGroup
-from corral.kafka.groups.committed_offsets import CommittedOffsets
+from corral.kafka.groups.committed_offsets import CommittedOffset, CommittedOffsets
 from corral.kafka.groups.config import GroupConfig
 from corral.kafka.groups.consumer import ConsumerGroup
 from corral.kafka.groups.expiry import OffsetExpiry
@@ -369,6 +369,11 @@ class GroupCoordinator:
     def fetch_offsets(self, message: offsets.OffsetFetchRequest, caller: Caller) -> offsets.OffsetFetchResponse:
         """The committed offsets of groups."""
         return self._offsets.fetch(message, caller)
+
+    def committed_offsets(self, group_id: str) -> Mapping[str, Mapping[int, CommittedOffset]]:
+        """The offsets of a group by topic and partition; none if this broker does not have the group."""
+        group = self._registry.find(group_id)
+        return {} if group is None else group.offsets.by_topic
 
     def delete_offsets(
         self, message: offsets.OffsetDeleteRequest, reply: Callable[[offsets.OffsetDeleteResponse], None]

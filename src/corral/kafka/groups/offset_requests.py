@@ -49,6 +49,7 @@ log: Final = logging.getLogger(__name__)
 _COMMIT_BY_TOPIC_ID: Final = 10
 """From this version on, OffsetCommit and OffsetFetch name topics by id."""
 _FETCH_SEVERAL_GROUPS: Final = 8
+_TIME_MAX: Final = 2**63 - 1
 
 Accepted = tuple[str, int, CommittedOffset]
 """Topic, partition, and the offset to store."""
@@ -74,7 +75,7 @@ class OffsetRequests:
         """Store offsets. The answer comes when they are replicated."""
         group, error = self._committing_group(message, now_ms, version=caller.version, is_transactional=False)
         retention_ms = message.retention_time_ms
-        expire_timestamp = self._context.wall_ms() + retention_ms if retention_ms >= 0 else -1
+        expire_timestamp = min(self._context.wall_ms() + retention_ms, _TIME_MAX) if retention_ms >= 0 else -1
         accepted, codes = self._check_topics(message, message.topics, group, error, expire_timestamp)
 
         def answer(error: ErrorCode) -> None:

@@ -534,6 +534,8 @@ def _variable(name: str, field: Field, version: int, is_flexible: bool) -> _Vari
     """How a field that is not part of a run is read and written."""
     read, write = _element(field, version, is_flexible)
     is_nullable = version in field.nullable
+    if field.is_array and field.element is _STRING:
+        read = partial(_read_not_null, f"an element of {name}", read)
     read_in_steps = _steps_of(name, field, read, version, is_flexible)
     if field.is_array:
         code = "" if isinstance(field.element, type) else field.element.code
@@ -543,12 +545,6 @@ def _variable(name: str, field: Field, version: int, is_flexible: bool) -> _Vari
     elif name == "error_message":
         write = partial(_write_truncated, write)
 
-    def read_checked(reader: Reader) -> Any:
-        value = read(reader)
-        if value is None:
-            raise ProtocolError(f"{name} must not be null")
-        return value
-
     def write_checked(out: bytearray, value: Any) -> None:
         if value is None:
             raise ValueError(f"{name} must not be null in version {version}")
@@ -556,7 +552,14 @@ def _variable(name: str, field: Field, version: int, is_flexible: bool) -> _Vari
 
     if is_nullable:
         return _Variable(name, read, write, read_in_steps)
-    return _Variable(name, read_checked, write_checked, read_in_steps)
+    return _Variable(name, partial(_read_not_null, name, read), write_checked, read_in_steps)
+
+
+def _read_not_null(what: str, read: Callable[[Reader], Any], reader: Reader) -> Any:
+    value = read(reader)
+    if value is None:
+        raise ProtocolError(f"{what} must not be null")
+    return value
 
 
 def _write_truncated(write: Callable[[bytearray, Any], None], out: bytearray, text: str | None) -> None:

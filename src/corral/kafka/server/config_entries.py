@@ -11,7 +11,7 @@ from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.log.config import COPIED_BY, TOPIC_KEYS, ConfigType, LogConfig, text_of
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
 from corral.kafka.server.config.known_keys import Scope, known_keys
-from corral.system.redaction import redact_value
+from corral.system.redaction import redact_text
 
 
 class Source(enum.IntEnum):
@@ -101,11 +101,11 @@ def _broker_entry(
     if is_sensitive:
         for synonym in synonyms:
             synonym.value = None
-    elif key is not None and key.type == "STRING":
+    elif key is not None and key.type == "STRING" and any(each.source != Source.DEFAULT for each in synonyms):
         # A URL may contain a password.
-        value = value and redact_value(name, value)
+        value = value and redact_text(value)
         for synonym in synonyms:
-            synonym.value = synonym.value and redact_value(name, synonym.value)
+            synonym.value = synonym.value and redact_text(synonym.value)
     return DescribeConfigsResourceResult(
         name=name,
         value=None if is_sensitive else value,

@@ -74,8 +74,16 @@ class Request:
 
         To be called once, at once or later; an answer to a closed connection is dropped.
         """
+        self.apply_amendments(response)
+        self._send(response)
+
+    def apply_amendments(self, response: Message | bytes) -> None:
+        """Amend a response, or a part of a long one. A part may only be given to amendments that filter."""
         for change in self._amendments:
             change(response)
+
+    def reply_amended(self, response: Message) -> None:
+        """Like :meth:`reply`, for a response whose parts are amended already."""
         self._send(response)
 
     async def reply_with_list(self, response: Message, field: str, entries: Iterable[object]) -> None:
@@ -83,8 +91,7 @@ class Request:
         kept = []
         async for some in in_turns(slices(entries, _LISTED_AT_ONCE), _LISTED_AT_ONCE * _LISTED_US):
             setattr(response, field, [entry for entry in some if entry is not None])
-            for change in self._amendments:
-                change(response)
+            self.apply_amendments(response)
             kept += getattr(response, field)
         setattr(response, field, kept)
-        self._send(response)
+        self.reply_amended(response)

@@ -51,7 +51,7 @@ _SHARE_STATES: Final = _split(_PARTITIONS, "results.partitions", 200)
 
 SPLITS: Final[Mapping[type[Message], Sequence[Split]]] = {
     configs.AlterClientQuotasRequest: [_split("entries", "entries", 50)],
-    configs.DescribeConfigsRequest: [_split("resources", "results", 2)],
+    configs.DescribeConfigsRequest: [_split("resources", "results", 1)],
     consumer_groups.ConsumerGroupDescribeRequest: [_DESCRIBED_GROUPS],
     data.DeleteRecordsRequest: [_split(_PARTITIONS, _PARTITIONS, 100)],
     data.OffsetForLeaderEpochRequest: [_split(_PARTITIONS, _PARTITIONS, 500)],
@@ -60,8 +60,8 @@ SPLITS: Final[Mapping[type[Message], Sequence[Split]]] = {
     groups.FindCoordinatorRequest: [_split("coordinator_keys", "coordinators", 20)],
     offsets.OffsetCommitRequest: [_COMMITS],
     offsets.OffsetFetchRequest: [
-        _split("topics.partition_indexes", _PARTITIONS, 1000),
-        _split("groups.topics.partition_indexes", "groups.topics.partitions", 1000),
+        _split("topics.partition_indexes", _PARTITIONS, 500),
+        _split("groups.topics.partition_indexes", "groups.topics.partitions", 500),
     ],
     security.CreateAclsRequest: [_split("creations", "results", 200)],
     security.DeleteAclsRequest: [_split("filters", "filter_results", 1)],

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest
+from corral.kafka.protocol.messages.offsets import (
+    OffsetCommitRequest,
+    OffsetDeleteRequest,
+    OffsetFetchRequest,
+    OffsetFetchRequestTopics,
+)
 from corral.kafka.server.handlers.groups import caller
+from corral.kafka.server.splitting import find_split, handle_in_pieces
+from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Iterable, Mapping
+
+    from corral.kafka.protocol.schema import Message
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.request import Request
+
+_FETCHED_AT_ONCE: Final = 500
+_BY_TOPIC_ID_SINCE: Final = 10
 
 
 def commit(broker: Broker, request: Request) -> None:
@@ -18,10 +31,45 @@ def commit(broker: Broker, request: Request) -> None:
     broker.groups.commit_offsets(request.message, caller(request), request.reply, broker.clock.monotonic_ms())
 
 
-def fetch(broker: Broker, request: Request) -> None:
+def fetch(broker: Broker, request: Request) -> Awaitable[None] | None:
     """Look committed offsets up."""
-    assert isinstance(request.message, OffsetFetchRequest)
-    request.reply(broker.groups.fetch_offsets(request.message, caller(request)))
+    message = request.message
+    assert isinstance(message, OffsetFetchRequest)
+    # A request for all offsets of several groups has been split, so such a group is the only one.
+    asked = message.groups[0] if message.groups else message
+    if asked.topics is None:
+        committed = broker.groups.committed_offsets(asked.group_id)
+        if sum(map(len, committed.values())) > _FETCHED_AT_ONCE:
+            return _fetch_all_in_turns(broker, request, committed)
+    request.reply(broker.groups.fetch_offsets(message, caller(request)))
+    return None
+
+
+async def _fetch_all_in_turns(broker: Broker, request: Request, committed: Mapping[str, Iterable[int]]) -> None:
+    """Name the partitions that have offsets, so that the request can be split."""
+    message = request.message
+    assert isinstance(message, OffsetFetchRequest)
+    topics: list[Any] = []
+    async for name in in_turns(tuple(committed), cost_us=3):
+        topic_id = broker.metadata.topic_id(name)
+        if request.version < _BY_TOPIC_ID_SINCE or any(topic_id):
+            indexes = list(committed.get(name, ()))
+            topics.append(OffsetFetchRequestTopics(name=name, topic_id=topic_id, partition_indexes=indexes))
+    (message.groups[0] if message.groups else message).topics = topics
+
+    async def handle(piece: Message) -> Message:
+        assert isinstance(piece, OffsetFetchRequest)
+        response = broker.groups.fetch_offsets(piece, caller(request))
+        request.apply_amendments(response)
+        return response
+
+    split = find_split(message)
+    if split is None:
+        request.reply_amended(await handle(message))
+    else:
+        request.reply_amended(
+            await handle_in_pieces(message, request.version, split, handle, broker.clock.monotonic_ms)
+        )
 
 
 def delete(broker: Broker, request: Request) -> None:

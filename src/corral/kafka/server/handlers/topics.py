@@ -131,7 +131,7 @@ async def delete_topics(broker: Broker, request: Request) -> None:
     assert isinstance(message, DeleteTopicsRequest)
     wanted = message.topics or [DeleteTopicState(name=name) async for name in in_turns(message.topic_names, _RESULT_US)]
     cache = broker.metadata
-    names = [each.name or cache.topic_name(each.topic_id) for each in wanted]
+    names = [cache.topic_name(each.topic_id) if each.name is None else each.name for each in wanted]
     counts = Counter(names)
     results = []
     deleted: dict[str, DeletableTopicResult] = {}

@@ -7,10 +7,10 @@ from typing import Final
 from corral.kafka.controller.metadata_cache import MetadataCache
 from corral.kafka.protocol.limits import CLUSTER_PARTITIONS_MAX, CLUSTER_REPLICAS_MAX
 
-_BASE_BYTES: Final = 256 << 20
+_BASE_BYTES: Final = 128 << 20
 """Memory of a broker without partitions, with the address space of its threads."""
-_PARTITION_BYTES: Final = 24 << 10
-"""Memory for a partition in a process that is its leader, the controller and the coordination service, at a restart."""
+_PARTITION_BYTES: Final = 16 << 10
+"""Twice what a small partition takes in a process that is its leader, the controller and the coordination service."""
 _PARTITIONS_MIN: Final = 1000
 
 

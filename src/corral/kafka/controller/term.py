@@ -256,6 +256,7 @@ class Term:
     async def _read_topics(self) -> None:
         names = set(await self._zookeeper.get_children(TOPICS, watch=self._later(self._read_topics)))
         async for gone in in_turns(sorted(self.cluster.topics.keys() - names), _EVENT_US):
+            log.warning("the znode of topic %s is gone without a deletion. Its logs stay: see `corral recover`", gone)
             self.cluster.forget_topic(gone)
         for some in slices(sorted(names - self.cluster.topics.keys()), _READS_AT_ONCE):
             await self._read_assignments(some)
@@ -314,6 +315,8 @@ class Term:
             if name not in self.cluster.topics:
                 await self._read_assignments([name])
             if self._allows_deletion() and name in self.cluster.topics:
+                if not self.cluster.topics[name].is_deleting:
+                    log.info("deleting topic %s, as %s/%s orders", name, TOPIC_DELETIONS, name)
                 self.cluster.delete_topic(name)
             else:
                 log.warning("topic %s is not deleted: it does not exist, or delete.topic.enable is false", name)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeAlias, cast
 from corral.kafka.server.output import Part, make_output
 from corral.kafka.server.receive_buffers import SHARED_BYTES, ReceiveBuffers, is_worth_keeping
 from corral.kafka.server.request import ANONYMOUS
+from corral.system.open_files import admit_client
 from corral.system.resetting import reset
 
 if TYPE_CHECKING:
@@ -159,7 +160,7 @@ class Connection(asyncio.BufferedProtocol):
         peer = self._transport.get_extra_info("peername")
         # On a socket for both families, IPv4 addresses have a prefix, which rules and limits for hosts do not have.
         self.client_host = peer[0].removeprefix("::ffff:") if peer else ""
-        if not self._service.connected(self):
+        if not admit_client(transport) or not self._service.connected(self):
             self.is_closed = True
             self._transport.abort()
 

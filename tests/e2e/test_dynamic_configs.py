@@ -199,8 +199,9 @@ def test_advertised_listeners_and_cordoned_directories_in_a_cluster(tmp_path: Pa
             own = {"log_dirs": ",".join(map(str, disks))}
             first, second = await cluster.start(1), await cluster.start(2, **own)
 
-            def hosts() -> set[str]:
-                return {each.metadata.endpoint(2, "PLAINTEXT").host for each in cluster.brokers.values()}
+            def hosts() -> set[str | None]:
+                endpoints = (each.metadata.endpoint(2, "PLAINTEXT") for each in cluster.brokers.values())
+                return {endpoint and endpoint.host for endpoint in endpoints}
 
             async def replicas_of_new(name: str) -> set[int]:
                 topic = CreatableTopic(name=name, num_partitions=4, replication_factor=1)

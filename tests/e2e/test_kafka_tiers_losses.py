@@ -11,6 +11,7 @@ import shutil
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.broker_cluster import BrokerCluster, broker_cluster
 from tests.e2e.test_kafka_tiers import (
     RECORDS,
     TIERED,
@@ -135,6 +136,40 @@ def test_a_restored_topic_knows_neither_old_producers_nor_open_transactions(tmp_
             assert [value for _, value in values_of(fetched)] == [b"idempotent", b"committed", b"aborted"]
             assert [(each.producer_id, each.first_offset) for each in fetched.aborted_transactions] == [(2, 2)]
             assert fetched.last_stable_offset == 6
+
+    run(test())
+
+
+def test_the_followers_of_a_restored_topic_know_no_old_producers_either(tmp_path: Path) -> None:
+    store = tmp_path / "store"
+    store.mkdir()
+    settings = {
+        "remote_log_storage_system_enable": "true",
+        "remote_log_storage_location": store.as_uri(),
+        "remote_log_manager_task_interval_ms": 50,
+    }
+
+    def replicas(cluster: BrokerCluster) -> list[Any]:
+        return [broker.replicas.find("t", 0) for broker in cluster.brokers.values()]
+
+    async def test() -> None:
+        async with broker_cluster(tmp_path / "old", 2, **settings) as cluster:
+            await cluster.create("t", replicas=2)
+            await until(lambda: cluster.is_whole("t"))
+            await cluster.brokers[1].member.entity_configs.write("topics/t", {"remote.storage.enable": "true"})
+            leader = next(replica for replica in replicas(cluster) if replica.is_leader)
+            leader.append(batch_of(0, b"old"), 0)
+            leader.log.roll(0)
+            await until(lambda: list(store.rglob("topic.json")))
+        async with broker_cluster(tmp_path / "new", 2, **settings) as cluster:
+            properties = tmp_path / "server.properties"
+            properties.write_text(
+                f"zookeeper.connect=127.0.0.1:{cluster.coordination.port}\n"
+                f"remote.log.storage.system.enable=true\nremote.log.storage.location={store.as_uri()}\n"
+            )
+            await corral("tiers", "restore", str(properties))
+            await until(lambda: all(replica and replica.log.end_offset == 1 for replica in replicas(cluster)))
+            assert [len(replica.log.producers) for replica in replicas(cluster)] == [0, 0]
 
     run(test())
 

@@ -336,6 +336,15 @@ class ShareReaders:
         def refreshed(error: ErrorCode) -> None:
             if error:
                 reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            elif self._settings.text(group_id, "share.auto.offset.reset").startswith(BY_DURATION):
+                # Otherwise the look-up by time would read all unchecked segments on the event loop.
+                reader.partition.log.check_timestamps(initialize)
+            else:
+                initialize()
+
+        def initialize() -> None:
+            if reader.partition.is_closed:
+                reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             else:
                 start_offset = self._first_offset(reader.key, reader.partition)
                 self._states.initialize(reader.key, 0, start_offset, initialized)

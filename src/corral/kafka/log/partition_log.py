@@ -494,7 +494,7 @@ class PartitionLog:
         end_offset = self.end_offset
         if not self.start_offset <= offset <= end_offset:
             raise OffsetOutOfRangeError(offset, self.start_offset, end_offset)
-        if offset >= upper_offset:
+        if offset >= upper_offset or (max_bytes <= 0 and not at_least_one):
             return NOTHING
         try:
             return self._segments.read(

@@ -12,9 +12,7 @@ from corral.kafka.log.context import LogContext
 from corral.kafka.log.files import DELETED, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
 from corral.kafka.log.results import NOTHING, Slice
 from corral.kafka.log.segment import Segment
-from corral.kafka.log.time_search import TimeSearch, find_record_since, first_position
-
-__all__ = ["Segments", "find_record_since"]
+from corral.kafka.log.time_search import TimeSearch, first_position
 
 
 class Segments:

@@ -43,7 +43,7 @@ _GZIP_INPUT_BYTES: Final = 64 * 1024
 _CHUNK_BYTES: Final = 1 << 20
 """At most this much memory is copied or cleared in one call, because such a call holds the GIL."""
 
-_FAILURES: Final[tuple[type[Exception], ...]] = (ProtocolError, cramjam.DecompressionError, zlib.error)
+_FAILURES: Final[tuple[type[Exception], ...]] = (ProtocolError, cramjam.DecompressionError, zlib.error)  # type: ignore[assignment]
 
 _INPUT_NS: Final = (0, 128, 2, 2, 32)
 """By codec, the worst cost of a compressed byte: each of many tiny blocks may bring its own code tables."""

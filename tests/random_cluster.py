@@ -149,14 +149,22 @@ def contents_of(broker, place):
 class RandomCluster:
     """The names of its topics and groups begin with ``name``."""
 
-    def __init__(self, broker, name, rng):
+    def __init__(self, broker, name, rng, segment_bytes=3000):
         self.broker, self.name, self.rng = broker, name, rng
         self.settings = {
             f"{name}-plain": {},
             f"{name}-small": {"max_message_bytes": rng.randrange(1500, 2500)},
             f"{name}-stamped": {"message_timestamp_type": "LogAppendTime"},
-            f"{name}-compact": {"cleanup_policy": "compact", "segment_bytes": 2000, "min_cleanable_dirty_ratio": 0},
-            f"{name}-tiered": {"remote_storage_enable": "true", "local_retention_ms": 1, "segment_bytes": 3000},
+            f"{name}-compact": {
+                "cleanup_policy": "compact",
+                "segment_bytes": segment_bytes,
+                "min_cleanable_dirty_ratio": 0,
+            },
+            f"{name}-tiered": {
+                "remote_storage_enable": "true",
+                "local_retention_ms": 1,
+                "segment_bytes": segment_bytes,
+            },
         }
         self.logs: dict[tuple[str, int], dict[int, Content]] = {}
         """The committed records of each partition, by offset."""

@@ -88,7 +88,7 @@ def whole_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
     while size - start >= HEADER_BYTES:
         header = make_header(HEADER.unpack_from(data, start))
         if header.magic != MAGIC:
-            raise ProtocolError(f"the records have the format {header.magic}, which brokers before 0.11 wrote")
+            raise ProtocolError(f"a record batch has the unknown format {header.magic}")
         if header.size > size - start or header.length < HEADER_BYTES - 12:
             return
         yield start, header

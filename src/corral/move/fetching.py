@@ -30,6 +30,7 @@ from corral.kafka.records.batch import Record, read_records
 from corral.move.batches import select
 from corral.move.bounds import fetch_offset
 from corral.move.endpoints import PartitionError
+from corral.move.legacy import upgrade
 from corral.move.links import LinkError, Links, Place, patiently, say, with_links
 
 if TYPE_CHECKING:
@@ -198,7 +199,7 @@ async def walk(
         assert isinstance(data.records, bytes)
         before, end = position, stable_end(data)
         try:
-            batches, position = select(data.records, position, aborted_of(data), stop=stop)
+            batches, position = select(upgrade(data.records), position, aborted_of(data), stop=stop)
         except ProtocolError as error:
             raise PartitionError(place, f"cannot read from {links.address}: {error}") from error
         for batch in batches:

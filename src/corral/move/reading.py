@@ -29,6 +29,7 @@ from corral.move.fetching import (
     stable_end,
 )
 from corral.move.identity import fetch_identities
+from corral.move.legacy import upgrade
 from corral.move.links import LinkError, Links, say
 from corral.move.pace import Pace
 
@@ -241,6 +242,7 @@ class Reader:
         options, records = self._options, data.records
         assert isinstance(records, bytes)
         try:
+            records = upgrade(records)
             if options.returning is not None:
                 await options.returning.learn(transactional_producers(records))
             batches, self._positions[place] = select(

@@ -7,6 +7,7 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from corral.move.bindings import read_conflicts
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.move.endpoints import Endpoint
+    from corral.move.ranges import OffsetMap
 
 __all__ = ["Status", "TopicStatus"]
 
@@ -52,7 +54,6 @@ class Status:
         self._source = source
         self._target = target
         self._name = name
-        self._maps = read_progress(target, name)
         self._notes = with_links(target, read_notes).entries
         self.workers = reports_in(self._notes, name)
         self.topics = read_topics(source, patterns or ["*"])
@@ -69,6 +70,10 @@ class Status:
             if ours:
                 self.other_topics = sorted(self.topics.keys() - ours.keys())
                 self.topics = ours
+
+    @cached_property
+    def _maps(self) -> dict[tuple[str, int], OffsetMap]:
+        return read_progress(self._target, self._name)
 
     def history(self) -> list[str]:
         """Warnings about what earlier runs have lost or left unfinished."""

@@ -42,6 +42,8 @@ class TimeRules:
         """The topics that must keep the timestamps of copies."""
         self._target = target
         self._move = move
+        self._forbidden: set[str] = set()
+        """Topics whose settings this user may not change."""
 
     async def claim(self, links: Links, topics: Iterable[str]) -> None:
         """Note that the move is about to create these topics."""
@@ -51,7 +53,7 @@ class TimeRules:
         """Suspend the rules that are in force. ``changed`` has the settings that were copied since the plan."""
         notes, _ = await read_notes(links)
         noted = suspended_rules(notes, self._move)
-        ours = (noted.keys() & plan.topics.keys()) - plan.obstacles.keys()
+        ours = (noted.keys() & plan.topics.keys()) - plan.obstacles.keys() - self._forbidden
         outdated = ours & {*plan.new, *changed}
         topics = plan.existing | await asyncio.to_thread(read_topics, self._target, outdated)
         for name in sorted(ours & topics.keys()):
@@ -60,12 +62,25 @@ class TimeRules:
             rules |= {key: topics[name].settings.get(key) for key in in_force}
             if rules != noted[name]:
                 await write_notes(links, {(_TIME_RULES, self._move, name): rules})
-            if in_force:
-                free = {key: NO_TIME_RULES[key] for key in in_force}
-                await asyncio.to_thread(change_settings, self._target, name, free)
-                log.info("%s: suspended at the target until this run ends: %s", name, ", ".join(in_force))
+            if in_force and not await asyncio.to_thread(self._lift, name, in_force):
+                self._forbidden.add(name)
+                await write_notes(links, {(_TIME_RULES, self._move, name): noted[name]})
         self.topics.clear()
-        self.topics.update(ours)
+        self.topics.update(ours - self._forbidden)
+
+    def _lift(self, topic: str, rules: Mapping[str, str]) -> bool:
+        """False if this user may not. The copy can still succeed: a limit may not concern any record."""
+        from confluent_kafka import KafkaError, KafkaException
+
+        try:
+            change_settings(self._target, topic, {key: NO_TIME_RULES[key] for key in rules})
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.TOPIC_AUTHORIZATION_FAILED:
+                raise
+            log.warning("%s may replace or refuse timestamps: without the ACL AlterConfigs, %s stays", topic, rules)
+            return False
+        log.info("%s: suspended at the target until this run ends: %s", topic, ", ".join(rules))
+        return True
 
     async def restore(self, links: Links) -> None:
         """Put the rules in force again."""

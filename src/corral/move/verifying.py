@@ -69,6 +69,8 @@ def _verify(
         remarks.append(f"{result.extra} more only at the target")
     if result.is_reordered and not needs_order:
         remarks.append("in another order, as after copying in both directions")
+    if result.missing and copied.start:
+        remarks.append(f"the target has deleted its offsets below {copied.start}")
     if result.missing and hidden_there:
         remarks.append(f"an open transaction at the target hides its offsets from {hidden_there[0]} on")
     if result.missing and copy is not None and copy.all_settings.get("message.timestamp.type") == "LogAppendTime":

@@ -287,6 +287,8 @@ class Worker:
         self._conflicts |= conflicts
         plan.block({topic: reason for topic, reason in self._conflicts.items() if topic in plan.topics})
         self._obstacles = dict(plan.obstacles)
+        if is_first and others:
+            log.warning("not copied, because they do not keep offsets at the target: %s", ", ".join(sorted(others)))
         # They were promoted: the target's own producers write to them now.
         plan.block(dict.fromkeys(others, "it is not a copy any more"))
         try:

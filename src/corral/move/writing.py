@@ -188,6 +188,8 @@ class Writer:
                 raise TimeRuleError(place, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
             if result.error_code in REFUSED:
                 reason = say(result.error_code, result.error_message)
+                if result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
+                    reason += "; raise max.message.bytes of the topic there"
                 raise PartitionError(place, f"{self._address} refuses records: {reason}")
             self._check(result.error_code, result.error_message)
             copied.extend((place, each) for each in batch.stretches(result.base_offset))

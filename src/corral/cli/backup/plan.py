@@ -110,8 +110,6 @@ def make_plan(source: Endpoint, names: Collection[str], made: str, wait_s: float
         raise BackupError(f"there is no topic {', '.join(missing)} at {source.address} that can be saved")
     identities = with_links(source, lambda links: fetch_identities(links, topics))
     groups = read_groups(source, topics)
-    # A group may have offsets of partitions that were added just now.
-    topics = read_topics(source, topics)
     ends, hidden = read_settled_ends(source, topics.values(), wait_s)
     planned = [
         Topic(

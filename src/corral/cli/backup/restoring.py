@@ -95,10 +95,11 @@ class TopicRestore:
                 f"these topics exist at {target.address}: {', '.join(self.existing)};"
                 " delete them, or choose others with --topic"
             )
+        places = {(topic.name, partition) for topic in topics for partition in range(len(topic.partitions))}
         self.groups = [
             replace(group, offsets=offsets)
             for group in groups
-            if (offsets := {place: offset for place, offset in group.offsets.items() if place[0] in names})
+            if (offsets := {place: offset for place, offset in group.offsets.items() if place in places})
         ]
         self.topics: list[RestoredTopic] = []
         self.warnings: list[str] = []

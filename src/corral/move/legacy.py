@@ -1,0 +1,96 @@
+"""Converts the message sets of Kafka before 0.11 (magic 0 and 1) to record batches. This has no I/O.
+
+A newer broker sends such messages as they are stored, so an old topic can have both formats.
+
+    offset (8 bytes), length (4), CRC-32 (4), magic (1), attributes (1), timestamp (8, only magic 1), key, value
+
+A compressed message wraps others in its value. With magic 1 their offsets are relative, and the wrapper has the last.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.batch import CODEC_MASK, LENGTH_END, LOG_APPEND_TIME, MAGIC, Record, build_batch
+from corral.kafka.records.compression import Codec, decompress
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+__all__ = ["upgrade"]
+
+_PREFIX: Final = struct.Struct(">qiIb")
+_MAGIC_AT: Final = 16
+_NO_TIMESTAMP: Final = -1
+_LZ4_HEADER: Final = bytes.fromhex("04224d18 6040 82")
+"""The frame header of Kafka's clients. With magic 0 its last byte, a checksum, is wrong (KIP-57)."""
+
+
+def upgrade(data: bytes) -> bytes:
+    """The records of a Fetch response with only batches of magic 2. Raises ProtocolError."""
+    if all(entry[_MAGIC_AT] >= MAGIC for entry in _entries(data)):
+        return data
+    batches = []
+    for entry in _entries(data):
+        if entry[_MAGIC_AT] >= MAGIC:
+            batches.append(bytes(entry))
+        else:
+            records, codec = _unwrap(entry)
+            batches.append(build_batch(records, codec=Codec(codec)))
+    return b"".join(batches)
+
+
+def _entries(data: bytes) -> Iterator[memoryview]:
+    """The whole messages and batches. The last one of a response may be truncated."""
+    view, start = memoryview(data), 0
+    while len(data) - start >= _PREFIX.size:
+        size = LENGTH_END + _PREFIX.unpack_from(data, start)[1]
+        if size <= _PREFIX.size:
+            raise ProtocolError(f"a message has the impossible size {size}")
+        if start + size > len(data):
+            return
+        yield view[start : start + size]
+        start += size
+
+
+def _unwrap(entry: memoryview) -> tuple[list[Record], int]:
+    """The records of a message, and their codec."""
+    outer, attributes = _read(entry)
+    codec = attributes & CODEC_MASK
+    if not codec:
+        return [outer], codec
+    compressed = outer.value or b""
+    if codec == Codec.LZ4 and compressed.startswith(_LZ4_HEADER[:-1]):
+        compressed = _LZ4_HEADER + compressed[len(_LZ4_HEADER) :]
+    records = [_read(inner)[0] for inner in _entries(decompress(codec, compressed))]
+    if not records:
+        raise ProtocolError(f"the compressed message at offset {outer.offset} is empty")
+    shift = outer.offset - records[-1].offset if entry[_MAGIC_AT] else 0
+    return [
+        record._replace(
+            offset=record.offset + shift, timestamp=(outer if attributes & LOG_APPEND_TIME else record).timestamp
+        )
+        for record in records
+    ], codec
+
+
+def _read(entry: memoryview) -> tuple[Record, int]:
+    """A message as a record, and its attributes."""
+    offset, _, crc, magic = _PREFIX.unpack_from(entry)
+    if zlib.crc32(entry[_MAGIC_AT:]) != crc:
+        raise ProtocolError(f"the message at offset {offset} has a wrong checksum")
+    position, timestamp = _PREFIX.size + 1, _NO_TIMESTAMP
+    if magic:
+        timestamp = int.from_bytes(entry[position : position + 8], signed=True)
+        position += 8
+    fields: list[bytes | None] = []
+    for _ in ("key", "value"):
+        length = int.from_bytes(entry[position : position + 4], signed=True)
+        fields.append(None if length < 0 else bytes(entry[position + 4 : position + 4 + length]))
+        position += 4 + max(length, 0)
+    if position != len(entry):
+        raise ProtocolError(f"the message at offset {offset} does not have the length that it claims")
+    return Record(offset, timestamp, fields[0], fields[1]), entry[_PREFIX.size]

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import time
+from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 from corral.move.endpoints import TIMEOUT_S, PartitionError, silent_logger
@@ -25,6 +26,8 @@ STALL_S: Final = 120.0
 """A partition that gives nothing for this long although it has more offsets cannot be compared."""
 COMPACTED_STALL_S: Final = 10.0
 """The same for a compacted partition, whose last offsets may have no records."""
+_HEADERS: Final = methodcaller("headers")
+"""The library's method can return with an exception set. A direct call in a hot loop would raise that later."""
 _SETTINGS: Final = {
     "group.id": "corral-move-verify",
     "enable.auto.commit": False,
@@ -54,7 +57,7 @@ class Consumed(NamedTuple):
 
 def _headers_of(message: Message) -> str:
     try:
-        return repr(message.headers())
+        return repr(_HEADERS(message))
     except (SystemError, UnicodeDecodeError) as error:
         # The library cannot return headers if a name is not UTF-8. Its error has that name, which is then compared.
         return repr(error.__cause__ or error)
@@ -121,7 +124,9 @@ class PlainConsumer:
                     return
                 if error is None and offset >= position:
                     position = offset + 1
-                    key, value, timestamp = message.key(), message.value(), message.timestamp()[1]
+                    key, value, (kind, timestamp) = message.key(), message.value(), message.timestamp()
+                    # Messages of magic 0 have no timestamp, and their copies have -1.
+                    timestamp = timestamp if kind else -1
                     digest = hash((timestamp, key is None, key, value is None, value, _headers_of(message)))
                     yield Consumed(offset, timestamp, key, value is None, digest)
                 elif error is not None and error.code() == KafkaError._PARTITION_EOF:

@@ -8,7 +8,9 @@ import logging
 from typing import TYPE_CHECKING
 
 from corral import client
+from corral.kafka.controller.registration import remove_registration
 from corral.kafka.controller.znode_acls import broker_acl, warn_while_exposed
+from corral.kafka.log.checkpoints import read_identities
 from corral.kafka.server.broker import Broker
 from corral.system.host import Machine
 
@@ -44,6 +46,7 @@ class Services:
         self.admin_port: AdminPort | None = None
         """Open if the configuration asks for it."""
         self._client: client.Client | None = None
+        self._is_coordinating = False
         self._watches: list[asyncio.Task[None]] = []
         self._ending: asyncio.Task[None] | None = None
 
@@ -65,6 +68,11 @@ class Services:
         try:
             await self._start()
         except BaseException:
+            # The process may go on, as a test does: nothing may keep a port or a directory.
+            if self._client is not None:
+                await self._client.close()
+            if self._is_coordinating and self.coordination is not None:
+                await self.coordination.stop()
             if self.admin_port is not None:
                 await self.admin_port.stop()
             raise
@@ -96,6 +104,7 @@ class Services:
         properties = self.config.zookeeper_client.properties(self.config.texts)
         if self.coordination is not None:
             await self.coordination.start()
+            self._is_coordinating = True
             address, properties = f"127.0.0.1:{self.coordination.port}", {}
         session_ms = zookeeper.zookeeper_session_timeout_ms
         security = self.config.zookeeper_client
@@ -111,6 +120,10 @@ class Services:
 
     async def _start(self) -> None:
         zookeeper = await self.connect()
+        if self.coordination is not None:
+            # A broker that was killed took its coordination service with it, and so its session has not expired.
+            for identity in filter(None, read_identities(self.config.storage.directories)):
+                await remove_registration(zookeeper, identity.broker_id)
         self.broker = self.make_broker(zookeeper)
         await self.broker.start()
         self._watches = [asyncio.create_task(self._end_with_either())]

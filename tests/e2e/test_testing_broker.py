@@ -14,7 +14,7 @@ from corral.cli.broker_program import API_VERSIONS
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.system.settings.errors import ConfigError
-from corral.testing import Broker, ServerError, State
+from corral.testing import Broker, ServerError, StartError, State
 from corral.testing.error_responses import error_response
 
 if TYPE_CHECKING:
@@ -200,3 +200,10 @@ def test_refused_group_requests_reach_the_client(broker: Broker) -> None:
     with pytest.raises(KafkaException, match="OFFSET_METADATA_TOO_LARGE"):
         consumer.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False)
     consumer.close()
+
+
+def test_a_start_that_fails_leaves_nothing_open(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(StartError, match="cannot listen"):
+        Broker(data_dir=tmp_path, port=taken.getsockname()[1]).start()
+    with Broker(data_dir=tmp_path) as broker:
+        broker.create_topic("works")

@@ -117,6 +117,17 @@ async def _remove_predecessor(zookeeper: Client, registration: Registration, dat
             f"broker.id={broker_id} is taken by another broker (address {addresses}); "
             "stop that broker, or give this one another broker.id"
         )
+    await _replace_session(zookeeper, broker_id, owner)
+
+
+async def remove_registration(zookeeper: Client, broker_id: int) -> None:
+    """Delete what a broker has left behind, whatever its addresses were. The caller knows that it has ended."""
+    stat = await zookeeper.exists(broker_path(broker_id))
+    if stat is not None:
+        await _replace_session(zookeeper, broker_id, stat.ephemeral_owner)
+
+
+async def _replace_session(zookeeper: Client, broker_id: int, owner: int) -> None:
     log.info("broker %d was not stopped cleanly: its old session %#x is replaced", broker_id, owner & (1 << 64) - 1)
     await delete_owned(zookeeper, CONTROLLER, owner)
     await delete_owned(zookeeper, broker_path(broker_id), owner)

@@ -236,10 +236,10 @@ class Broker:
         self.share_groups.start()
         config = self.config
         backlog = max(config.network.socket_listen_backlog_size, _BACKLOG_MIN)
-        for address in config.network.addresses:
-            listener = await listen(self._machine, address.host, address.port, backlog=backlog)
-            self._listeners[address.listener] = listener
         try:
+            for address in config.network.addresses:
+                listener = await listen(self._machine, address.host, address.port, backlog=backlog)
+                self._listeners[address.listener] = listener
             for logins in self._logins.values():
                 await logins.start()
             await self._join()
@@ -247,6 +247,7 @@ class Broker:
             await close_listeners(tuple(self._listeners.values()))
             for logins in self._logins.values():
                 await logins.stop()
+            self.logs.abandon()
             raise
         self.is_started = True
 

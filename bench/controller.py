@@ -10,12 +10,12 @@ from bench.processes import resident_mib
 from bench.report import Section, Table, number
 from bench.sides import Corral
 from corral import client
-from corral.kafka.controller.announcements import LiveBroker
 from corral.kafka.controller.cluster import Cluster
-from corral.kafka.controller.registration import create_persistent_znodes, random_id
+from corral.kafka.controller.request_batch import LiveBroker
 from corral.kafka.controller.store import Store
 from corral.kafka.controller.term import Term
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.registration import create_persistent_znodes, random_id
+from corral.kafka.metadata.znodes import (
     CONTROLLER_EPOCH,
     Endpoint,
     PartitionAssignment,

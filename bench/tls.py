@@ -9,7 +9,7 @@ from bench.report import Section
 from bench.server import free_ports
 from bench.sides import Side
 from bench.throughput import WORKS, Work, compare, load
-from corral.system.authority import Authority
+from corral.system.tls.certificate_authority import Authority
 
 _CERTIFICATE = "server.pem"
 

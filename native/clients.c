@@ -1,4 +1,4 @@
-/* Reads the sockets of clients beside the event loop: see `corral/zookeeper/server/client_sockets.py`.
+/* Reads the sockets of clients beside the event loop: see `corral/zookeeper/server/network/client_sockets.py`.
  *
  * The event loop spends more time on a small request than the request itself takes. Here it is woken up once for all
  * clients that have sent something. Each of them is read once, its plain requests are served, and the replies leave.

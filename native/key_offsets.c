@@ -1,4 +1,4 @@
-/* The last offset of each key, for compaction: what `KeyOffsets` in `corral/kafka/log/key_offsets.py` does.
+/* The last offset of each key, for compaction: what `KeyOffsets` in `corral/kafka/log/cleaner/key_offsets.py` does.
  *
  * A dictionary of Python would read five places of the memory for each record. Here the hash of a key stands beside its
  * offset. It has 128 bits and a secret, so that nobody can find two keys with the same.

@@ -190,7 +190,7 @@ static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t cou
     return result;
 }
 
-/* The classes of the objects above, in the order of `corral/kafka/server/produce.py`. */
+/* The classes of the objects above, in the order of `corral/kafka/server/produce/handler.py`. */
 static PyObject *use_partition_classes(PyObject *module, PyObject *args) {
     (void)module;
     PyObject *partition, *log, *producers;

@@ -6,7 +6,7 @@ import functools
 import ssl
 from typing import TYPE_CHECKING, Final
 
-from corral.system.authority import Authority
+from corral.system.tls.certificate_authority import Authority
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from corral.system.filesystem import FileSystem
+from corral.system.disk.filesystem import FileSystem
 
 BLOCK_SIZES = (512, 4096)
 """What a device writes as one, and what a kernel does."""

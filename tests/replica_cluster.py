@@ -30,6 +30,7 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.protocol.schema import Message
+from corral.kafka.quotas.throttling import Throttling
 from corral.kafka.replication.fetch_messages import FetchAnswer
 from corral.kafka.replication.fetcher import Fetchers
 from corral.kafka.replication.partition import Partition
@@ -37,12 +38,11 @@ from corral.kafka.replication.quotas import ReplicationQuotas, ReplicationQuotaS
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE, ReplicationSettings
 from corral.kafka.server.config.model import BrokerConfig
-from corral.kafka.server.fetch import fetch
-from corral.kafka.server.fetch_sessions import FetchSessions
+from corral.kafka.server.fetch.handler import fetch
+from corral.kafka.server.fetch.sessions import FetchSessions
 from corral.kafka.server.handlers.log_offsets import list_offsets
 from corral.kafka.server.metrics.requests import RequestMetrics
 from corral.kafka.server.metrics.traffic import Traffic
-from corral.kafka.server.throttling import Throttling
 
 TOPIC_ID = bytes(range(16))
 FETCH_VERSION = 17

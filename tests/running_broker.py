@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
-from corral.cli.broker import Services, make_services
-from corral.cli.broker_configuration import BrokerRequest
+from corral.cli.servers.broker import Services, make_services
+from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.data import (
     FetchPartition,

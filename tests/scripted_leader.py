@@ -13,9 +13,10 @@ from tests.trees import log_entry
 
 from corral.jute.ops import OpCode
 from corral.jute.records import Acl, CreateTxn, Id
-from corral.system.filesystem import REAL, FileSystem
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.host import Machine
-from corral.zookeeper.quorum.election import Elected
+from corral.zookeeper.quorum.election.algorithm import Elected
+from corral.zookeeper.quorum.election.vote import Role, Vote
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import (
     COMMIT,
@@ -29,7 +30,6 @@ from corral.zookeeper.quorum.packets import (
 )
 from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.quorum.snapshot_stream import encode_stream
-from corral.zookeeper.quorum.vote import Role, Vote
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
 from corral.zookeeper.tree.datatree import DataTree

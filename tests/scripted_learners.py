@@ -13,11 +13,12 @@ from tests.trees import SESSION
 
 from corral.jute.ops import OpCode
 from corral.jute.owner import OwnerRules
-from corral.system.filesystem import REAL, FileSystem
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.host import Machine
-from corral.zookeeper.quorum.election import Elected
+from corral.zookeeper.quorum.election.algorithm import Elected
+from corral.zookeeper.quorum.election.vote import Role, Vote
 from corral.zookeeper.quorum.ensemble import Ensemble
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.member_server import CREATE_SESSION_TIMEOUT
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import (
@@ -32,7 +33,6 @@ from corral.zookeeper.quorum.packets import (
 )
 from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
-from corral.zookeeper.quorum.vote import Role, Vote
 from corral.zookeeper.server.config import from_properties
 
 LEADER = 1

@@ -8,9 +8,9 @@ import logging
 from typing import TYPE_CHECKING
 
 from corral import client
-from corral.kafka.controller.registration import remove_registration
-from corral.kafka.controller.znode_acls import broker_acl, warn_while_exposed
 from corral.kafka.log.checkpoints import read_identities
+from corral.kafka.metadata.registration import remove_registration
+from corral.kafka.security.znode_acls import broker_acl, warn_while_exposed
 from corral.kafka.server.broker import Broker
 from corral.system.host import Machine
 
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from corral.kafka.server.config import BrokerConfig
-    from corral.kafka.server.connection import Connection
     from corral.kafka.server.metrics.admin_port import AdminPort
-    from corral.system.exposition import Metric
+    from corral.kafka.server.network.connection import Connection
+    from corral.system.metrics.exposition import Metric
     from corral.zookeeper.server.connection import Connection as ClientConnection
     from corral.zookeeper.server.server import Server
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from corral.console.beside import ConsoleBeside
 from corral.console.clusters import Place
 from corral.services import Services
-from corral.system.listeners import ANY_ADDRESSES
+from corral.system.net.listeners import ANY_ADDRESSES
 from corral.system.program import Program
 from corral.zookeeper.server.admin import own_commands
 from corral.zookeeper.server.admin.callers import anonymous_caller
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
-    from corral.kafka.controller.znodes import Endpoint
+    from corral.kafka.metadata.znodes import Endpoint
     from corral.system.settings.console import ConsoleSettings
     from corral.zookeeper.quorum.peer import Peer
     from corral.zookeeper.server.server import Server

@@ -53,7 +53,7 @@ os.fdatasync = hanging
 KERNEL_SYNC_FAILS_LATER: Final = f"""
 {IN_PYTHON}
 import errno
-from corral.system.kernel_sync import KernelSync
+from corral.system.disk.kernel_sync import KernelSync
 result = KernelSync.result
 def failing(self):
     outcome = result(self)
@@ -66,7 +66,7 @@ KernelSync.result = failing
 KERNEL_SYNC_HANGS: Final = f"""
 {IN_PYTHON}
 import time
-from corral.system.kernel_sync import KernelSync
+from corral.system.disk.kernel_sync import KernelSync
 submit, close = KernelSync.submit, KernelSync.close
 def hanging(self, descriptor):
     if os.path.exists(os.environ["HANG_SYNCS"]):
@@ -80,7 +80,7 @@ KernelSync.close = lambda self: time.sleep(3600) if self.busy else close(self)
 
 DISK_THREAD_FAILS_LATER: Final = """
 import errno
-from corral.system.disk_thread import DiskThread
+from corral.system.disk.disk_thread import DiskThread
 result = DiskThread.result
 def failing(self):
     error, is_written, sync_ms = result(self)
@@ -92,7 +92,7 @@ DiskThread.result = failing
 
 DISK_THREAD_HANGS: Final = """
 import time
-from corral.system.disk_thread import DiskThread
+from corral.system.disk.disk_thread import DiskThread
 submit, wait, busy = DiskThread.submit, DiskThread.wait, DiskThread.busy
 hanging = []
 def submit_or_hang(self, descriptor, data, position):

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
-from corral.system.filesystem import REAL, FileSystem
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.program import run_on_fast_loop
 from corral.zookeeper.server.config import ServerConfig
 from corral.zookeeper.server.config.model import ALL_WORDS

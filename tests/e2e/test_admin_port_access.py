@@ -12,9 +12,9 @@ from tests.running_broker import KafkaConnection, running_broker
 import corral
 from corral.console.errors import ConsoleError
 from corral.console.members import Member
-from corral.system.http_client import fetch
+from corral.system.http.client import fetch
 from corral.system.settings.errors import ConfigError
-from corral.system.tls import client_context as client_tls
+from corral.system.tls.contexts import client_context as client_tls
 from corral.zookeeper.program import make_program
 from corral.zookeeper.server.admin import commands, own_commands
 from corral.zookeeper.server.admin.callers import anonymous_caller

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from corral.cli.main import corral
-from corral.kafka.server.authorizer import ACL_AUTHORIZER
+from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from corral.testing import Broker
 
 

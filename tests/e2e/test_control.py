@@ -14,7 +14,7 @@ import pytest
 from kazoo.client import KazooClient
 from tests.interop.peers import free_port
 
-from corral.cli.pidfile import PidFile
+from corral.ops.processes.pidfile import PidFile
 
 CORRAL = (sys.executable, "-m", "corral")
 

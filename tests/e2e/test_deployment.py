@@ -22,7 +22,7 @@ import yaml
 from tests.interop.kazoo_clients import wait_until
 from tests.interop.peers import free_port
 
-from corral.cli.broker_configuration import broker_options
+from corral.cli.servers.broker_configuration import broker_options
 from corral.zookeeper.server.config import read
 
 if TYPE_CHECKING:

@@ -30,8 +30,8 @@ from tests.trees import facts
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import OpCode, Xid
 from corral.jute.records import Acl, Id, SetAclRequest
+from corral.system.disk.filesystem import FileSystem
 from corral.system.errors import StorageError
-from corral.system.filesystem import FileSystem
 from corral.zookeeper.server.config import StorageConfig
 from corral.zookeeper.tree.acl import READ_ONLY_ACL
 

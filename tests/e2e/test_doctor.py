@@ -11,9 +11,9 @@ from tests.certificates import stranger, write_pem, write_trust
 from tests.interop.kazoo_clients import wait_until
 from tests.interop.peers import free_port
 
-from corral.cli.doctor.coordination import MemberAnswer, check_members
-from corral.cli.doctor.findings import Level
 from corral.cli.main import corral
+from corral.ops.doctor.coordination import MemberAnswer, check_members
+from corral.ops.doctor.findings import Level
 from corral.testing import Broker, Ensemble, Server
 
 if TYPE_CHECKING:

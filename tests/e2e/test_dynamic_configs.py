@@ -12,8 +12,8 @@ from tests.broker_cluster import broker_cluster
 from tests.running_broker import KafkaConnection, run, running_broker
 from tests.three_brokers import until
 
-from corral.kafka.controller.config_changes import Operation
-from corral.kafka.controller.topic_configs import BROKER_KEYS
+from corral.kafka.metadata.config_changes import Operation
+from corral.kafka.metadata.topic_configs import BROKER_KEYS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import configs
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest

@@ -20,8 +20,8 @@ from tests.interop.peers import free_port
 import corral
 from corral.system.host import Machine
 from corral.zookeeper.program import make_peer
+from corral.zookeeper.quorum.election.vote import Role
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
-from corral.zookeeper.quorum.vote import Role
 from corral.zookeeper.server.config import ConfigError, ServerConfig, read
 
 FIRST = "100000000"

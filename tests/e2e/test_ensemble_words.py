@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 import corral
-from corral.cli.server_status import parse_status
-from corral.cli.words import ask
+from corral.ops.processes.four_letter_words import ask
+from corral.ops.processes.server_status import parse_status
 from corral.testing import Ensemble
 
 LEADER_FIGURES = {

@@ -22,10 +22,10 @@ from corral.kafka.server.metrics.admin_port import AdminPort
 from corral.kafka.server.metrics.settings import AdminSettings
 from corral.mysql.monitor.metrics import serve_metrics
 from corral.system.host import Machine
-from corral.system.http_client import basic_authorization
-from corral.system.http_guard import HostPolicy, HttpGuard
+from corral.system.http.client import basic_authorization
+from corral.system.http.guard import HostPolicy, HttpGuard
+from corral.system.http.users import Role, make_user
 from corral.system.settings.errors import ConfigError
-from corral.system.users import Role, make_user
 from corral.timeline.http.server import TimelineServer
 from corral.zookeeper.program import make_program
 from corral.zookeeper.server.config import from_properties

@@ -11,8 +11,8 @@ from tests.running_broker import KafkaConnection, run, running_broker, values_of
 
 import corral
 from corral.kafka.controller.member import IdentityError
-from corral.kafka.controller.registration import DuplicateBrokerError, register
-from corral.kafka.controller.znodes import Endpoint, Registration
+from corral.kafka.metadata.registration import DuplicateBrokerError, register
+from corral.kafka.metadata.znodes import Endpoint, Registration
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
     AlterReplicaLogDir,
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from corral.cli.broker import Services
+    from corral.cli.servers.broker import Services
 
 TOPIC, BROKER = 2, 4
 

@@ -13,13 +13,13 @@ from tests.odd_batches import packed, record
 from tests.running_broker import PATIENCE_S, KafkaConnection, fetch_request, run, running_broker, values_of
 from tests.unit.test_kafka_wrong_timestamps import write_unchecked
 
-from corral.kafka.log import checks
+from corral.kafka.log import validation as checks
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
 from corral.kafka.records.batch import TRANSACTIONAL
 from corral.kafka.records.compression import LARGEST_RECORDS_BYTES, Codec
-from corral.kafka.server import fetch
+from corral.kafka.server.fetch import handler as fetch
 from corral.testing import Server
 
 if TYPE_CHECKING:

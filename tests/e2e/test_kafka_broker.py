@@ -39,7 +39,7 @@ from corral.kafka.protocol.messages.data import (
     OffsetForLeaderTopic,
 )
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
-from corral.kafka.server.throttling import HANDLING_TIME, MUTATIONS
+from corral.kafka.quotas.throttling import HANDLING_TIME, MUTATIONS
 
 
 def test_what_is_produced_is_fetched_also_after_a_restart(tmp_path: Path) -> None:

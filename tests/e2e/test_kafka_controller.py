@@ -11,7 +11,7 @@ from tests.broker_cluster import PATIENCE_S, BrokerCluster, broker_cluster, unti
 from tests.forced_faults import Fault
 from tests.running_broker import run
 
-from corral.kafka.controller.znodes import PRODUCER_ID_BLOCK
+from corral.kafka.metadata.znodes import PRODUCER_ID_BLOCK
 from corral.kafka.server.broker import Broker
 
 TOPIC: Final = b'{"version": 1, "partitions": {"0": [1, 2, 3], "1": [2, 3, 1], "2": [3, 1, 2]}}'

@@ -12,9 +12,9 @@ from tests.running_broker import run
 from tests.unit.kafka_cluster import ClusterModel
 
 from corral.kafka.controller.cluster import Cluster, TopicRemoval
-from corral.kafka.controller.registration import DuplicateBrokerError
 from corral.kafka.controller.store import DeposedError, Store
-from corral.kafka.controller.znodes import CONTROLLER_EPOCH, TOPIC_DELETIONS, config_path, state_path
+from corral.kafka.metadata.registration import DuplicateBrokerError
+from corral.kafka.metadata.znodes import CONTROLLER_EPOCH, TOPIC_DELETIONS, config_path, state_path
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import ControlledShutdownRequest
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic

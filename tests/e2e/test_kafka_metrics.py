@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     import pytest
 
     from corral.kafka.server.broker import Broker
-    from corral.system.exposition import Metric
+    from corral.system.metrics.exposition import Metric
 
 DASHBOARD = Path(__file__).parents[2] / "deploy/grafana/corral.json"
 USUAL = """

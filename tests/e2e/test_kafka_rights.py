@@ -11,10 +11,8 @@ from tests.broker_cluster import broker_cluster, until
 from tests.e2e.test_kafka_share_fetch import Worker
 from tests.running_broker import KafkaConnection, produce_request, run, running_broker, values_of
 
-from corral.cli.broker import Services
+from corral.cli.servers.broker import Services
 from corral.client import Acl, Client, NoAuthError
-from corral.kafka.controller.acl_store import AclStore
-from corral.kafka.controller.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from corral.kafka.protocol.messages.data import FetchPartition, FetchRequest, FetchTopic
@@ -41,7 +39,9 @@ from corral.kafka.protocol.messages.transactions import (
     InitProducerIdRequest,
 )
 from corral.kafka.protocol.schema import Message
-from corral.kafka.server.authorizer import ACL_AUTHORIZER
+from corral.kafka.security.acl_store import AclStore
+from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
+from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from corral.system.clock import Clock
 
 ADMIN, GUEST = "127.0.0.1", "127.0.0.2"

@@ -14,8 +14,8 @@ from click.testing import CliRunner
 from tests.e2e.test_kafka_share_fetch import Worker, acquired
 from tests.running_broker import KafkaConnection, run, running_broker, values_of
 
-from corral.cli.broker import Services
 from corral.cli.main import corral as command
+from corral.cli.servers.broker import Services
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.messages.configs import (

@@ -26,8 +26,8 @@ from tests.e2e.test_kafka_tiers import (
 )
 from tests.running_broker import KafkaConnection, run, values_of
 
-from corral.kafka.controller.znodes import topic_path
 from corral.kafka.log.results import Origin
+from corral.kafka.metadata.znodes import topic_path
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker

@@ -21,7 +21,7 @@ from corral.kafka.protocol.messages.topics import CreatableTopic
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from corral.cli.broker import Services
+    from corral.cli.servers.broker import Services
 
 # The brokers of these tests have a second listener, because they do not log in at each other here.
 SETTINGS = {

@@ -11,13 +11,13 @@ from click.testing import CliRunner
 from tests.broker_cluster import BrokerCluster, broker_cluster, until
 from tests.running_broker import KafkaConnection, fetch_request, produce_request, run, running_broker, values_of
 
-from corral.cli.broker import make_services
-from corral.cli.broker_configuration import BrokerRequest
 from corral.cli.recover import recover
+from corral.cli.servers.broker import make_services
+from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.kafka.controller.member import IdentityError
-from corral.kafka.controller.znodes import PartitionState, config_path, state_path, topic_path
 from corral.kafka.log.config import LogConfig
-from corral.kafka.log.manager import LogManager
+from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.metadata.znodes import PartitionState, config_path, state_path, topic_path
 from corral.kafka.protocol.messages.topics import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,

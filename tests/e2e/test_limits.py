@@ -153,7 +153,7 @@ def test_connection_without_a_session_is_closed_in_time(tmp_path: Path) -> None:
 
 
 def test_answer_to_a_word_that_is_never_read_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corral.zookeeper.server.connections._FAREWELL_LIMIT_MS", 300)
+    monkeypatch.setattr("corral.zookeeper.server.network.connections._FAREWELL_LIMIT_MS", 300)
     with running(tmp_path) as server, Client(server.port) as client:
         # An answer of some MB: watches of many paths.
         for number in range(100):

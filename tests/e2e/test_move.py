@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from corral.cli.move import move
+from corral.cli.move.command import move
 from corral.move import group_offsets, turnover
 from corral.move.endpoints import Endpoint
 from corral.move.fetching import walk

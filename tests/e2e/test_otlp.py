@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from corral.system.host import Machine
-from corral.system.http import HttpRequest, HttpResponse, HttpServer
+from corral.system.http.server import HttpRequest, HttpResponse, HttpServer
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -22,9 +22,9 @@ from tests.token_server import public_key, token
 
 from corral.console.errors import ConsoleError
 from corral.console.screens.timeline_source import open_source
+from corral.kafka.security.token_keys import TokenKeys
 from corral.kafka.server.config.bearer_tokens import BearerSettings
 from corral.kafka.server.own_login import BearerLogin
-from corral.kafka.server.token_keys import TokenKeys
 from corral.mysql.core import webhook
 from corral.mysql.core.settings import Webhook
 from corral.mysql.errors import UnreachableError
@@ -35,12 +35,12 @@ from corral.mysql.tasks.secrets import Vault, hide, keep_secrets
 from corral.sasl.exchange import AuthenticationError
 from corral.schemas.kinds import RegistryUnreachableError, SchemaError
 from corral.schemas.registry import check_registry, load_schema
-from corral.system import revocation
 from corral.system.host import Machine
-from corral.system.http_client import HttpError, fetch
-from corral.system.otlp import MetricsPush
+from corral.system.http.client import HttpError, fetch
+from corral.system.metrics.otlp import MetricsPush
+from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
-from corral.system.urls import parse_url
+from corral.system.tls import revocation
 from corral.timeline.specification.druid import read_druid
 
 NOTICE = Notice(**dict.fromkeys(Notice._fields, "x") | {"occasion": Occasion.BEGUN, "since_ms": 0})

@@ -19,7 +19,7 @@ from tests.e2e.test_quorum_listen import silent_port
 from tests.e2e.test_quorum_peers import Members, client, members
 
 from corral.system.host import Machine
-from corral.system.listeners import ANY_ADDRESSES
+from corral.system.net.listeners import ANY_ADDRESSES
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.server.config import from_properties
@@ -122,7 +122,7 @@ def test_a_member_waits_for_its_own_name(tmp_path, monkeypatch, caplog):
         return ask(names.get(host, host), *others, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
-    monkeypatch.setattr("corral.zookeeper.quorum.elector.BIND_PAUSE_S", 0.01)
+    monkeypatch.setattr("corral.zookeeper.quorum.election.elector.BIND_PAUSE_S", 0.01)
 
     async def main():
         async with members(tmp_path) as them:

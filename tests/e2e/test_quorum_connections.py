@@ -14,8 +14,8 @@ import pytest
 from tests.interop.peers import free_port
 
 from corral.system.program import run_on_fast_loop
-from corral.zookeeper.quorum.election_links import ElectionLinks
-from corral.zookeeper.quorum.elector import Elector
+from corral.zookeeper.quorum.election.elector import Elector
+from corral.zookeeper.quorum.election.links import ElectionLinks
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import COMMIT, NEW_LEADER, PROPOSAL, REQUEST, PacketType, pack

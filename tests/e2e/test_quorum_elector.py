@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 from tests.interop.peers import free_port
 
-from corral.zookeeper.quorum.election_links import ElectionLinks
-from corral.zookeeper.quorum.elector import Elector
+from corral.zookeeper.quorum.election.elector import Elector
+from corral.zookeeper.quorum.election.links import ElectionLinks
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, decode_notification
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
-from corral.zookeeper.quorum.vote import Notification, Role, Vote, decode_notification
 from corral.zookeeper.server.config import QuorumConfig
 
 PATIENCE_S = 20

@@ -17,9 +17,10 @@ import corral
 from corral.client import Client
 from corral.jute.ops import OpCode
 from corral.jute.records import Acl, Id
-from corral.system.filesystem import REAL, FileSystem
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.host import Machine
-from corral.system.listeners import Listener, listen
+from corral.system.net.listeners import Listener, listen
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.quorum.packets import (
     ACK,
@@ -31,7 +32,6 @@ from corral.zookeeper.quorum.packets import (
     pack_request,
 )
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
-from corral.zookeeper.quorum.vote import Notification, Role, Vote
 from corral.zookeeper.storage.files import ACCEPTED_EPOCH
 from corral.zookeeper.tree.acl import encode_acl
 
@@ -184,7 +184,7 @@ def test_the_leaders_own_promise_counts_before_it_listens(tmp_path: Path, monkey
         )
         async with asyncio.timeout(PATIENCE_S):
             await them.start()
-            monkeypatch.setattr("corral.zookeeper.quorum.leader.listen", slowly)
+            monkeypatch.setattr("corral.zookeeper.quorum.leader.term.listen", slowly)
             learners = [await them.connect(sid) for sid in (2, 3, 4)]
             greetings = [asyncio.ensure_future(each.greet()) for each in learners]
             done, _ = await asyncio.wait(greetings, return_when=asyncio.FIRST_COMPLETED)

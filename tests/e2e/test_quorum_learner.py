@@ -20,9 +20,10 @@ from tests.trees import SESSION, log_entry
 
 from corral.jute.ops import OpCode
 from corral.jute.records import Acl, CreateSessionTxn, CreateTxn, Id, SetDataTxn, TxnDigest
-from corral.system.filesystem import REAL, FileSystem
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.zookeeper.quorum import forwarded_writes
 from corral.zookeeper.quorum import learner as learning
+from corral.zookeeper.quorum.election.vote import Role
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.quorum.packets import (
     COMMIT,
@@ -34,7 +35,6 @@ from corral.zookeeper.quorum.packets import (
     pack_bare,
     pack_transactions,
 )
-from corral.zookeeper.quorum.vote import Role
 from corral.zookeeper.storage.files import CURRENT_EPOCH, list_snapshots, read_number
 from corral.zookeeper.tree.datatree import DataTree
 

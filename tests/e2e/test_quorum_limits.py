@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from tests.e2e.test_quorum_peers import Members, client, members
 
-from corral.cli.words import ask
+from corral.ops.processes.four_letter_words import ask
 from corral.testing import Ensemble
-from corral.zookeeper.quorum import learner_link
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader import learner_link
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import ACK, PROTOCOL_VERSION, LearnerInfo, PacketType, pack
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream

@@ -14,11 +14,11 @@ from tests.e2e.test_quorum_elector import ensemble_on_free_ports, free_ports
 
 import corral
 from corral.client import Client
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.election.vote import Role
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import PROTOCOL_VERSION, LearnerInfo, PacketType, pack
 from corral.zookeeper.quorum.peer import Peer
-from corral.zookeeper.quorum.vote import Role
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.connection import Connection
 

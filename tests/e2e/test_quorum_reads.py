@@ -10,7 +10,7 @@ from typing import Any
 import corral
 from corral.client import Client
 from corral.testing import Ensemble
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.peer import Peer
 
 PATIENCE_S = 40

@@ -12,9 +12,9 @@ from tests.e2e.test_quorum_peers import Members, client, members
 
 import corral
 from corral.client import Client
+from corral.zookeeper.quorum.election.vote import Role
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
-from corral.zookeeper.quorum.leader import Leader
-from corral.zookeeper.quorum.vote import Role
+from corral.zookeeper.quorum.leader.term import Leader
 
 SETTINGS = {"reconfigEnabled": "true", "skipACL": "yes"}
 

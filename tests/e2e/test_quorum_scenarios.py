@@ -11,8 +11,8 @@ import pytest
 from tests.e2e.test_quorum_peers import Members, client, members
 
 import corral
-from corral.zookeeper.quorum.election_links import ElectionLinks
-from corral.zookeeper.quorum.vote import Notification, Role, Vote, decode_notification
+from corral.zookeeper.quorum.election.links import ElectionLinks
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, decode_notification
 from corral.zookeeper.server.config.membership import PeerAddress
 
 COUNTER = 0xFFFFFFFF

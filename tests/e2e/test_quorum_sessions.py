@@ -11,7 +11,7 @@ from tests.e2e.test_quorum_peers import client, members
 
 from corral.jute.ops import CreateMode, OpCode
 from corral.testing import Ensemble
-from corral.zookeeper.quorum.leader_server import LeaderServer
+from corral.zookeeper.quorum.leader.server import LeaderServer
 
 
 def ports(ensemble: Ensemble) -> dict[int, int]:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from tests.e2e.test_quorum_peers import client, fill, members
 
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 
 
 @pytest.mark.parametrize(("forced", "trees"), [("false", 0), ("true", 1)])

@@ -15,8 +15,8 @@ from tests.scripted_learners import ScriptedLearner, Taught, connect
 from tests.trees import Grower
 
 from corral.jute.ops import OpCode
+from corral.zookeeper.quorum.election.vote import Role
 from corral.zookeeper.quorum.packets import INFORM, PROPOSAL, PacketType, pack, pack_transactions
-from corral.zookeeper.quorum.vote import Role
 from corral.zookeeper.tree.datatree import DataTree
 
 

@@ -14,9 +14,9 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from corral import client
 from corral.kafka.replication.settings import RACK_AWARE
-from corral.kafka.server import fetch
 from corral.kafka.server.broker import Broker
 from corral.kafka.server.config.reading import read
+from corral.kafka.server.fetch import handler as fetch
 from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server

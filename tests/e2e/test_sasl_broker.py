@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     import pytest
 
-    from corral.kafka.server.connection import Connection
+    from corral.kafka.server.network.connection import Connection
     from corral.sasl.exchange import ClientExchange
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"

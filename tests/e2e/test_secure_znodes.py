@@ -10,15 +10,15 @@ from click.testing import CliRunner
 from tests.certificates import write_pem, write_trust
 
 import corral
-from corral.cli.broker import make_services
-from corral.cli.broker_configuration import BrokerRequest
-from corral.cli.doctor.znode_acls import check_znode_acls
 from corral.cli.main import corral as command
 from corral.cli.secure_znodes import TOOL_TREES
+from corral.cli.servers.broker import make_services
+from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.client import OPEN, Acl
 from corral.kafka.server.config import read
 from corral.move import sharing
 from corral.mysql.tasks import paths
+from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.system.settings.errors import ConfigError
 from corral.testing import Server
 

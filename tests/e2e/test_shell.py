@@ -172,7 +172,7 @@ def test_an_interrupt_ends_a_wait_for_input(zookeeper_shared: Address) -> None:
 
 def test_a_server_needs_nothing_of_the_shell() -> None:
     code = (
-        "import sys, corral.cli.main, corral.cli.server;"
+        "import sys, corral.cli.main, corral.cli.servers.server;"
         "print([name for name in ('prompt_toolkit', 'rich', 'corral.client') if name in sys.modules])"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

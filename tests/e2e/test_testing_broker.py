@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-from corral.cli.broker_program import API_VERSIONS
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
+from corral.ops.processes.broker_program import API_VERSIONS
 from corral.system.settings.errors import ConfigError
 from corral.testing import Broker, ServerError, StartError, State
 from corral.testing.error_responses import error_response

@@ -18,8 +18,8 @@ from pydruid.db import connect, exceptions
 from tests.certificates import client_context, write_pem
 from tests.timeline_data import make_data_set
 
+from corral.system.http.users import Role, make_user
 from corral.system.settings.errors import ConfigError
-from corral.system.users import Role, make_user
 from corral.timeline import manifest
 from corral.timeline.columns import TIME
 from corral.timeline.errors import ChangeRefusedError

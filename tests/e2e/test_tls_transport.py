@@ -11,7 +11,7 @@ import pytest
 import uvloop
 from tests.certificates import client_context, write_pem
 
-from corral.system.tls_transport import TlsTransport, shake_hands
+from corral.system.tls.transport import TlsTransport, shake_hands
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine

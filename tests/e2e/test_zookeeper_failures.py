@@ -18,9 +18,9 @@ from corral.jute.owner import OwnerKind, OwnerRules
 from corral.jute.primitives import Reader
 from corral.jute.records import MultiHeader, PathResponse, PathVersionRequest, Stat
 from corral.testing import Server
-from corral.zookeeper.quorum import leader_server
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, decode_notification
 from corral.zookeeper.quorum.ensemble import parse_ensemble
-from corral.zookeeper.quorum.vote import Notification, Role, Vote, decode_notification
+from corral.zookeeper.quorum.leader import server as leader_server
 from corral.zookeeper.server.config import ConfigError, from_properties
 from corral.zookeeper.server.config.model import EXTENDED_SERVER_ID_MAX
 from corral.zookeeper.server.server import Server as ZooKeeperServer

@@ -14,7 +14,7 @@ from tests.record_batches import everything, from_producer, marker
 
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.log.config import LogConfig
-from corral.kafka.log.manager import LogManager
+from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.log.partition_log import Origin, PartitionLog
 from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec

@@ -20,8 +20,6 @@ from tests.running_broker import KafkaConnection, fetch_request, produce_request
 
 from corral import client
 from corral.cli.main import corral
-from corral.kafka.controller.acl_store import AclStore
-from corral.kafka.controller.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.kafka.protocol.messages import (
     brokers,
     cluster,
@@ -34,7 +32,9 @@ from corral.kafka.protocol.messages import (
     transactions,
 )
 from corral.kafka.protocol.schema import Message
-from corral.kafka.server.authorizer import ACL_AUTHORIZER
+from corral.kafka.security.acl_store import AclStore
+from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
+from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from corral.system.clock import Clock
 from corral.testing import Server
 

@@ -13,8 +13,8 @@ from tests.interop.kazoo_clients import ClientFactory
 from tests.interop.peers import APACHE_JARS, HERE, QUIET_JVM, SERVERS, class_path
 from tests.interop.trees import SUPER_DIGEST, SUPER_USER, fill
 
-from corral.cli.log import log
-from corral.cli.snapshot import snapshot
+from corral.cli.files.log import log
+from corral.cli.files.snapshot import snapshot
 from corral.zookeeper.storage.files import list_logs, list_snapshots
 
 JAVA_PACKAGE: Final = "org.apache.zookeeper.server"

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from tests.interop.test_mixed_ensembles import mixed
 
-from corral.zookeeper.quorum.election_links import ElectionLinks
-from corral.zookeeper.quorum.vote import Notification, Role, Vote, decode_notification
+from corral.zookeeper.quorum.election.links import ElectionLinks
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, decode_notification
 
 EARLIER = Vote(2, 0, 0, 0)
 """Of a round that is over: it is answered, and counts for nothing."""

@@ -16,10 +16,11 @@ from corral.kafka.log.results import NOTHING, Slice
 from corral.kafka.protocol.messages import data
 from corral.kafka.protocol.primitives import NO_UUID, ProtocolError, Reader
 from corral.kafka.replication import fetch_messages
-from corral.kafka.server import fetch_codec, produce_codec
-from corral.kafka.server.fetch_codec import FetchedPartition
-from corral.kafka.server.produce_codec import PartitionResult
-from corral.system.filesystem import REAL
+from corral.kafka.server.fetch import codec as fetch_codec
+from corral.kafka.server.fetch.codec import FetchedPartition
+from corral.kafka.server.produce import codec as produce_codec
+from corral.kafka.server.produce.codec import PartitionResult
+from corral.system.disk.filesystem import REAL
 
 names = st.text(st.characters(codec="ascii", categories=["L", "N"]), min_size=1, max_size=300)
 uuids = st.binary(min_size=16, max_size=16).filter(any)

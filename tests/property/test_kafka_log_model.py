@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 from tests.record_batches import batch, content, everything, from_producer, marker
 
-from corral.kafka.log import producer_snapshot, transaction_index
 from corral.kafka.log.checkpoints import MetaProperties, read_offsets, read_topic_id
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.leader_epochs import LeaderEpochs
 from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
+from corral.kafka.log.producer_state import snapshot as producer_snapshot
+from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.retention import retain
 from corral.kafka.records.compression import Codec
 from corral.system.errors import StorageError

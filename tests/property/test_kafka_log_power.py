@@ -10,7 +10,7 @@ from tests.record_batches import batch, everything
 
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
-from corral.kafka.log.directory import LogDirectory
+from corral.kafka.log.dirs.directory import LogDirectory
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.retention import retain
 from corral.simulation.world.disk import Disk, PowerLostError

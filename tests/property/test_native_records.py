@@ -10,10 +10,11 @@ import pytest
 from tests.record_batches import batch, from_producer, marker
 from tests.unit import test_kafka_compaction as compacted
 
-from corral.kafka.log import compaction, partition_log, time_search
+from corral.kafka.log import partition_log, time_search
+from corral.kafka.log.cleaner import compaction
+from corral.kafka.log.cleaner.key_offsets import KeyOffsets
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.errors import AppendError
-from corral.kafka.log.key_offsets import KeyOffsets
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data as messages
@@ -21,8 +22,9 @@ from corral.kafka.records.batch import HEADER_BYTES, Record, build_batch, checks
 from corral.kafka.records.budget import Budget
 from corral.kafka.records.compression import Codec, compress
 from corral.kafka.replication.partition import Partition
-from corral.kafka.server import produce, produce_codec
 from corral.kafka.server.metrics.requests import RequestMetrics
+from corral.kafka.server.produce import codec as produce_codec
+from corral.kafka.server.produce import handler as produce
 from corral.system.native import NATIVE
 
 if TYPE_CHECKING:

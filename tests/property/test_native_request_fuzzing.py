@@ -19,7 +19,9 @@ from corral.kafka.log import partition_log
 from corral.kafka.protocol.messages import data as messages
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records import summary
-from corral.kafka.server import fetch_codec, produce, produce_codec
+from corral.kafka.server.fetch import codec as fetch_codec
+from corral.kafka.server.produce import codec as produce_codec
+from corral.kafka.server.produce import handler as produce
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -20,7 +20,8 @@ from tests.trees import log_entry
 
 from corral.jute.ops import OpCode
 from corral.jute.records import CreateSessionTxn
-from corral.zookeeper.quorum.election_links import ElectionLinks
+from corral.zookeeper.quorum.election.links import ElectionLinks
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import (
     ACK,
@@ -35,7 +36,6 @@ from corral.zookeeper.quorum.packets import (
     pack_request,
 )
 from corral.zookeeper.quorum.snapshot_stream import encode_stream
-from corral.zookeeper.quorum.vote import Notification, Role, Vote
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
 from corral.zookeeper.tree.datatree import DataTree
 

@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from corral.kafka.groups.streams_tasks import NO_TASKS, Role, Task, Tasks, Work, Worker, assign_tasks
+from corral.kafka.groups.streams.tasks import NO_TASKS, Role, Task, Tasks, Work, Worker, assign_tasks
 
 WORK = st.lists(st.tuples(st.integers(0, 9), st.booleans()), min_size=1, max_size=4).map(
     lambda drawn: [Work(str(index), tasks, is_stateful) for index, (tasks, is_stateful) in enumerate(drawn)]

@@ -12,19 +12,20 @@ from typing import Any
 import pytest
 
 from corral.kafka.controller.cluster import Cluster
-from corral.kafka.controller.producer_ids import ProducerIds
-from corral.kafka.groups.committed_offsets import CommittedOffsets
-from corral.kafka.groups.consumer_member import ConsumerMember
-from corral.kafka.log import directory, partition_log
+from corral.kafka.groups.consumer.member import ConsumerMember
+from corral.kafka.groups.offsets.committed import CommittedOffsets
+from corral.kafka.log import partition_log
+from corral.kafka.log.dirs import directory
 from corral.kafka.log.partition_log import PartitionLog
-from corral.kafka.log.producers import Producers
+from corral.kafka.log.producer_state.producers import Producers
+from corral.kafka.metadata.producer_ids import ProducerIds
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.fetcher import Fetcher
 from corral.kafka.replication.followers import Followers
 from corral.kafka.replication.journal import JournalLoader
 from corral.kafka.replication.partition import Partition
-from corral.kafka.server import follower_fetch
-from corral.kafka.server.transaction_admission import TransactionAdmission
+from corral.kafka.server.fetch import followers as follower_fetch
+from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.transactions.markers import MarkerSender
 from corral.simulation.kafka.faults import DEAF_TO_A_CLIENT, POWER_OF_ONE
 from corral.simulation.kafka.invariants import Invariant

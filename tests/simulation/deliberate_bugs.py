@@ -23,19 +23,21 @@ from corral.simulation.world.network import Host, Network
 from corral.simulation.zookeeper import workload
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.run import Scenario
-from corral.zookeeper.quorum import broadcast, confirmation, forwarded_writes, leader, learner
-from corral.zookeeper.quorum.election import Election
+from corral.zookeeper.quorum import forwarded_writes, learner
+from corral.zookeeper.quorum.election.algorithm import Election
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote
 from corral.zookeeper.quorum.history import History, HistoryOnDisk, PromiseOnDisk, apply
-from corral.zookeeper.quorum.leader import Leader
-from corral.zookeeper.quorum.leader_server import LeaderServer
+from corral.zookeeper.quorum.leader import broadcast, confirmation
+from corral.zookeeper.quorum.leader import term as leader
+from corral.zookeeper.quorum.leader.learner_link import Learner
+from corral.zookeeper.quorum.leader.quorum_counts import Acknowledgements
+from corral.zookeeper.quorum.leader.server import LeaderServer
+from corral.zookeeper.quorum.leader.sync_plan import plan_sync
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.learner import Learning
-from corral.zookeeper.quorum.learner_link import Learner
 from corral.zookeeper.quorum.learner_server import LearnerSessions
 from corral.zookeeper.quorum.packets import ACK, PacketType, pack, pack_bare
-from corral.zookeeper.quorum.quorum_counts import Acknowledgements
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
-from corral.zookeeper.quorum.sync_plan import plan_sync
-from corral.zookeeper.quorum.vote import Notification, Role, Vote
 from corral.zookeeper.server import connection, pipeline
 from corral.zookeeper.server.connection import Connection
 from corral.zookeeper.server.database import Database
@@ -350,7 +352,7 @@ def first_that_a_learner_lacks_is_left_out(patch: Patch) -> None:
         plan = plan_sync(*arguments, **options)
         return plan._replace(transactions=plan.transactions[1:])
 
-    patch.setattr("corral.zookeeper.quorum.leader.plan_sync", careless)
+    patch.setattr("corral.zookeeper.quorum.leader.term.plan_sync", careless)
 
 
 def batch_acknowledged_by_its_last_transaction(patch: Patch) -> None:
@@ -375,7 +377,7 @@ def promises_not_waited_for(patch: Patch) -> None:
             acknowledgements.enough.set_result(None)
         return acknowledgements
 
-    patch.setattr("corral.zookeeper.quorum.leader.Acknowledgements", make)
+    patch.setattr("corral.zookeeper.quorum.leader.term.Acknowledgements", make)
 
 
 def transaction_stamped_with_the_followers_time(patch: Patch) -> None:

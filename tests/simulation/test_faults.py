@@ -18,7 +18,7 @@ from corral.simulation.zookeeper.damage import draw_damage
 from corral.simulation.zookeeper.operations import Operator
 from corral.simulation.zookeeper.run import Scenario, Verdict, simulate
 from corral.system.errors import StorageError
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.storage import recovery
 from corral.zookeeper.storage.txnlog import read_from
 

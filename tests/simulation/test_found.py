@@ -16,8 +16,8 @@ from corral.simulation.world.disk import Disk
 from corral.simulation.zookeeper.disk_history import History
 from corral.simulation.zookeeper.run import Scenario, simulate
 from corral.simulation.zookeeper.scenarios import draw_scenario
+from corral.system.disk.filesystem import sync_path
 from corral.system.errors import DiskError
-from corral.system.filesystem import sync_path
 from corral.zookeeper.quorum.history import apply
 from corral.zookeeper.storage.txnlog import TxnLogWriter, read_from
 from corral.zookeeper.tree.datatree import DataTree

@@ -75,7 +75,7 @@ def test_the_command_shows_what_happens_and_that_it_goes_wrong(monkeypatch: pyte
     assert shown.exit_code == 0
     assert "server-3    leads epoch 1" in shown.output
     assert "info: elected: leading server 3" in shown.output
-    monkeypatch.setattr("corral.zookeeper.quorum.broadcast.is_quorum", lambda ensembles, sids: False)
+    monkeypatch.setattr("corral.zookeeper.quorum.leader.broadcast.is_quorum", lambda ensembles, sids: False)
     failed = CliRunner().invoke(
         corral, ["simulate", "--seed", "1", "--servers", "3", "--minutes", "0.02", "--no-faults", "-q"]
     )
@@ -84,7 +84,7 @@ def test_the_command_shows_what_happens_and_that_it_goes_wrong(monkeypatch: pyte
 
 
 def test_a_search_may_go_on_behind_a_seed_that_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corral.zookeeper.quorum.broadcast.is_quorum", lambda ensembles, sids: False)
+    monkeypatch.setattr("corral.zookeeper.quorum.leader.broadcast.is_quorum", lambda ensembles, sids: False)
     options = ["simulate", "--seed", "7", "--runs", "2", "--for", "5", "--servers", "3", "--minutes", "0.02"]
     failed = CliRunner().invoke(corral, [*options, "--keep-going"])
     assert failed.exit_code == 1

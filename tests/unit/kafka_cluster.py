@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from corral.kafka.controller.announcements import LiveBroker
 from corral.kafka.controller.cluster import AssignmentWrite, Cluster, StateWrite, TopicRemoval
 from corral.kafka.controller.isr_changes import complete_response, propose_isr_changes
-from corral.kafka.controller.metadata_cache import MetadataCache
-from corral.kafka.controller.znodes import (
+from corral.kafka.controller.request_batch import LiveBroker
+from corral.kafka.metadata.cache import MetadataCache
+from corral.kafka.metadata.znodes import (
     Endpoint,
     PartitionAssignment,
     PartitionState,

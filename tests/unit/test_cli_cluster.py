@@ -14,17 +14,18 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner, Result
 
-from corral.cli import cluster_members, trouble
-from corral.cli.cluster_hosts import plan_files
-from corral.cli.cluster_report import IF_LOST, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.cli.clusters.member_commands import reason_not_serving
 from corral.cli.main import corral
-from corral.cli.member_commands import reason_not_serving
-from corral.cli.members import Health
 from corral.cli.messaging.replicas import ClusterState, PartitionState
-from corral.cli.pidfile import PidFile
-from corral.cli.server_status import ServerStatus
-from corral.cli.trouble import Trouble
 from corral.kafka.server.config import read
+from corral.ops.cluster import cluster_members
+from corral.ops.cluster.cluster_hosts import plan_files
+from corral.ops.cluster.cluster_report import IF_LOST, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.ops.cluster.members import Health
+from corral.ops.processes import diagnosis as trouble
+from corral.ops.processes.diagnosis import Trouble
+from corral.ops.processes.pidfile import PidFile
+from corral.ops.processes.server_status import ServerStatus
 from corral.zookeeper.server.config import load
 
 BROKERS = {1: "a:9092", 2: "b:9092", 3: "c:9092"}
@@ -204,7 +205,7 @@ def test_findings_name_the_cause_and_the_command(monkeypatch: pytest.MonkeyPatch
 def test_causes_that_a_machine_shows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pid_file, log = PidFile(tmp_path / "pid"), tmp_path / "log"
     log.write_text(
-        "2026-12-23 23:10:17,739 ERROR corral.kafka.log.manager: an old error\n"
+        "2026-12-23 23:10:17,739 ERROR corral.kafka.log.dirs.manager: an old error\n"
         "Corral is ready for Kafka clients on 127.0.0.1:1\n"
     )
     with socket.create_server(("127.0.0.1", 0)) as other:
@@ -214,7 +215,7 @@ def test_causes_that_a_machine_shows(tmp_path: Path, monkeypatch: pytest.MonkeyP
         assert found.problem == f"another process uses port {address[1]}"
     assert trouble.silence(pid_file, address, log) is None
     with log.open("a") as file:
-        file.write("2026-12-23 23:10:18,001 ERROR corral.kafka.log.manager: the disk has failed\nWARNING x\n")
+        file.write("2026-12-23 23:10:18,001 ERROR corral.kafka.log.dirs.manager: the disk has failed\nWARNING x\n")
     found = trouble.silence(pid_file, address, log)
     assert found is not None
     assert found.problem == f"{log} says: the disk has failed"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from corral.cli import member_commands as commands
+from corral.cli.clusters import member_commands as commands
 from corral.cli.main import corral
 from corral.zookeeper.server.config import load
 

@@ -13,9 +13,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from corral import __version__
-from corral.cli.configuration import Request, read_configuration
 from corral.cli.main import corral
-from corral.cli.server import OneLineFormatter
+from corral.cli.servers.configuration import Request, read_configuration
+from corral.cli.servers.server import OneLineFormatter
 from corral.zookeeper import program
 from corral.zookeeper.server.config import ServerConfig
 

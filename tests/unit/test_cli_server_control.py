@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 from tests.interop.peers import free_port
 
-from corral.cli.background import Program, print_status, start, stop
-from corral.cli.configuration import Request
-from corral.cli.control import program_of
-from corral.cli.pidfile import PidFile
-from corral.cli.server_status import ask_status
-from corral.cli.words import ask
+from corral.cli.servers.configuration import Request
+from corral.cli.servers.control import program_of
+from corral.ops.processes.background import Program, print_status, start, stop
+from corral.ops.processes.four_letter_words import ask
+from corral.ops.processes.pidfile import PidFile
+from corral.ops.processes.server_status import ask_status
 
 ANSWERING = """
 import socket, sys

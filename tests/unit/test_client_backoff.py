@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from corral.client.backoff import Backoff
+from corral.system.backoff import Backoff
 
 
 class Highest(Random):

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import click
 import pytest
 
-from corral.cli.broker_configuration import BrokerRequest
 from corral.cli.messaging.client_properties import read_client_properties, translate_client_properties
+from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.client.security import Login, read_security
 from corral.console.messaging.client_security import read_client_security
 from corral.kafka.server.config import ConfigError, Reading, read

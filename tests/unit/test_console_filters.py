@@ -19,8 +19,8 @@ from corral.console.errors import ConsoleError
 from corral.console.messaging.contents import FORMATS, Contents
 from corral.console.messaging.filters import parse_condition, text_filter
 from corral.console.messaging.internal_topics import read_internal
-from corral.kafka.groups.committed_offsets import CommittedOffset
-from corral.kafka.groups.offset_records import encode_offsets
+from corral.kafka.groups.offsets.committed import CommittedOffset
+from corral.kafka.groups.offsets.records import encode_offsets
 from corral.kafka.records.batch import Record
 from corral.schemas.collection import Schemas
 from corral.schemas.kinds import SchemaError

@@ -9,7 +9,7 @@ import socket
 
 import pytest
 
-from corral.system.dialing import dial
+from corral.system.net.dialing import dial
 
 SILENT, REFUSING, UNREACHABLE, OPEN = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 

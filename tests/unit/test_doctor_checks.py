@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from corral.cli.doctor import coordination, machine
-from corral.system import filesystem
+from corral.ops.doctor import coordination, machine
+from corral.system.disk import filesystem
 from corral.zookeeper.server.config import from_properties
 
 

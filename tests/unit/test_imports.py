@@ -60,7 +60,7 @@ def _imported(module: ast.Module) -> set[str]:
 
 def test_a_member_does_without_what_it_has_no_use_for() -> None:
     """Each of them would cost every server a megabyte, and a good part of its time to start."""
-    modules = "corral.cli.main, corral.cli.server, corral.zookeeper.quorum.peer"
+    modules = "corral.cli.main, corral.cli.servers.server, corral.zookeeper.quorum.peer"
     heavy = ("http", "xml", "email", "rich", "prompt_toolkit", "multiprocessing", "corral.client", "corral.recipes")
     command = f"import sys, {modules}; print(*(name for name in {heavy} if name in sys.modules))"
     done = subprocess.run([sys.executable, "-c", command], cwd=ROOT, capture_output=True, text=True, check=True)

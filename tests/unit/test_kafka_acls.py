@@ -6,9 +6,17 @@ from typing import NamedTuple
 
 import pytest
 
-from corral.kafka.controller.acl_matching import entry_problem
-from corral.kafka.controller.acl_store import decode_entries, encode_change, encode_entries, znode_path
-from corral.kafka.controller.acls import (
+from corral.kafka.metadata.znodes import ZnodeDataError
+from corral.kafka.protocol.apis import APIS
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.transactions import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
+from corral.kafka.security.acl_matching import entry_problem
+from corral.kafka.security.acl_store import decode_entries, encode_change, encode_entries, znode_path
+from corral.kafka.security.acls import (
     ANY,
     AclTable,
     Entry,
@@ -19,19 +27,11 @@ from corral.kafka.controller.acls import (
     Permission,
     ResourceType,
 )
-from corral.kafka.controller.znodes import ZnodeDataError
-from corral.kafka.protocol.apis import APIS
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.transactions import (
-    TxnOffsetCommitRequest,
-    TxnOffsetCommitRequestPartition,
-    TxnOffsetCommitRequestTopic,
-)
-from corral.kafka.server.authorizer import ACL_AUTHORIZER, Authorizer, AuthorizerSettings
+from corral.kafka.security.authorizer import ACL_AUTHORIZER, Authorizer, AuthorizerSettings
 from corral.kafka.server.config.reading import read
-from corral.kafka.server.dispatch import load_handlers
-from corral.kafka.server.refusals import refuse_all
-from corral.kafka.server.rights import CHECKS, NEEDS, OPEN, PARTS
+from corral.kafka.server.requests.authorization import CHECKS, NEEDS, OPEN, PARTS
+from corral.kafka.server.requests.dispatch import load_handlers
+from corral.kafka.server.requests.refusals import refuse_all
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import Entry as Setting
 from corral.system.settings.sources import Layer

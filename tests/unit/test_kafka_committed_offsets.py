@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from tests.unit.kafka_groups import Groups, Topics
 
-from corral.kafka.groups.committed_offsets import CommittedOffset
-from corral.kafka.groups.offset_records import OffsetReader, encode_offsets
+from corral.kafka.groups.offsets.committed import CommittedOffset
+from corral.kafka.groups.offsets.records import OffsetReader, encode_offsets
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import decode_record
 from corral.kafka.groups.stored import OffsetCommitKey, OffsetCommitValue

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.record_batches import marker
 
-from corral.kafka.log.cleaner import Cleaning, find_candidate
+from corral.kafka.log.cleaner.cleaner import Cleaning, find_candidate
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
 from corral.kafka.records.batch import TRANSACTIONAL, BatchHeader, Record, build_batch, read_records

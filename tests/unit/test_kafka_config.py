@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from corral.kafka.controller.topic_configs import TopicConfigs
+from corral.kafka.metadata.topic_configs import TopicConfigs
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.model import GROUPS, BrokerConfig, NetworkSettings

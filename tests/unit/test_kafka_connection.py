@@ -17,11 +17,11 @@ import uvloop
 from corral.kafka.log.files import OpenFile
 from corral.kafka.log.results import Slice
 from corral.kafka.server.config.model import NetworkSettings
-from corral.kafka.server.connection import Answer, Connection
-from corral.kafka.server.connections import Connections
-from corral.kafka.server.receive_buffers import SHARED_BYTES, ReceiveBuffers
+from corral.kafka.server.network.connection import Answer, Connection
+from corral.kafka.server.network.connections import Connections
+from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers
 from corral.system.clock import Clock
-from corral.system.filesystem import REAL
+from corral.system.disk.filesystem import REAL
 from corral.system.repeated_warnings import Complaints
 
 PRODUCE, OTHER = b"\0\0", b"\0\1"

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from tests.unit.kafka_groups import Groups, Topics
 
-from corral.kafka.groups.assignors import NOTHING, Subscriber, assign_range, assign_shared, assign_uniform
+from corral.kafka.groups.classic.subscriptions import read_assignment
+from corral.kafka.groups.consumer.assignors import NOTHING, Subscriber, assign_range, assign_shared, assign_uniform
 from corral.kafka.groups.records import encode_record
 from corral.kafka.groups.stored import GroupMetadataKey, GroupMetadataValue
-from corral.kafka.groups.subscriptions import read_assignment
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.consumer_groups import (
     ConsumerGroupDescribeRequest,

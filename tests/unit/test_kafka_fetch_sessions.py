@@ -10,8 +10,8 @@ from tests.in_process import ManualClock
 from corral.kafka.log.results import NOTHING, Slice
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import NO_UUID
-from corral.kafka.server.fetch_codec import FetchData, FetchedPartition, Wanted
-from corral.kafka.server.fetch_sessions import FetchSession, FetchSessions, Position
+from corral.kafka.server.fetch.codec import FetchData, FetchedPartition, Wanted
+from corral.kafka.server.fetch.sessions import FetchSession, FetchSessions, Position
 
 RECORDS = Slice(None, 0, 10)
 
@@ -137,7 +137,7 @@ def test_only_unused_sessions_give_way_to_others(sessions: FetchSessions, clock:
 
 
 def test_sessions_hold_a_limited_number_of_partitions(sessions: FetchSessions, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corral.kafka.server.fetch_sessions.CACHED_PARTITIONS_MAX", 4)
+    monkeypatch.setattr("corral.kafka.server.fetch.sessions.CACHED_PARTITIONS_MAX", 4)
     assert not begin(sessions, wanted(0)._replace(topic="t" * 250)).session_id
     first = begin(sessions, *map(wanted, range(3)))
     assert not begin(sessions, wanted(0), wanted(1)).session_id

@@ -9,8 +9,8 @@ import pytest
 from tests.in_process import ManualClock
 
 from corral.client import State
-from corral.kafka.controller.metadata_cache import MetadataCache
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.metadata.cache import MetadataCache
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
     LeaderAndIsrPartitionState,
@@ -21,7 +21,7 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataTopicState,
 )
 from corral.kafka.replication.replicas import Replicas
-from corral.kafka.server.isolation import Isolation
+from corral.kafka.server.self_fencing import Isolation
 
 if TYPE_CHECKING:
     from collections.abc import Callable

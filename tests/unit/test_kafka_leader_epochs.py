@@ -13,7 +13,7 @@ from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.leader_epochs import FILE
 from corral.kafka.log.partition_log import LastStop, PartitionLog
-from corral.system.filesystem import FileSystem
+from corral.system.disk.filesystem import FileSystem
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,10 +11,10 @@ from tests.record_batches import batch, everything
 from tests.unit.test_kafka_log_manager import TOPIC_ID, HandClock, opened, until
 
 from corral.kafka.log.checkpoints import TopicPartition, read_identities
-from corral.kafka.log.cleaner import Cleaner
+from corral.kafka.log.cleaner.cleaner import Cleaner
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
-from corral.kafka.log.manager import LogManager
+from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.retention import retain
 from corral.system.clock import Clock

@@ -11,8 +11,8 @@ from tests.record_batches import batch, everything
 
 from corral.kafka.log.checkpoints import read_topic_id
 from corral.kafka.log.config import LogConfig
+from corral.kafka.log.dirs.manager import LogManager, ManagerSettings
 from corral.kafka.log.errors import AppendError
-from corral.kafka.log.manager import LogManager, ManagerSettings
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.system.clock import Clock

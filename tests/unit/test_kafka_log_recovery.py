@@ -10,17 +10,17 @@ import pytest
 from tests.faulty_disk import FailingFileSystem, input_output_error
 from tests.record_batches import batch, everything, from_producer, marker
 
-from corral.kafka.log import producer_snapshot
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
-from corral.kafka.log.directory import LogDirectory
+from corral.kafka.log.dirs.directory import LogDirectory
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
-from corral.kafka.log.producers import Producer, Producers
+from corral.kafka.log.producer_state import snapshot as producer_snapshot
+from corral.kafka.log.producer_state.producers import Producer, Producers
 from corral.kafka.protocol.errors import ErrorCode
 from corral.simulation.world.disk import Disk
+from corral.system.disk.filesystem import REAL
 from corral.system.errors import StorageError
-from corral.system.filesystem import REAL
 
 COORDINATOR = {"origin": Origin.COORDINATOR}
 SMALL = LogConfig(segment_bytes=300, index_interval_bytes=100)

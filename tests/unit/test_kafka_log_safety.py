@@ -14,8 +14,8 @@ from tests.record_batches import batch, everything
 from tests.unit.test_kafka_log_manager import TOPIC_ID, HandClock, opened, until
 
 from corral.kafka.log.config import LogConfig
+from corral.kafka.log.dirs.manager import CordonedError, ManagerSettings, topic_id_of
 from corral.kafka.log.errors import AppendError
-from corral.kafka.log.manager import CordonedError, ManagerSettings, topic_id_of
 from corral.kafka.records.batch import Record, build_batch
 from corral.system.errors import StorageError, is_shortage
 from corral.system.host import Machine

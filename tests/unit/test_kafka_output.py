@@ -13,9 +13,9 @@ import uvloop
 
 from corral.kafka.log.files import OpenFile
 from corral.kafka.log.results import Slice
-from corral.kafka.server import output
-from corral.kafka.server.output import SocketOutput, TransportOutput, make_output
-from corral.system.filesystem import REAL
+from corral.kafka.server.network import output
+from corral.kafka.server.network.output import SocketOutput, TransportOutput, make_output
+from corral.system.disk.filesystem import REAL
 
 CONTENT = os.urandom(3 << 20)
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from tests.unit.kafka_groups import Groups, Topics
 
-from corral.kafka.controller.acls import AclTable, Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.groups.ports import Caller
 from corral.kafka.protocol.messages.consumer_groups import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
-from corral.kafka.server.authorizer import Authorizer, AuthorizerSettings
+from corral.kafka.security.acls import AclTable, Entry, Operation, Pattern, Permission, ResourceType
+from corral.kafka.security.authorizer import Authorizer, AuthorizerSettings
 
 
 class Member:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from corral.kafka.controller.quotas import (
+from corral.kafka.quotas.entities import (
     Match,
     QuotaChange,
     QuotaError,

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from tests.unit.kafka_groups import MemoryJournal, Topics
 
-from corral.kafka.groups import share_state
 from corral.kafka.groups.config import GroupConfig
-from corral.kafka.groups.offset_ranges import OffsetRanges
 from corral.kafka.groups.settings import check_group_setting, parse_duration
-from corral.kafka.groups.share_partition import (
+from corral.kafka.groups.share import state as share_state
+from corral.kafka.groups.share.offset_ranges import OffsetRanges
+from corral.kafka.groups.share.partition import (
     AcknowledgeError,
     Acknowledgement,
     AcknowledgeType,
@@ -24,7 +24,7 @@ from corral.kafka.groups.share_partition import (
     LogBatch,
     SharePartition,
 )
-from corral.kafka.groups.share_state import ShareKey, ShareStates
+from corral.kafka.groups.share.state import ShareKey, ShareStates
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import BatchHeader, read_records
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from tests.unit.kafka_groups import Groups, Topics
 
-from corral.kafka.groups.streams_member import as_task_ids, read_tasks
-from corral.kafka.groups.streams_tasks import NO_TASKS, Role, Task, Tasks
-from corral.kafka.groups.streams_topology import Plan, Status, plan
+from corral.kafka.groups.streams.member import as_task_ids, read_tasks
+from corral.kafka.groups.streams.tasks import NO_TASKS, Role, Task, Tasks
+from corral.kafka.groups.streams.topology import Plan, Status, plan
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.streams_groups import (
     CopartitionGroup,

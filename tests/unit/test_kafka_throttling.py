@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.in_process import ManualClock
 
-from corral.kafka.server.throttling import FETCHED_BYTES, HANDLING_TIME, MUTATIONS, PRODUCED_BYTES, Throttling
+from corral.kafka.quotas.throttling import FETCHED_BYTES, HANDLING_TIME, MUTATIONS, PRODUCED_BYTES, Throttling
 
 ANNA, BERT = "User:anna", "User:bert"
 

@@ -12,12 +12,12 @@ from tests.record_batches import everything
 from tests.unit.test_kafka_compaction import batches, compact
 
 from corral.kafka.log import checked_times
-from corral.kafka.log.cleaner import find_candidate
+from corral.kafka.log.cleaner.cleaner import find_candidate
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
+from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
 from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
 from corral.kafka.log.retention import retain
-from corral.kafka.log.timestamp_checker import TimestampChecker
 from corral.kafka.records.compression import Codec
 
 HOUR_MS = 3_600_000

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.znodes import (
     Endpoint,
     PartitionAssignment,
     PartitionState,

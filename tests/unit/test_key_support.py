@@ -10,10 +10,10 @@ import click
 import pytest
 
 import corral
-from corral.cli.broker_configuration import BrokerRequest
-from corral.kafka.controller.topic_configs import BROKER_KEYS
+from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.kafka.groups.settings import GROUP_KEYS
 from corral.kafka.log.config import TOPIC_KEYS
+from corral.kafka.metadata.topic_configs import BROKER_KEYS
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.kafka.server.config.bearer_tokens import BearerSettings
 from corral.kafka.server.config.kerberos import KerberosSettings

@@ -10,7 +10,7 @@ import socket
 import pytest
 
 from corral.system.host import Machine
-from corral.system.listeners import close_listeners, listen
+from corral.system.net.listeners import close_listeners, listen
 
 
 class Closing(asyncio.Protocol):

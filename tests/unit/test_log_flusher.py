@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from tests.log_entries import set_data
 
+from corral.system.disk.kernel_sync import KernelSync
 from corral.system.errors import StorageError
 from corral.system.host import Machine
-from corral.system.kernel_sync import KernelSync
 from corral.system.workers import ThreadWorker
 from corral.zookeeper.server import log_flusher
 from corral.zookeeper.server.log_flusher import LogFlusher

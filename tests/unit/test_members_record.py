@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.system.filesystem import FileSystem
+from corral.system.disk.filesystem import FileSystem
 from corral.zookeeper.quorum.configuration_files import ConfigurationFiles
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 

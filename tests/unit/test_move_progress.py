@@ -1,6 +1,6 @@
 """What `corral move run` shows on a terminal."""
 
-from corral.cli.move_progress import Speed
+from corral.cli.move.progress import Speed
 
 
 def test_speed_and_time_left():

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corral.system.properties import InvalidEscapeError, parse, settings
+from corral.system.settings.properties import InvalidEscapeError, parse, settings
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from tests.unit.test_quorum_confirmation import ENSEMBLE, ME, Rounds
 
 from corral.jute.extensions import QUORUM
 from corral.system.host import Machine
-from corral.zookeeper.quorum.broadcast import Broadcast
+from corral.zookeeper.quorum.leader.broadcast import Broadcast
 from corral.zookeeper.quorum.packets import PacketReader, PacketType
 from corral.zookeeper.server.stats import ServerStats
 

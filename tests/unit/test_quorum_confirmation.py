@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from corral.zookeeper.quorum.confirmation import Confirmation
 from corral.zookeeper.quorum.ensemble import parse_ensemble
+from corral.zookeeper.quorum.leader.confirmation import Confirmation
 
 ENSEMBLE = parse_ensemble("\n".join(f"server.{sid}=h{sid}:2888:3888:participant" for sid in range(1, 6)))
 ME = 1

@@ -9,9 +9,9 @@ from random import Random
 
 import pytest
 
-from corral.zookeeper.quorum.election import Elected, Election, Output, Send, SupportLost
+from corral.zookeeper.quorum.election.algorithm import Elected, Election, Output, Send, SupportLost
+from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, decode_notification
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
-from corral.zookeeper.quorum.vote import Notification, Role, Vote, decode_notification
 
 DELAY_S = 0.001
 

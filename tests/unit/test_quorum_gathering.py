@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from corral.zookeeper.quorum.gathering import HOLD_MAX_S, HOLD_MIN_S, WORTH_MAX, WORTH_MIN, Gathering
+from corral.zookeeper.quorum.leader.group_commit import HOLD_MAX_S, HOLD_MIN_S, WORTH_MAX, WORTH_MIN, Gathering
 from corral.zookeeper.server.pipeline import SHARES
 
 

@@ -14,12 +14,12 @@ from tests.trees import Grower, log_entry
 from corral.jute.ops import OpCode
 from corral.jute.owner import OwnerRules
 from corral.jute.records import Acl, CreateTxn, Id, SetDataTxn
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.errors import StorageError
-from corral.system.filesystem import REAL, FileSystem
 from corral.system.host import Machine
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.history import History, apply
-from corral.zookeeper.quorum.sync_plan import SyncPlan, Way, plan_sync
+from corral.zookeeper.quorum.leader.sync_plan import SyncPlan, Way, plan_sync
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.database import Database, is_whole
 from corral.zookeeper.server.stats import ServerStats

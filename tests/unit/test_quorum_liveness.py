@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from corral.zookeeper.quorum.liveness import Liveness
+from corral.zookeeper.quorum.leader.liveness import Liveness
 
 LIMIT = 5
 

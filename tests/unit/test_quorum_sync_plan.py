@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from corral.zookeeper.quorum.sync_plan import SyncPlan, Way, plan_sync
+from corral.zookeeper.quorum.leader.sync_plan import SyncPlan, Way, plan_sync
 
 History = list[tuple[int, bytes]]
 

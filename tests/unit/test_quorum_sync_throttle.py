@@ -3,7 +3,7 @@
 import pytest
 
 from corral.jute.primitives import JuteError
-from corral.zookeeper.quorum.sync_throttle import Syncs
+from corral.zookeeper.quorum.leader.sync_throttle import Syncs
 from corral.zookeeper.server.stats import ServerStats
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from corral.system.redaction import (
+from corral.system.settings.redaction import (
     is_secret,
     redact_assignment,
     redact_properties,

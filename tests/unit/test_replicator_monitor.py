@@ -18,7 +18,7 @@ from corral.mysql.monitor.metrics import task_metrics
 from corral.mysql.monitor.problems import Limits, Problem, find_problems
 from corral.mysql.tasks.registry import Task
 from corral.mysql.tasks.states import Comparison, Control, Report, State, Wanted
-from corral.system.exposition import render
+from corral.system.metrics.exposition import render
 from corral.system.settings.errors import ConfigError
 
 NOW_MS = 1_000_000_000

@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 
 from corral.jute.ops import EventType
-from corral.system.metrics import (
+from corral.system.metrics.instruments import (
     COUNTERS,
     DISTRIBUTIONS,
     STILL_COUNTERS,

@@ -18,7 +18,7 @@ from corral.jute.ops import OpCode
 from corral.jute.owner import OwnerRules
 from corral.jute.record import Record
 from corral.jute.records import Acl, AuthPacket, Id, MultiHeader, PathVersionRequest, SetAclRequest, SetDataRequest
-from corral.system.filesystem import FileSystem
+from corral.system.disk.filesystem import FileSystem
 from corral.zookeeper.server.config import StorageConfig
 from corral.zookeeper.server.snapshots import SnapshotSchedule
 from corral.zookeeper.storage.files import list_logs, list_snapshots

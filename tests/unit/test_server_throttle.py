@@ -10,7 +10,7 @@ import pytest
 from corral.system.clock import Clock
 from corral.system.repeated_warnings import KINDS_MAX, QUIET_MS, Complaints
 from corral.zookeeper.server.config import ConnectionThrottle
-from corral.zookeeper.server.throttle import ConnectThrottle
+from corral.zookeeper.server.network.throttle import ConnectThrottle
 
 
 class HandClock(Clock):

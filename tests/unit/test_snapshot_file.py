@@ -12,8 +12,8 @@ import pytest
 from tests.faulty_disk import ForgetfulFileSystem, PowerCutError
 from tests.trees import EXTENDED, Grower, facts, snapshot_of, varied_tree
 
+from corral.system.disk.filesystem import FileSystem
 from corral.system.errors import DiskError
-from corral.system.filesystem import FileSystem
 from corral.zookeeper.storage import snapshot_file
 from corral.zookeeper.storage.files import SnapshotFile, list_snapshots
 from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotError

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from tests.faulty_disk import FailingFileSystem, disk_full, input_output_error
 
+from corral.system.disk.filesystem import replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import replace_file
 from corral.zookeeper.storage.errors import DirectoryLayoutError
 from corral.zookeeper.storage.files import (
     check_layout,

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from corral.system.disk.lock import LOCK_FILE, DirectoryLock
 from corral.system.errors import DirectoryInUseError, DiskError, StorageError
-from corral.system.lock import LOCK_FILE, DirectoryLock
 from corral.zookeeper.storage.files import list_logs, list_snapshots
 
 HOLDER = """
 import sys, pathlib
-from corral.system.lock import DirectoryLock
+from corral.system.disk.lock import DirectoryLock
 lock = DirectoryLock(pathlib.Path(sys.argv[1]))
 print("held", flush=True)
 sys.stdin.read()

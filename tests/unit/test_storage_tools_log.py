@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 from tests.log_entries import set_data, write_log
 
-from corral.cli.log import log
+from corral.cli.files.log import log
 from corral.jute.ops import OpCode
 from corral.jute.record import Record
 from corral.jute.records import (

@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner, Result
 from tests.snapshot_bytes import stat, write_snapshot
 
-from corral.cli.purge import purge
-from corral.cli.snapshot import snapshot
+from corral.cli.files.purge import purge
+from corral.cli.files.snapshot import snapshot
 from corral.jute.records import StatPersisted
 
 NODES: dict[str, tuple[bytes | None, StatPersisted]] = {

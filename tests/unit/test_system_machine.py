@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from corral.system import filesystem
-from corral.system.filesystem import REAL, sync_path
-from corral.system.kernel_sync import KernelSync
+from corral.system.disk import filesystem
+from corral.system.disk.filesystem import REAL, sync_path
+from corral.system.disk.kernel_sync import KernelSync
 
 FULL_SYNC = 51
 """F_FULLFSYNC of macOS."""

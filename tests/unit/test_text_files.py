@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from corral.system.text_files import text_of
+from corral.system.settings.text_files import text_of
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])

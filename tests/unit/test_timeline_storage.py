@@ -8,8 +8,8 @@ import os
 import pytest
 from tests.timeline_data import add_rows, make_data_set
 
+from corral.system.disk.filesystem import FileSystem
 from corral.system.errors import DirectoryInUseError, DiskError, StorageError
-from corral.system.filesystem import FileSystem
 from corral.timeline.catalog import Catalog, UnknownDataSetError
 from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.engine import connect

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from tests.certificates import PASSWORD, authority, stranger, write_pem, write_trust
 
-from corral.system.key_stores import StoreFile, read_trusted
 from corral.system.settings.errors import ConfigError
-from corral.system.tls import Contexts, TlsSettings, make_context, subject_name
+from corral.system.tls.contexts import Contexts, TlsSettings, make_context, subject_name
+from corral.system.tls.key_stores import StoreFile, read_trusted
 
 DATA = Path(__file__).parent / "data"
 """``keys.jks`` and ``trusted.jks`` were made by the keytool of Java 17."""

@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-from corral.system.authority import write_stores
+from corral.system.tls.certificate_authority import write_stores
 
 __all__ = ["certs"]
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from corral.cli.foreground import LEVELS, log_to_stderr
+from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.console.settings import DEFAULT_PORT, ConsoleSettings
 from corral.console.users import Role, make_user
 from corral.system import program

@@ -26,14 +26,16 @@ class Subcommand(NamedTuple):
 
 SECTIONS: Final = {
     "Start and stop": {
-        "broker": Subcommand("corral.cli.broker", "Run a broker for Kafka's clients, and what it needs."),
-        "server": Subcommand("corral.cli.server", "Run a coordination server for ZooKeeper's clients."),
-        "start": Subcommand("corral.cli.control", "Start a server in the background."),
-        "status": Subcommand("corral.cli.control", "Print whether a server serves clients, and its mode."),
-        "restart": Subcommand("corral.cli.control", "Restart a server in the background."),
-        "stop": Subcommand("corral.cli.control", "Stop a server in the background."),
-        "cluster": Subcommand("corral.cli.cluster", "Set up, start, check and stop several brokers."),
-        "ensemble": Subcommand("corral.cli.ensemble", "Set up, start, watch and stop several coordination servers."),
+        "broker": Subcommand("corral.cli.servers.broker", "Run a broker for Kafka's clients, and what it needs."),
+        "server": Subcommand("corral.cli.servers.server", "Run a coordination server for ZooKeeper's clients."),
+        "start": Subcommand("corral.cli.servers.control", "Start a server in the background."),
+        "status": Subcommand("corral.cli.servers.control", "Print whether a server serves clients, and its mode."),
+        "restart": Subcommand("corral.cli.servers.control", "Restart a server in the background."),
+        "stop": Subcommand("corral.cli.servers.control", "Stop a server in the background."),
+        "cluster": Subcommand("corral.cli.clusters.cluster", "Set up, start, check and stop several brokers."),
+        "ensemble": Subcommand(
+            "corral.cli.clusters.ensemble", "Set up, start, watch and stop several coordination servers."
+        ),
         "console": Subcommand("corral.cli.console", "Serve a web page that shows and changes all of this."),
     },
     "Look and change": {
@@ -46,7 +48,7 @@ SECTIONS: Final = {
         "shell": Subcommand("corral.cli.shell.entry", "Znodes: all commands of Apache's zkCli, and more."),
     },
     "Copy and evaluate": {
-        "move": Subcommand("corral.cli.move", "Move topics and consumer groups to another cluster."),
+        "move": Subcommand("corral.cli.move.command", "Move topics and consumer groups to another cluster."),
         "replicator": Subcommand(
             "corral.cli.replicator", "Copy databases of MySQL and MariaDB, and follow their changes."
         ),
@@ -63,10 +65,10 @@ SECTIONS: Final = {
         "simulate": Subcommand("corral.cli.simulate", "Try programs on simulated servers, networks and disks."),
     },
     "Files of a coordination server": {
-        "initialize": Subcommand("corral.cli.initialize", "Create the data directories that a zoo.cfg names."),
-        "log": Subcommand("corral.cli.log", "Print, verify, repair and cut transaction logs."),
-        "snapshot": Subcommand("corral.cli.snapshot", "Print, verify, summarize and compare snapshots."),
-        "purge": Subcommand("corral.cli.purge", "Remove old snapshots and logs."),
+        "initialize": Subcommand("corral.cli.files.initialize", "Create the data directories that a zoo.cfg names."),
+        "log": Subcommand("corral.cli.files.log", "Print, verify, repair and cut transaction logs."),
+        "snapshot": Subcommand("corral.cli.files.snapshot", "Print, verify, summarize and compare snapshots."),
+        "purge": Subcommand("corral.cli.files.purge", "Remove old snapshots and logs."),
     },
 }
 """All subcommands, in the order of the help. In its module a command has the same name, with _ for -."""

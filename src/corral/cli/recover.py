@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
-from corral.cli.broker import make_services
-from corral.cli.broker_configuration import BrokerRequest, broker_options
-from corral.cli.foreground import log_to_stderr
-from corral.kafka.controller.registration import create_persistent_znodes, find_cluster_id
+from corral.cli.servers.broker import make_services
+from corral.cli.servers.broker_configuration import BrokerRequest, broker_options
+from corral.cli.servers.foreground import log_to_stderr
 from corral.kafka.controller.topics import TopicError, check_name
-from corral.kafka.controller.znodes import BROKERS, CLUSTER_ID, ZnodeDataError, encode_cluster_id
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties, read_identities
-from corral.kafka.log.directory import LOCK_FILE
+from corral.kafka.log.dirs.directory import LOCK_FILE
+from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.log.errors import AppendError
-from corral.kafka.log.manager import LogManager
+from corral.kafka.metadata.registration import create_persistent_znodes, find_cluster_id
+from corral.kafka.metadata.znodes import BROKERS, CLUSTER_ID, ZnodeDataError, encode_cluster_id
 from corral.kafka.server.log_recovery import Recovery, RecoveryError
 from corral.system.clock import Clock
+from corral.system.disk.filesystem import replace_file
+from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
-from corral.system.filesystem import replace_file
-from corral.system.lock import DirectoryLock
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig

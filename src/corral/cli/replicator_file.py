@@ -9,7 +9,7 @@ import click
 
 from corral.mysql.core.settings import read_task
 from corral.mysql.errors import HopelessError
-from corral.system.text_files import text_of
+from corral.system.settings.text_files import text_of
 
 if TYPE_CHECKING:
     from pathlib import Path

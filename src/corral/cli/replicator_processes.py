@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
-from corral.cli.foreground import LEVELS, log_to_stderr
+from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.mysql.tasks.secrets import Vault
 from corral.system import program
 from corral.system.settings.errors import ConfigError

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from corral import client
-from corral.cli.foreground import LEVELS, log_to_stderr, own_command
 from corral.cli.replicator_file import read_tasks
+from corral.cli.servers.foreground import LEVELS, log_to_stderr, own_command
 from corral.mysql.core.runs import make_run
 from corral.mysql.tasks.core import Core
 from corral.mysql.tasks.registry import Registry, UnknownTaskError

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from corral import client
+from corral.cli.files.options import print_json
 from corral.cli.messaging.output import json_option, print_rows
-from corral.cli.options import print_json
 from corral.cli.replicator_file import read_tasks
 from corral.cli.replicator_processes import service_options
 from corral.cli.replicator_verify import comparison_options, verify_task

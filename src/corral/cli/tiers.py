@@ -12,9 +12,9 @@ import click
 
 from corral import client
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
-from corral.kafka.controller.entity_configs import EntityConfigs
 from corral.kafka.controller.placement import PlacementError, place_replicas
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.entity_configs import EntityConfigs
+from corral.kafka.metadata.znodes import (
     BROKERS,
     PartitionAssignment,
     PartitionState,

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.files.options import report_storage_errors
 from corral.cli.messaging.client_properties import translate_client_properties
-from corral.cli.options import report_storage_errors
 from corral.timeline import DEFAULT_FOLDER
 
 if TYPE_CHECKING:

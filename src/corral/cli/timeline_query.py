@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.files.options import write_line
 from corral.cli.messaging.output import json_option, print_rows
-from corral.cli.options import write_line
 from corral.cli.timeline_options import with_data
 
 if TYPE_CHECKING:

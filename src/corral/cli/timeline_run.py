@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corral.cli.foreground import log_to_stderr
+from corral.cli.files.options import existing_files, print_error, print_json
 from corral.cli.messaging.cluster import check_reachable, explain
 from corral.cli.messaging.output import json_option, print_rows
-from corral.cli.options import existing_files, print_error, print_json
+from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.timeline_options import client_settings, stopping, task_options, with_data
 from corral.cli.timeline_serve import Place, server_options, serving
 

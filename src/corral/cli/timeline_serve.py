@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from corral.cli.foreground import log_to_stderr
+from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.timeline_options import client_settings, stopping, task_options, with_data
 from corral.system.settings.errors import ConfigError
 

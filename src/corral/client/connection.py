@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from corral.client.addresses import Address
     from corral.sasl.exchange import ClientExchange
-    from corral.system.revocation import Revocation
+    from corral.system.tls.revocation import Revocation
 
 _INT: Final = struct.Struct(">i")
 _REQUEST: Final = struct.Struct(">iii")

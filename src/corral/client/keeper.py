@@ -14,7 +14,6 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.client.addresses import HostList
-from corral.client.backoff import Backoff
 from corral.client.callbacks import run_callback
 from corral.client.calls import Call
 from corral.client.connection import Connection, dial, resolve
@@ -27,6 +26,7 @@ from corral.jute.errors import error_of
 from corral.jute.ops import OpCode, Xid
 from corral.jute.primitives import JuteError, decode_text
 from corral.jute.records import AuthPacket, ConnectRequest, ConnectResponse, WatcherEvent
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable

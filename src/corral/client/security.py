@@ -12,8 +12,8 @@ from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from corral.sasl.exchange import ClientExchange
-    from corral.system.key_stores import StoreFile
-    from corral.system.tls import Contexts
+    from corral.system.tls.contexts import Contexts
+    from corral.system.tls.key_stores import StoreFile
 
 _PREFIX: Final = "zookeeper."
 _LOGIN_FILE: Final = "java.security.auth.login.config"
@@ -91,7 +91,7 @@ def read_security(properties: Mapping[str, str] | Path | str) -> Security:
 
 
 def _read_tls(settings: Mapping[str, str]) -> Contexts:
-    from corral.system.tls import PROTOCOLS, Contexts, TlsSettings
+    from corral.system.tls.contexts import PROTOCOLS, Contexts, TlsSettings
 
     versions = settings.get("ssl.enabledProtocols") or settings.get("ssl.protocol")
     return Contexts(
@@ -121,7 +121,7 @@ def _items(text: str) -> tuple[str, ...]:
 
 
 def _store(settings: Mapping[str, str], name: str) -> StoreFile | None:
-    from corral.system.key_stores import StoreFile
+    from corral.system.tls.key_stores import StoreFile
 
     key = f"ssl.{name}.location"
     if not settings.get(key):

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from corral.client.addresses import Address
     from corral.client.results import Acl
     from corral.client.security import KerberosLogin, Login
-    from corral.system.revocation import Revocation
+    from corral.system.tls.revocation import Revocation
 
 _INT_MAX: Final = 0x7FFFFFFF
 _POSITIVE: Final = (

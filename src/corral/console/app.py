@@ -144,7 +144,7 @@ def make_app(
     clock: Clock | None = None,
     stopping: asyncio.Event | None = None,
 ) -> ASGIApp:
-    """The whole application, for a :class:`~corral.system.web_server.WebServer`.
+    """The whole application, for a :class:`~corral.system.http.web_server.WebServer`.
 
     With ``users`` every visitor must log in, even if there are none. Live updates end when ``stopping`` is set.
     """

@@ -17,7 +17,7 @@ from corral.console.messaging.addresses import find_registered, parse_addresses
 from corral.console.messaging.brokers import Brokers
 from corral.console.messaging.client_security import UNSECURED, ClientSecurity
 from corral.schemas.collection import Schemas
-from corral.system.tls import client_context
+from corral.system.tls.contexts import client_context
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 from corral.client.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import WORDS, ask_word
-from corral.system.http_client import fetch
+from corral.system.http.client import fetch
 
 if TYPE_CHECKING:
     from ssl import SSLContext

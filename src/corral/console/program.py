@@ -9,11 +9,11 @@ import sys
 from typing import TYPE_CHECKING
 
 from corral.console.app import make_app
-from corral.system.http_guard import HostPolicy
-from corral.system.redaction import redact_url
+from corral.system.http.guard import HostPolicy
+from corral.system.http.users import Role, User, UsersFile, make_user
+from corral.system.http.web_server import WebServer
 from corral.system.settings.errors import ConfigError
-from corral.system.users import Role, User, UsersFile, make_user
-from corral.system.web_server import WebServer
+from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient
 
     from corral.kafka.replication.broker_connection import OwnLogin
-    from corral.system.tls import Contexts
+    from corral.system.tls.contexts import Contexts
 
 __all__ = ["TIMEOUT_S", "Endpoint", "MoveError", "PartitionError", "silent_logger"]
 

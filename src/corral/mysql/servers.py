@@ -14,9 +14,9 @@ import pymysql
 import pymysql.connections
 from pymysql.constants import CLIENT, CR
 
-from corral.system.key_stores import StoreFile
 from corral.system.settings.errors import ConfigError
-from corral.system.tls import client_context
+from corral.system.tls.contexts import client_context
+from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
     from pymysql.connections import Connection

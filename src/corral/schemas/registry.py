@@ -8,9 +8,9 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from corral.schemas.kinds import RegistryUnreachableError, Schema, SchemaError, make_avro, make_protobuf
-from corral.system.http_client import fetch
-from corral.system.redaction import redact_url
-from corral.system.urls import parse_url
+from corral.system.http.client import fetch
+from corral.system.net.urls import parse_url
+from corral.system.settings.redaction import redact_url
 
 _ANSWER_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 4 << 20

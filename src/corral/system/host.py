@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corral.system.clock import Clock
-from corral.system.filesystem import REAL, FileSystem
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.workers import ThreadWorker, Worker
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ class Machine:
     def bind(self, address: SocketAddress, backlog: int) -> socket.socket:
         """A socket that listens at one address; the program takes no connection from it yet. Raises OSError.
 
-        Servers call :func:`corral.system.listeners.listen`, which looks names up.
+        Servers call :func:`corral.system.net.listeners.listen`, which looks names up.
         """
         family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         listening = socket.socket(family, socket.SOCK_STREAM)

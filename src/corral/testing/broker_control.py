@@ -6,8 +6,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, cast
 
-from corral.kafka.controller.internal_topics import INTERNAL_TOPICS
 from corral.kafka.controller.topics import TopicError
+from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.records.batch import BatchHeader, read_records
 from corral.testing.broker_program import FailingDispatcher, Failure

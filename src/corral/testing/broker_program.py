@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import Reader, skip_tags
-from corral.kafka.server.dispatch import Dispatcher, load_handlers
+from corral.kafka.server.requests.dispatch import Dispatcher, load_handlers
 from corral.services import Services
-from corral.system.filesystem import FileSystem
+from corral.system.disk.filesystem import FileSystem
 from corral.system.host import Machine
 from corral.testing.error_responses import error_response
 from corral.zookeeper.server.server import Server
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.config import BrokerConfig
-    from corral.kafka.server.connection import Answer, Connection
+    from corral.kafka.server.network.connection import Answer, Connection
     from corral.zookeeper.server.config import ServerConfig
 
 _PRODUCE: Final = 0
@@ -61,7 +61,7 @@ class FailingDispatcher(Dispatcher):
         """The listener for other brokers, whose requests do not fail."""
 
     def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
-        """See :class:`~corral.kafka.server.dispatch.Dispatcher`."""
+        """See :class:`~corral.kafka.server.requests.dispatch.Dispatcher`."""
         failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= _HEADER_BYTES else None
         if not failures or answer.connection.listener == self._spared:
             super().handle(answer, data, start, end)

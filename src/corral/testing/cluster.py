@@ -6,7 +6,7 @@ import functools
 import time
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
-from corral.kafka.controller.internal_topics import OFFSETS, TRANSACTIONS
+from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
 from corral.kafka.server.config import BrokerConfig
 from corral.testing import broker_control, cluster_control
 from corral.testing.broker_program import BrokerProgram

@@ -16,14 +16,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.system.host import Machine
-from corral.system.listeners import close_listeners, listen
+from corral.system.net.listeners import close_listeners, listen
 from corral.testing.errors import StartError
 from corral.testing.in_thread import ANSWER_LIMIT_S, new_event_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from corral.system.listeners import Listener
+    from corral.system.net.listeners import Listener
     from corral.testing.relay_ports import Port
 
 _CHUNK_BYTES: Final = 1 << 16

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
+from corral.system.disk.filesystem import REAL, FileSystem, replace_file
 from corral.system.errors import StorageError
-from corral.system.filesystem import REAL, FileSystem, replace_file
-from corral.system.redaction import redact_tree
+from corral.system.settings.redaction import redact_tree
 from corral.timeline.columns import Column, ColumnType, Merge
 from corral.timeline.expressions.periods import Interval
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.system.filesystem import replace_file
+from corral.system.disk.filesystem import replace_file
 
 if TYPE_CHECKING:
     from corral.timeline.manifest import Manifest

@@ -22,9 +22,9 @@ from typing import Any, Final, Self
 import duckdb
 
 from corral.system.clock import Clock
+from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present, sync_path
+from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DirectoryInUseError, DiskError, StorageError
-from corral.system.filesystem import REAL, FileSystem, remove_if_present, sync_path
-from corral.system.lock import DirectoryLock
 from corral.timeline import manifest as manifests
 from corral.timeline.columns import TIME, Column, ColumnType, Merge, quote, stored_types, text
 from corral.timeline.errors import TimelineError

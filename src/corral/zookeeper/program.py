@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.system import otlp, program
+from corral.system import program
+from corral.system.metrics import otlp
 from corral.zookeeper.server.server import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.system.exposition import Metric
     from corral.system.host import Machine
+    from corral.system.metrics.exposition import Metric
     from corral.zookeeper.quorum.peer import Peer
     from corral.zookeeper.server.config import ServerConfig
 
@@ -36,7 +37,7 @@ def send_metrics(made: Server | Peer) -> None:
     """Send metrics to a collector of OpenTelemetry until the process ends, if the environment names one."""
     if not otlp.is_wanted():
         return
-    from corral.system.process_metrics import LoopWatch, process_metrics
+    from corral.system.metrics.process import LoopWatch, process_metrics
     from corral.zookeeper.server.admin.metrics import server_metrics
 
     watch = LoopWatch()

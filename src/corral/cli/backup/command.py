@@ -17,7 +17,7 @@ from corral.cli.backup.znodes import SavedZnodes, Service
 from corral.cli.messaging.cluster import cluster_options, explain_errors
 from corral.cli.messaging.direct import security
 from corral.cli.messaging.output import printable, progress
-from corral.cli.move_clusters import wait_option
+from corral.cli.move.clusters import wait_option
 from corral.client import Acl
 from corral.kafka.tiers.stores import StoreError
 from corral.move.endpoints import Endpoint, MoveError

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.doctor.coordination import ANSWER_S, ask_member, check_address, check_server, log_in, worst_first
-from corral.cli.doctor.findings import Finding, Level, advice, error
-from corral.cli.file_kinds import is_broker_file
-from corral.cli.server_status import ask_status
+from corral.cli.servers.file_kinds import is_broker_file
+from corral.ops.doctor.coordination import ANSWER_S, ask_member, check_address, check_server, log_in, worst_first
+from corral.ops.doctor.findings import Finding, Level, advice, error
+from corral.ops.processes.server_status import ask_status
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -80,8 +80,8 @@ def examine(target: str, properties: Path | None = None) -> Iterable[Finding]:
 
 def _examine_file(path: Path) -> Iterable[Finding]:
     if is_broker_file(path):
-        from corral.cli.doctor.brokers import check_broker
         from corral.kafka.server.config import read as read_broker
+        from corral.ops.doctor.brokers import check_broker
 
         try:
             return check_broker(read_broker(path, (), os.environ), path)
@@ -108,16 +108,16 @@ def _examine_as_client(address: str, properties: Path) -> Iterable[Finding]:
     if "client.secure" in properties.read_text("latin-1") or "java.security.auth" in properties.read_text("latin-1"):
         problem = asyncio.run(log_in(address, properties)).problem
         return [error(problem, "clients with these settings fail, too", "see its log")] if problem else []
-    from corral.cli.doctor.brokers import check_cluster
     from corral.cli.messaging.client_properties import read_client_properties
+    from corral.ops.doctor.brokers import check_cluster
 
     return check_cluster(address, read_client_properties(properties))
 
 
 def _examine_address(host: str, port: int) -> Iterable[Finding]:
-    from corral.cli.broker_program import ask_broker
-    from corral.cli.doctor.brokers import check_cluster
-    from corral.cli.doctor.certificates import certificate_of, check_shown_certificate
+    from corral.ops.doctor.brokers import check_cluster
+    from corral.ops.doctor.certificates import certificate_of, check_shown_certificate
+    from corral.ops.processes.broker_program import ask_broker
 
     # Servers log what they do not understand, so the question that fits the port comes first.
     is_broker = port in _BROKER_PORTS and ask_broker(host, port).mode is not None

@@ -12,8 +12,18 @@ import click
 from corral.cli.messaging.cluster import Cluster, cluster_options
 from corral.cli.messaging.direct import DirectClient, check, direct_client
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
-from corral.kafka.controller.acl_matching import entry_problem
-from corral.kafka.controller.acls import (
+from corral.kafka.protocol.messages.security import (
+    AclCreation,
+    CreateAclsRequest,
+    CreateAclsResponse,
+    DeleteAclsFilter,
+    DeleteAclsRequest,
+    DeleteAclsResponse,
+    DescribeAclsRequest,
+    DescribeAclsResponse,
+)
+from corral.kafka.security.acl_matching import entry_problem
+from corral.kafka.security.acls import (
     ANY,
     CLUSTER_NAME,
     EVERYTHING,
@@ -26,16 +36,6 @@ from corral.kafka.controller.acls import (
     Permission,
     ResourceType,
     title,
-)
-from corral.kafka.protocol.messages.security import (
-    AclCreation,
-    CreateAclsRequest,
-    CreateAclsResponse,
-    DeleteAclsFilter,
-    DeleteAclsRequest,
-    DeleteAclsResponse,
-    DescribeAclsRequest,
-    DescribeAclsResponse,
 )
 
 Binding = tuple[Pattern, Entry]

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral.sasl.jaas import JaasError, parse_jaas_setting
-from corral.system.key_stores import StoreFile, read_key, read_trusted
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import printable_key
 from corral.system.settings.providers import read_resolved, refuse_placeholder
+from corral.system.tls.key_stores import StoreFile, read_key, read_trusted
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

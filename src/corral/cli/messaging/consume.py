@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
 
+from corral.cli.files.options import print_json
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, partition_list
 from corral.cli.messaging.output import printable, progress
 from corral.cli.messaging.positions import Position, PositionType, find_offsets
-from corral.cli.options import print_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -19,9 +19,9 @@ from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCo
 from corral.kafka.replication.broker_connection import BrokerConnection, OwnLogin, PasswordLogin, answer_of
 from corral.sasl.credentials import Credentials
 from corral.sasl.scram import HASHES
-from corral.system.key_stores import StoreFile
 from corral.system.settings.errors import ConfigError
-from corral.system.tls import Contexts, TlsSettings
+from corral.system.tls.contexts import Contexts, TlsSettings
+from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from corral.cli.options import print_json, write_line
+from corral.cli.files.options import print_json, write_line
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print one JSON object for each row.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only print what would happen.")

@@ -12,7 +12,6 @@ from corral.cli.messaging.cluster import Cluster, cluster_options
 from corral.cli.messaging.direct import DirectClient, check, direct_client
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.shell.client_configuration import PASSWORD_VARIABLE
-from corral.kafka.controller.scram import ITERATIONS_MAX, MECHANISMS
 from corral.kafka.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -22,6 +21,7 @@ from corral.kafka.protocol.messages.security import (
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
+from corral.kafka.security.scram import ITERATIONS_MAX, MECHANISMS
 from corral.sasl.scram import ITERATIONS_MIN, salt_password
 
 _NUMBERS: Final = {name: number for number, name in MECHANISMS.items()}

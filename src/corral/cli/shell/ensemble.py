@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.cli.shell.command import Command, CommandError, Option, UsageError, about
 from corral.cli.shell.formats import data_object, shown_data, stat_lines, stat_object
-from corral.system.properties import settings
+from corral.system.settings.properties import settings
 
 if TYPE_CHECKING:
     from corral.cli.shell.arguments import Arguments

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from corral.client import NoNodeError
 from corral.console.errors import ConsoleError
 from corral.console.messaging.brokers import Address
-from corral.kafka.controller.znodes import BROKERS, Registration, ZnodeDataError, broker_path
+from corral.kafka.metadata.znodes import BROKERS, Registration, ZnodeDataError, broker_path
 
 if TYPE_CHECKING:
     from corral.client import Client

@@ -10,10 +10,10 @@ from corral.kafka.replication.broker_connection import OwnLogin, PasswordLogin
 from corral.sasl.credentials import Credentials
 from corral.sasl.jaas import JaasError, parse_jaas_setting
 from corral.sasl.scram import HASHES
-from corral.system.key_stores import StoreFile
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.providers import read_resolved
-from corral.system.tls import Contexts, TlsSettings
+from corral.system.tls.contexts import Contexts, TlsSettings
+from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

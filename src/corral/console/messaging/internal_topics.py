@@ -7,8 +7,8 @@ import struct
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.groups import share_stored
 from corral.kafka.groups.records import decode_record
+from corral.kafka.groups.share import stored as share_stored
 from corral.kafka.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.protocol.schema import Message, Struct

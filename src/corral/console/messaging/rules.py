@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from corral.console.errors import ConsoleError
 from corral.console.messaging.brokers import check
-from corral.kafka.controller.acls import Operation, PatternType, Permission, ResourceType, title
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.security import (
     AclCreation,
@@ -19,6 +18,7 @@ from corral.kafka.protocol.messages.security import (
     DescribeAclsRequest,
     DescribeAclsResponse,
 )
+from corral.kafka.security.acls import Operation, PatternType, Permission, ResourceType, title
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

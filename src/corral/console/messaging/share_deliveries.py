@@ -8,7 +8,7 @@ from corral.console.errors import ConsoleError
 from corral.console.messaging.internal_topics import SHARE_STATE
 from corral.console.messaging.offsets import EARLIEST, find_offsets
 from corral.console.messaging.records import fetch
-from corral.kafka.groups.share_state import ShareKey, ShareState, ShareStates
+from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates
 from corral.kafka.replication.coordinators import coordinator_partition
 
 if TYPE_CHECKING:

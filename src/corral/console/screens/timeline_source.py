@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corral.console.errors import ConsoleError, UnavailableError
-from corral.system.http_client import fetch
-from corral.system.redaction import redact_url
+from corral.system.http.client import fetch
+from corral.system.settings.redaction import redact_url
 from corral.timeline import DEFAULT_FOLDER
 
 if TYPE_CHECKING:

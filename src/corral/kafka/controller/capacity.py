@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from corral.kafka.controller.metadata_cache import MetadataCache
+from corral.kafka.metadata.cache import MetadataCache
 from corral.kafka.protocol.limits import CLUSTER_PARTITIONS_MAX, CLUSTER_REPLICAS_MAX
 
 _BASE_BYTES: Final = 128 << 20

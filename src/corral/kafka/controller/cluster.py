@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from corral.kafka.controller import leadership
-from corral.kafka.controller.announcements import Announcements, Delivery, LiveBroker
 from corral.kafka.controller.log_ends import LogEnd, LogEnds
-from corral.kafka.controller.znodes import PartitionAssignment, PartitionState, TopicAssignment
+from corral.kafka.controller.request_batch import Announcements, Delivery, LiveBroker
+from corral.kafka.metadata.znodes import PartitionAssignment, PartitionState, TopicAssignment
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
 from corral.kafka.protocol.messages.brokers import LeaderAndIsrRequest, LeaderAndIsrResponse, StopReplicaResponse

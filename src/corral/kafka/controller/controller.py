@@ -22,14 +22,14 @@ from corral.client import (
     Stat,
     TransactionError,
 )
-from corral.kafka.controller.announcements import LiveBroker
 from corral.kafka.controller.cluster import Cluster
 from corral.kafka.controller.reachability import Reachability
-from corral.kafka.controller.registration import DuplicateBrokerError, delete_owned, random_id, register
+from corral.kafka.controller.request_batch import LiveBroker
 from corral.kafka.controller.store import DeposedError, Store
 from corral.kafka.controller.term import Send, Term
-from corral.kafka.controller.topic_configs import TopicConfigs
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.registration import DuplicateBrokerError, delete_owned, random_id, register
+from corral.kafka.metadata.topic_configs import TopicConfigs
+from corral.kafka.metadata.znodes import (
     CONTROLLER,
     CONTROLLER_EPOCH,
     Endpoint,

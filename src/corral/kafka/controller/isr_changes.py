@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from corral.kafka.controller.cluster import Cluster, Partition
-from corral.kafka.controller.znodes import PartitionState
+from corral.kafka.metadata.znodes import PartitionState
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
     AlterPartitionRequest,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 
-from corral.kafka.controller.znodes import NO_LEADER, PartitionAssignment, PartitionState
+from corral.kafka.metadata.znodes import NO_LEADER, PartitionAssignment, PartitionState
 
 IsOnline = Callable[[int], bool]
 """Whether the replica on a broker can be used: the broker runs, and so does the disk that has the replica."""

@@ -17,7 +17,7 @@ from corral.kafka.protocol.messages.data import (
 )
 
 if TYPE_CHECKING:
-    from corral.kafka.controller.metadata_cache import MetadataCache
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.schema import Message
 
 TopicPartition = tuple[str, int]

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.client import ConnectionLoss, NodeExistsError, NoNodeError, SessionExpired
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.znodes import (
     BROKERS,
     TOPICS,
     PartitionState,

@@ -12,22 +12,22 @@ from collections.abc import Mapping, Sequence
 from random import Random
 
 from corral.client import Client
-from corral.kafka.controller.announcements import LiveBroker
 from corral.kafka.controller.controller import Controller, ControllerSettings
-from corral.kafka.controller.entity_configs import EntityConfigs
-from corral.kafka.controller.internal_topics import InternalTopicSettings
-from corral.kafka.controller.metadata_cache import MetadataCache
-from corral.kafka.controller.peer_features import NEW_TRANSACTIONS, PeerFeatures
-from corral.kafka.controller.registration import (
+from corral.kafka.controller.request_batch import LiveBroker
+from corral.kafka.controller.term import Send
+from corral.kafka.controller.topics import Topics
+from corral.kafka.metadata.cache import MetadataCache
+from corral.kafka.metadata.entity_configs import EntityConfigs
+from corral.kafka.metadata.internal_topics import InternalTopicSettings
+from corral.kafka.metadata.peer_features import NEW_TRANSACTIONS, PeerFeatures
+from corral.kafka.metadata.registration import (
     MembershipError,
     create_persistent_znodes,
     find_cluster_id,
     generate_broker_id,
 )
-from corral.kafka.controller.term import Send
-from corral.kafka.controller.topic_configs import TopicConfigs
-from corral.kafka.controller.topics import Topics
-from corral.kafka.controller.znodes import LOG_DIR_EVENTS, Endpoint, Registration, encode_log_dir_event
+from corral.kafka.metadata.topic_configs import TopicConfigs
+from corral.kafka.metadata.znodes import LOG_DIR_EVENTS, Endpoint, Registration, encode_log_dir_event
 from corral.system.clock import Clock
 
 

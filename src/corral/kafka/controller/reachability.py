@@ -12,8 +12,8 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from corral.kafka.controller.announcements import LiveBroker
-from corral.system.dialing import dial
+from corral.kafka.controller.request_batch import LiveBroker
+from corral.system.net.dialing import dial
 
 log: Final = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from corral.client import Client, ConnectionLoss, NoNodeError, NotEmptyError, TransactionError
 from corral.kafka.controller.cluster import AssignmentWrite, Cluster, StateWrite, TopicRemoval, Write
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.znodes import (
     CONTROLLER_EPOCH,
     TOPIC_DELETIONS,
     PartitionState,

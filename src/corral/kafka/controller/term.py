@@ -15,11 +15,11 @@ from itertools import repeat
 from typing import Any, Final, TypeVar
 
 from corral.client import Client, ConnectionLoss, NodeExistsError, NoNodeError, Znode
-from corral.kafka.controller.announcements import LiveBroker
 from corral.kafka.controller.cluster import Cluster, TopicPartition
 from corral.kafka.controller.reachability import Reachability
+from corral.kafka.controller.request_batch import LiveBroker
 from corral.kafka.controller.store import Store
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.znodes import (
     BROKERS,
     FEATURES,
     ISR_CHANGES,

@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 from corral.client import BadVersionError, Client, ConnectionLoss, KeeperError, NodeExistsError, NoNodeError
 from corral.kafka.controller.capacity import Capacity, CapacityError
 from corral.kafka.controller.controller import Controller
-from corral.kafka.controller.entity_configs import EntityConfigs
-from corral.kafka.controller.internal_topics import INTERNAL_TOPICS, InternalTopicSettings, internal_topic
-from corral.kafka.controller.metadata_cache import MetadataCache
 from corral.kafka.controller.placement import ALL_CORDONED, PlacementError, place_more_replicas, place_replicas
-from corral.kafka.controller.registration import random_id
-from corral.kafka.controller.topic_configs import TopicConfigs
-from corral.kafka.controller.znodes import (
+from corral.kafka.metadata.cache import MetadataCache
+from corral.kafka.metadata.entity_configs import EntityConfigs
+from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS, InternalTopicSettings, internal_topic
+from corral.kafka.metadata.registration import random_id
+from corral.kafka.metadata.topic_configs import TopicConfigs
+from corral.kafka.metadata.znodes import (
     TOPIC_DELETIONS,
     PartitionAssignment,
     TopicAssignment,

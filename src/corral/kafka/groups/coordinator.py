@@ -12,22 +12,27 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from random import Random
 from typing import Final, NoReturn, TypeVar
 
-from corral.kafka.groups import consumer_classic, consumer_requests, conversion, membership, share, streams_requests
-from corral.kafka.groups.classic import ClassicGroup
-from corral.kafka.groups.committed_offsets import CommittedOffset, CommittedOffsets
+from corral.kafka.groups import membership
+from corral.kafka.groups.classic.group import ClassicGroup
 from corral.kafka.groups.config import GroupConfig
-from corral.kafka.groups.consumer import ConsumerGroup
-from corral.kafka.groups.expiry import OffsetExpiry
+from corral.kafka.groups.consumer import classic_members as consumer_classic
+from corral.kafka.groups.consumer import conversion
+from corral.kafka.groups.consumer import requests as consumer_requests
+from corral.kafka.groups.consumer.group import ConsumerGroup
 from corral.kafka.groups.group import Group, GroupContext, RequestError, unattended
 from corral.kafka.groups.loading import LoadedGroups
-from corral.kafka.groups.offset_records import encode_offsets
-from corral.kafka.groups.offset_requests import OffsetRequests
+from corral.kafka.groups.offsets.committed import CommittedOffset, CommittedOffsets
+from corral.kafka.groups.offsets.expiry import OffsetExpiry
+from corral.kafka.groups.offsets.records import encode_offsets
+from corral.kafka.groups.offsets.requests import OffsetRequests
 from corral.kafka.groups.ports import Caller, Topics
 from corral.kafka.groups.records import encode_record
 from corral.kafka.groups.registry import GroupRegistry, Shard
 from corral.kafka.groups.settings import GroupSettings
-from corral.kafka.groups.share import ShareGroup
-from corral.kafka.groups.streams import StreamsGroup
+from corral.kafka.groups.share import group as share
+from corral.kafka.groups.share.group import ShareGroup
+from corral.kafka.groups.streams import requests as streams_requests
+from corral.kafka.groups.streams.group import StreamsGroup
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import consumer_groups, groups, offsets, share_groups, streams_groups, transactions
 from corral.kafka.records.batch import BatchHeader, Record

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import ClassVar
 
-from corral.kafka.groups.committed_offsets import CommittedOffsets
 from corral.kafka.groups.config import GroupConfig
+from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.ports import Topics
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.settings import GroupSettings

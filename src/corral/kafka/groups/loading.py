@@ -7,15 +7,15 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from corral.kafka.groups import stored
-from corral.kafka.groups.classic import ClassicGroup
-from corral.kafka.groups.committed_offsets import CommittedOffsets
-from corral.kafka.groups.consumer import ConsumerGroup
+from corral.kafka.groups.classic.group import ClassicGroup
+from corral.kafka.groups.consumer.group import ConsumerGroup
 from corral.kafka.groups.group import Group, GroupContext
-from corral.kafka.groups.offset_records import OFFSET_TYPES, OffsetReader
+from corral.kafka.groups.offsets.committed import CommittedOffsets
+from corral.kafka.groups.offsets.records import OFFSET_TYPES, OffsetReader
 from corral.kafka.groups.records import StoredRecord, decode_record
-from corral.kafka.groups.share import ShareGroup
-from corral.kafka.groups.streams import StreamsGroup
-from corral.kafka.groups.streams_stored import StreamsGroupMetadataKey
+from corral.kafka.groups.share.group import ShareGroup
+from corral.kafka.groups.streams.group import StreamsGroup
+from corral.kafka.groups.streams.stored import StreamsGroupMetadataKey
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import NO_PRODUCER, BatchHeader, Record
 

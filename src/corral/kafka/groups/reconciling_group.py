@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import ClassVar, Final, Generic, TypeVar
 
-from corral.kafka.groups.committed_offsets import CommittedOffsets
 from corral.kafka.groups.group import GroupContext, IncrementalGroup, unattended
+from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.reconciling import Item, MemberState, ReconcilingMember
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.protocol.errors import ErrorCode

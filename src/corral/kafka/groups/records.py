@@ -5,7 +5,8 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from corral.kafka.groups import stored, streams_stored
+from corral.kafka.groups import stored
+from corral.kafka.groups.streams import stored as streams_stored
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.protocol.schema import Message
 

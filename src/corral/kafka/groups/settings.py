@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from corral.kafka.groups.config import GroupConfig
-from corral.kafka.groups.share_partition import Limits
+from corral.kafka.groups.share.partition import Limits
 
 LATEST: Final = "latest"
 EARLIEST: Final = "earliest"

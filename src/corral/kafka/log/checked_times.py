@@ -23,8 +23,8 @@ from corral.kafka.log.segment import UNCHECKED, CheckedTimes, Segment, read_head
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.budget import Budget
 from corral.kafka.records.summary import largest_record_timestamp
+from corral.system.disk.filesystem import FileSystem, replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import FileSystem, replace_file
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from corral.system.errors import DiskError, StorageError
-from corral.system.properties import InvalidEscapeError, settings
+from corral.system.settings.properties import InvalidEscapeError, settings
 
 RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 START_OFFSETS: Final = "log-start-offset-checkpoint"

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from corral.kafka.log.files import OpenFiles
+from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present
 from corral.system.errors import StorageError
-from corral.system.filesystem import REAL, FileSystem, remove_if_present
 
 if TYPE_CHECKING:
     from corral.kafka.log.partition_log import PartitionLog

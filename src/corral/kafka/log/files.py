@@ -7,9 +7,9 @@ from collections import OrderedDict
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from corral.system.disk.filesystem import FileSystem
+from corral.system.disk.open_files import descriptor_limit, is_reserved
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import FileSystem
-from corral.system.open_files import descriptor_limit, is_reserved
 
 if TYPE_CHECKING:
     from corral.kafka.log.segment import Segment

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from corral.kafka.log.checkpoints import PARTITION_METADATA
 from corral.kafka.log.files import LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name
 from corral.kafka.log.leader_epochs import FILE as EPOCHS_FILE
+from corral.system.disk.filesystem import FileSystem
 from corral.system.errors import DiskError
-from corral.system.filesystem import FileSystem
 
 if TYPE_CHECKING:
     from corral.kafka.log.partition_log import PartitionLog

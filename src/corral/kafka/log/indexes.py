@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from corral.kafka.log.files import OFFSET_INDEX, TIME_INDEX, file_name
+from corral.system.disk.filesystem import FileSystem, write_fully
 from corral.system.errors import DiskError
-from corral.system.filesystem import FileSystem, write_fully
 
 _MEMORY_ENTRIES: Final = 128
 """An index writes to its file when it has this many new entries in memory."""

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
+from corral.system.disk.filesystem import REAL, FileSystem, replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import REAL, FileSystem, replace_file
 
 FILE: Final = "leader-epoch-checkpoint"
 UNDEFINED: Final = -1

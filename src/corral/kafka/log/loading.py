@@ -30,12 +30,12 @@ from corral.kafka.log.files import (
 )
 from corral.kafka.log.leader_epochs import FILE as EPOCHS
 from corral.kafka.log.leader_epochs import LeaderEpochs
-from corral.kafka.log.producer_replay import from_offset, load_producers
-from corral.kafka.log.producers import Producers
+from corral.kafka.log.producer_state.producers import Producers
+from corral.kafka.log.producer_state.replay import from_offset, load_producers
 from corral.kafka.log.segment import Segment
 from corral.kafka.records.batch import CRC_START, HEADER_BYTES, BatchHeader
+from corral.system.disk.filesystem import FileSystem, write_fully
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import FileSystem, write_fully
 
 log = logging.getLogger(__name__)
 

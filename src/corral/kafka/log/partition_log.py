@@ -8,8 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from corral.kafka.log import checked_times, producer_snapshot, transaction_index
-from corral.kafka.log.checks import Admitted, BatchRules, decompress_records, next_batch
+from corral.kafka.log import checked_times
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
@@ -25,20 +24,23 @@ from corral.kafka.log.flushing import Flush, SyncState
 from corral.kafka.log.indexes import IndexFile
 from corral.kafka.log.leader_epochs import LeaderEpochs
 from corral.kafka.log.loading import LastStop, LoadedLog, load
-from corral.kafka.log.producer_replay import find_snapshots, find_written, from_offset, load_producers
-from corral.kafka.log.producers import Marker, Producer, Producers, WrittenBatch, read_marker
+from corral.kafka.log.producer_state import snapshot as producer_snapshot
+from corral.kafka.log.producer_state import transaction_index
+from corral.kafka.log.producer_state.producers import Marker, Producer, Producers, WrittenBatch, read_marker
+from corral.kafka.log.producer_state.replay import find_snapshots, find_written, from_offset, load_producers
 from corral.kafka.log.results import NOTHING, Appended, Origin, Slice, TimestampAndOffset
 from corral.kafka.log.rolling import draw_roll_age, is_roll_due
 from corral.kafka.log.segment import UNCHECKED, CheckedTimes, LargestTimestamp, Segment
 from corral.kafka.log.segments import Segments
 from corral.kafka.log.time_search import TimeSearch
+from corral.kafka.log.validation import Admitted, BatchRules, decompress_records, next_batch
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import LOG_APPEND_TIME, BatchHeader
 from corral.kafka.records.budget import Budget, OverBudgetError
 from corral.kafka.records.summary import PARSE_NS, has_right_timestamp
+from corral.system.disk.filesystem import Data, FileSystem, replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import Data, FileSystem, replace_file
 from corral.system.native import NATIVE
 
 __all__ = [

@@ -19,8 +19,8 @@ from corral.kafka.records.batch import (
     BatchHeader,
     make_header,
 )
+from corral.system.disk.filesystem import Data, FileSystem, write_fully
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import Data, FileSystem, write_fully
 from corral.system.native import NATIVE
 
 NO_TIMESTAMP: Final = -1

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from itertools import zip_longest
 from pathlib import Path
 
-from corral.kafka.log import transaction_index
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.files import DELETED, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
+from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.results import NOTHING, Slice
 from corral.kafka.log.segment import Segment
 from corral.kafka.log.time_search import TimeSearch, first_position

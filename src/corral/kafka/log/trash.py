@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from corral.system.clock import Clock
-from corral.system.filesystem import FileSystem, remove_if_present
+from corral.system.disk.filesystem import FileSystem, remove_if_present
 
 
 class Trash:

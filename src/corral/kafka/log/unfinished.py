@@ -14,7 +14,7 @@ from typing import Final
 
 from corral.kafka.log.files import CLEANED, DELETED, LOG, PRODUCER_SNAPSHOT, SEGMENT_FILES, SWAP, OpenFile
 from corral.kafka.log.segment import read_headers
-from corral.system.filesystem import FileSystem
+from corral.system.disk.filesystem import FileSystem
 
 log = logging.getLogger(__name__)
 

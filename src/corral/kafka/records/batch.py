@@ -30,7 +30,7 @@ import google_crc32c
 
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.compression import Codec, compress, decompress
-from corral.system.filesystem import Data
+from corral.system.disk.filesystem import Data
 
 HEADER: Final = struct.Struct(">qiibIhiqqqhii")
 HEADER_BYTES: Final = HEADER.size

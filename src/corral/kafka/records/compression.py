@@ -12,7 +12,7 @@ import cramjam
 
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.budget import Budget, OverBudgetError
-from corral.system.filesystem import Data
+from corral.system.disk.filesystem import Data
 
 try:
     from zlib_ng import zlib_ng as zlib

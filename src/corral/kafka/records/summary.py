@@ -13,7 +13,7 @@ from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import CODEC_MASK, HEADER_BYTES, LOG_APPEND_TIME, NO_TIMESTAMP, BatchHeader, read_varint
 from corral.kafka.records.budget import Budget
 from corral.kafka.records.compression import decompress_view
-from corral.system.filesystem import Data
+from corral.system.disk.filesystem import Data
 from corral.system.native import NATIVE
 
 Summary: TypeAlias = tuple[int, int, bool, bool]

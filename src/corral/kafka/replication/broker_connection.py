@@ -21,13 +21,13 @@ from corral.kafka.protocol.messages.security import (
 )
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.sasl.exchange import AuthenticationError
-from corral.system.dialing import dial
+from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
     from corral.sasl.credentials import Credentials
     from corral.sasl.exchange import ClientExchange
-    from corral.system.tls import Contexts
+    from corral.system.tls.contexts import Contexts
 
 Done = Callable[["Message | None"], None]
 """Gets an answer. None: the connection is lost, and the request may have been handled or not.

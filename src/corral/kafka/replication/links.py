@@ -12,7 +12,7 @@ from corral.kafka.replication.broker_connection import BrokerConnection, Done, L
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
-    from corral.system.tls import Contexts
+    from corral.system.tls.contexts import Contexts
 
 log = logging.getLogger(__name__)
 

@@ -15,11 +15,11 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.followers import Followers
 
 if TYPE_CHECKING:
-    from corral.kafka.log.checks import Admitted
-    from corral.kafka.log.producers import Producers
+    from corral.kafka.log.producer_state.producers import Producers
+    from corral.kafka.log.validation import Admitted
     from corral.kafka.protocol.messages.brokers import LeaderAndIsrPartitionState
     from corral.kafka.records.budget import Budget
-    from corral.system.filesystem import Data
+    from corral.system.disk.filesystem import Data
 
 READ_COMMITTED: Final = 1
 """Isolation level of consumers that see no open and no aborted transactions."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from corral.system.rates import Rate
+from corral.system.metrics.rates import Rate
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.values import LONG_MAX, Whole
 

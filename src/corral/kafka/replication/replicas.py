@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Protocol
 
-from corral.kafka.log.newer_logs import check_leader_epoch
+from corral.kafka.log.dirs.newer_logs import check_leader_epoch
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
     LeaderAndIsrPartitionError,

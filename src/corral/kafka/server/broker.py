@@ -13,19 +13,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.client import Client
-from corral.kafka.controller.acl_store import AclStore
-from corral.kafka.controller.delegation_tokens import DelegationTokens
-from corral.kafka.controller.deliveries import Deliveries
-from corral.kafka.controller.internal_topics import OFFSETS, fill_in_share_state
+from corral.kafka.controller.channel import Deliveries
 from corral.kafka.controller.lost_disks import wait_for_other_leaders
 from corral.kafka.controller.member import ClusterMember
-from corral.kafka.controller.metadata_cache import COMPLETE, deleted_topics
-from corral.kafka.controller.producer_ids import ProducerIds
-from corral.kafka.controller.registration import propose_cluster_id
-from corral.kafka.controller.znodes import Endpoint
 from corral.kafka.groups.coordinator import GroupCoordinator
 from corral.kafka.log.checkpoints import read_identities
-from corral.kafka.log.manager import LogManager
+from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.metadata.cache import COMPLETE, deleted_topics
+from corral.kafka.metadata.internal_topics import OFFSETS, fill_in_share_state
+from corral.kafka.metadata.producer_ids import ProducerIds
+from corral.kafka.metadata.registration import propose_cluster_id
+from corral.kafka.metadata.znodes import Endpoint
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
     LeaderAndIsrRequest,
@@ -36,6 +34,7 @@ from corral.kafka.protocol.messages.brokers import (
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.protocol.schema import Message
+from corral.kafka.quotas.throttling import Throttling
 from corral.kafka.replication.fetcher import Fetchers
 from corral.kafka.replication.isr_requests import IsrRequests
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
@@ -44,45 +43,46 @@ from corral.kafka.replication.partition import Partition
 from corral.kafka.replication.quotas import ReplicationQuotas
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE
-from corral.kafka.server.authorizer import Authorizer, RefusedHandshakes, note_refused_client
-from corral.kafka.server.batch_work import BatchWork
+from corral.kafka.security.acl_store import AclStore
+from corral.kafka.security.authorizer import Authorizer, RefusedHandshakes, note_refused_client
+from corral.kafka.security.delegation_tokens import DelegationTokens
 from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.model import BrokerConfig
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
 from corral.kafka.server.config.tls import principal_rules_of
-from corral.kafka.server.connection import Answer, Connection, ProduceAgain, ProduceRun
-from corral.kafka.server.connection_rates import ConnectionRates
-from corral.kafka.server.connections import Connections
-from corral.kafka.server.dispatch import Dispatcher, load_handlers
 from corral.kafka.server.dynamic_configs import DynamicConfigs, Reconfiguration
-from corral.kafka.server.fetch_sessions import FetchSessions
+from corral.kafka.server.fetch.sessions import FetchSessions
 from corral.kafka.server.group_configs import group_entity
-from corral.kafka.server.isolation import Isolation
-from corral.kafka.server.listener_security import ListenerSecurity
 from corral.kafka.server.log_ownership import LogOwnership
-from corral.kafka.server.logins import Logins
 from corral.kafka.server.metrics.requests import RequestMetrics
 from corral.kafka.server.metrics.traffic import Traffic
+from corral.kafka.server.network.authentication import Logins
+from corral.kafka.server.network.connection import Answer, Connection, ProduceAgain, ProduceRun
+from corral.kafka.server.network.connection_rates import ConnectionRates
+from corral.kafka.server.network.connections import Connections
+from corral.kafka.server.network.listener_security import ListenerSecurity
+from corral.kafka.server.network.receive_buffers import ReceiveBuffers
 from corral.kafka.server.own_login import make_own_login
-from corral.kafka.server.produce import produce_again, produce_run
-from corral.kafka.server.receive_buffers import ReceiveBuffers
+from corral.kafka.server.produce.batch_work import BatchWork
+from corral.kafka.server.produce.handler import produce_again, produce_run
+from corral.kafka.server.produce.transaction_admission import TransactionAdmission
+from corral.kafka.server.requests.dispatch import Dispatcher, load_handlers
+from corral.kafka.server.self_fencing import Isolation
 from corral.kafka.server.share_groups import ShareGroups
 from corral.kafka.server.shutdown import hand_over
-from corral.kafka.server.throttling import Throttling
 from corral.kafka.server.timer import Timer
-from corral.kafka.server.transaction_admission import TransactionAdmission
 from corral.kafka.server.transactions import start_transactions
 from corral.kafka.transactions.coordinator import TransactionCoordinator
 from corral.system.errors import StorageError
 from corral.system.host import Machine
-from corral.system.listeners import Listener, close_listeners, listen
+from corral.system.net.listeners import Listener, close_listeners, listen
 from corral.system.repeated_warnings import Complaints
-from corral.system.tls import subject_name
+from corral.system.tls.contexts import subject_name
 
 if TYPE_CHECKING:
     from corral.kafka.tiers.contents import StoredTopic
     from corral.kafka.tiers.tiers import Tiers
-    from corral.system.handshakes import Handshakes
+    from corral.system.tls.handshakes import Handshakes
 
 log = logging.getLogger(__name__)
 
@@ -343,7 +343,7 @@ class Broker:
         if contexts is None:
             return None
         # Imported here because most brokers start sooner without it.
-        from corral.system.handshakes import Handshakes
+        from corral.system.tls.handshakes import Handshakes
 
         # Brokers notice the end of others by connections on which they send nothing.
         max_idle_ms = self.config.network.connections_max_idle_ms
@@ -549,7 +549,7 @@ class Broker:
     # What connections call
 
     def connected(self, connection: Connection) -> bool:
-        """See :class:`~corral.kafka.server.connection.Service`."""
+        """See :class:`~corral.kafka.server.network.connection.Service`."""
         logins = self._logins.get(connection.listener)
         certificate = connection.certificate
         if logins is not None:
@@ -566,7 +566,7 @@ class Broker:
         return self.connections.add(connection)
 
     def disconnected(self, connection: Connection) -> None:
-        """See :class:`~corral.kafka.server.connection.Service`."""
+        """See :class:`~corral.kafka.server.network.connection.Service`."""
         self.connections.remove(connection)
         self.share_groups.disconnected(connection)
 
@@ -575,7 +575,7 @@ class Broker:
         self.dispatcher.handle(answer, data, start, end)
 
     def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
-        """See :class:`~corral.kafka.server.connection.Service`."""
+        """See :class:`~corral.kafka.server.network.connection.Service`."""
         if self._early is None or int.from_bytes(data[start : start + 2]) in _DURING_START:
             self.dispatcher.handle(answer, data, start, end)
         else:

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Final
 
-from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.log.config import COPIED_BY, TOPIC_KEYS, ConfigType, LogConfig, text_of
+from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
 from corral.kafka.server.config.known_keys import Scope, known_keys
-from corral.system.redaction import redact_text
+from corral.system.settings.redaction import redact_text
 
 
 class Source(enum.IntEnum):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from corral.client import Client, ClientClosedError, KeeperError, UnimplementedError
-from corral.kafka.controller.znodes import TOPIC_DELETIONS, TOPICS
+from corral.kafka.metadata.znodes import TOPIC_DELETIONS, TOPICS
 
 
 class DeletedTopics:

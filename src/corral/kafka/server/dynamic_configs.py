@@ -8,10 +8,10 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.controller.config_changes import Change, ChangeError, Operation, apply_changes
 from corral.kafka.controller.placement import ALL_CORDONED
-from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
-from corral.kafka.controller.znodes import DEFAULT_ENTITY
+from corral.kafka.metadata.config_changes import Change, ChangeError, Operation, apply_changes
+from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
+from corral.kafka.metadata.znodes import DEFAULT_ENTITY
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.server.config.addresses import is_address
 from corral.kafka.server.config.key_checks import TOPIC_DEFAULTS, check_listener_key, split_listener_key
@@ -22,20 +22,20 @@ from corral.kafka.server.config.model import CORDONED, LISTENER_LIMITS, parse_ho
 from corral.kafka.server.config.password_encoder import is_password
 from corral.kafka.server.config.reading import overridden
 from corral.kafka.server.config.tls import TLS_KEYS
-from corral.system.redaction import redact_text
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.providers import ALLOWED_CLASSES, Providers, has_reference, is_provider_key
+from corral.system.settings.redaction import redact_text
 from corral.system.settings.sources import system_properties
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from corral.kafka.controller.entity_configs import EntityConfigs
     from corral.kafka.log.settings import ManagerSettings
+    from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.replication.quotas import ReplicationQuotaSettings
     from corral.kafka.replication.settings import ReplicationSettings
     from corral.kafka.server.config.model import BrokerConfig, ListenerLimits, NetworkSettings, StorageSettings
-    from corral.kafka.server.listener_security import ListenerSecurity
+    from corral.kafka.server.network.listener_security import ListenerSecurity
     from corral.kafka.tiers.settings import TierSettings
 
 __all__ = ["RECONFIGURABLE", "DynamicConfigs", "Reconfiguration"]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.config_changes import Change, ChangeError, apply_changes
-from corral.kafka.controller.znodes import desanitize, sanitize
 from corral.kafka.groups.settings import GROUP_KEYS, check_group_setting
 from corral.kafka.log.config import ConfigType
+from corral.kafka.metadata.config_changes import Change, ChangeError, apply_changes
+from corral.kafka.metadata.znodes import desanitize, sanitize
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
 from corral.kafka.server.config_entries import Source

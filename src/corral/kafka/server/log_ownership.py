@@ -12,8 +12,8 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.client import ClientClosedError, KeeperError, NoNodeError
-from corral.kafka.controller.znodes import TopicAssignment, ZnodeDataError, topic_path
-from corral.kafka.log.manager import topic_id_of
+from corral.kafka.log.dirs.manager import topic_id_of
+from corral.kafka.metadata.znodes import TopicAssignment, ZnodeDataError, topic_path
 from corral.kafka.protocol.messages.data import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,

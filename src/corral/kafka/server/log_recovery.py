@@ -12,9 +12,17 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.client import NoNodeError
-from corral.kafka.controller.internal_topics import TRANSACTIONS, fill_in_share_state, internal_topic
-from corral.kafka.controller.producer_ids import highest_id, take_block
-from corral.kafka.controller.znodes import (
+from corral.kafka.log.checkpoints import PARTITION_METADATA, encode_topic_id, read_topic_id
+from corral.kafka.log.config import LONG_MAX
+from corral.kafka.log.dirs.directory import STRAY, marked_partition
+from corral.kafka.log.dirs.manager import topic_id_of
+from corral.kafka.log.dirs.newer_logs import NEEDS_RECOVERY
+from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, file_name
+from corral.kafka.log.producer_state import snapshot as producer_snapshot
+from corral.kafka.log.results import Origin
+from corral.kafka.metadata.internal_topics import TRANSACTIONS, fill_in_share_state, internal_topic
+from corral.kafka.metadata.producer_ids import highest_id, take_block
+from corral.kafka.metadata.znodes import (
     NO_LEADER,
     TOPIC_DELETIONS,
     PartitionAssignment,
@@ -27,24 +35,16 @@ from corral.kafka.controller.znodes import (
     topic_path,
     uuid_text,
 )
-from corral.kafka.log import producer_snapshot
-from corral.kafka.log.checkpoints import PARTITION_METADATA, encode_topic_id, read_topic_id
-from corral.kafka.log.config import LONG_MAX
-from corral.kafka.log.directory import STRAY, marked_partition
-from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, file_name
-from corral.kafka.log.manager import topic_id_of
-from corral.kafka.log.newer_logs import NEEDS_RECOVERY
-from corral.kafka.log.results import Origin
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker
 from corral.kafka.server.marker_batches import marker_batch
-from corral.system.filesystem import remove_if_present, replace_file
+from corral.system.disk.filesystem import remove_if_present, replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
     from pathlib import Path
 
     from corral.client import Client
-    from corral.kafka.log.manager import LogManager
+    from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.server.config import BrokerConfig
 

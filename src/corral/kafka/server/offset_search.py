@@ -11,7 +11,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsTopic,
 )
 from corral.kafka.server.handlers.log_offsets import Time, list_offsets
-from corral.kafka.server.request import Request
+from corral.kafka.server.requests.request import Request
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message

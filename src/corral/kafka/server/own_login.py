@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlencode, urlsplit
 
 from corral.kafka.replication.broker_connection import KERBEROS, OwnLogin, PasswordLogin
-from corral.kafka.server.token_keys import token_server_context
+from corral.kafka.security.token_keys import token_server_context
 from corral.sasl.credentials import Credentials
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.kerberos import KerberosClient, KerberosError, Keys
 from corral.sasl.oauthbearer import OAuthBearerClient
-from corral.system.http_client import basic_authorization, fetch
-from corral.system.redaction import redact_url
+from corral.system.http.client import basic_authorization, fetch
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
     from corral.kafka.server.config.authentication import OwnMechanism

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from corral.client import ClientClosedError, KeeperError
-from corral.kafka.controller.internal_topics import SHARE_GROUPS
-from corral.kafka.groups.share_reader import ShareReaders
-from corral.kafka.groups.share_sessions import ShareSession, ShareSessions
-from corral.kafka.groups.share_state import ShareKey, ShareStates
+from corral.kafka.groups.share.reader import ShareReaders
+from corral.kafka.groups.share.sessions import ShareSession, ShareSessions
+from corral.kafka.groups.share.state import ShareKey, ShareStates
+from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
 from corral.kafka.server.group_configs import group_entity

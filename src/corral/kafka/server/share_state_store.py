@@ -6,15 +6,15 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from corral.kafka.controller.internal_topics import SHARE_GROUPS
-from corral.kafka.groups.share_state import ShareKey, ShareState, ShareStates, read_batches
+from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates, read_batches
+from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
 from corral.kafka.server.gathered_requests import GatheredRequests
 from corral.kafka.server.handlers.share_state import answer_about_states
 
 if TYPE_CHECKING:
-    from corral.kafka.groups.share_partition import StateBatch
+    from corral.kafka.groups.share.partition import StateBatch
     from corral.kafka.protocol.schema import Message
     from corral.kafka.server.broker import Broker
 

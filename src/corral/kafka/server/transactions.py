@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
-from corral.kafka.controller.internal_topics import TRANSACTIONS
-from corral.kafka.controller.producer_ids import ProducerIds, highest_id
+from corral.kafka.metadata.internal_topics import TRANSACTIONS
+from corral.kafka.metadata.producer_ids import ProducerIds, highest_id
 from corral.kafka.protocol.messages.transactions import (
     WritableTxnMarker,
     WriteTxnMarkersRequest,
@@ -17,8 +17,8 @@ from corral.kafka.replication.journal import JournalLoader, TopicJournal
 from corral.kafka.server.deleted_topics import DeletedTopics
 from corral.kafka.server.gathered_requests import GatheredRequests
 from corral.kafka.server.handlers.markers import write_markers
+from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.server.timer import Timer
-from corral.kafka.server.transaction_admission import TransactionAdmission
 from corral.kafka.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from corral.kafka.transactions.markers import MarkerSender
 from corral.system.timers import Timers

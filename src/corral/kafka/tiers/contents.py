@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, NamedTuple
 
-from corral.kafka.log.transaction_index import AbortedTransaction
+from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
 from corral.kafka.tiers.stores import StoredObject, StoreError
 
 RECORDS: Final = ".log"

@@ -13,15 +13,15 @@ import google_crc32c
 
 from corral.kafka.log.files import OpenFile
 from corral.kafka.log.indexes import OffsetIndex, TimeIndex
+from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
 from corral.kafka.log.segment import NO_TIMESTAMP, CheckedTimes
-from corral.kafka.log.transaction_index import AbortedTransaction
 from corral.kafka.records.batch import HEADER, HEADER_BYTES, make_header
 from corral.kafka.tiers.contents import DESCRIPTION, PRODUCERS, RECORDS, Description, Piece
 from corral.kafka.tiers.stores import StoreError
 
 if TYPE_CHECKING:
     from corral.kafka.tiers.stores import Store
-    from corral.system.filesystem import Data
+    from corral.system.disk.filesystem import Data
 
 PIECE_BYTES: Final = 4 << 20
 """Bytes that are read from the store at once. Smaller pieces make a reader wait more often, larger ones longer."""

@@ -12,8 +12,8 @@ import google_crc32c
 from corral.kafka.log.files import OpenFile
 from corral.kafka.tiers.contents import DESCRIPTION, RECORDS, Description
 from corral.kafka.tiers.stores import StoreError
-from corral.system.open_files import descriptor_limit
-from corral.system.rates import Rate
+from corral.system.disk.open_files import descriptor_limit
+from corral.system.metrics.rates import Rate
 
 if TYPE_CHECKING:
     import asyncio

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple, Protocol
 from urllib.parse import unquote, urlsplit
 
-from corral.system.filesystem import REAL, sync_path
-from corral.system.redaction import redact_text
+from corral.system.disk.filesystem import REAL, sync_path
+from corral.system.settings.redaction import redact_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable

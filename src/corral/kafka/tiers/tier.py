@@ -15,9 +15,10 @@ from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from corral.kafka.log import producer_snapshot, transaction_index
 from corral.kafka.log.errors import OffsetOutOfRangeError
 from corral.kafka.log.files import OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name
+from corral.kafka.log.producer_state import snapshot as producer_snapshot
+from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.results import AWAITED, NOTHING, Slice, TimestampAndOffset
 from corral.kafka.log.segment import NO_OFFSET, find_batch, read_headers
 from corral.kafka.log.time_search import find_record_since
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from corral.kafka.log.partition_log import PartitionLog
-    from corral.kafka.log.producers import Producers
+    from corral.kafka.log.producer_state.producers import Producers
     from corral.kafka.log.segment import Segment
     from corral.kafka.replication.partition import Partition
     from corral.kafka.tiers.contents import Description, StoredTopic
@@ -53,7 +54,7 @@ if TYPE_CHECKING:
     from corral.kafka.tiers.stores import Store, StoredObject
     from corral.kafka.tiers.threads import Threads
     from corral.system.clock import Clock
-    from corral.system.rates import Rate
+    from corral.system.metrics.rates import Rate
     from corral.system.repeated_warnings import Complaints
 
 log = logging.getLogger(__name__)
@@ -86,7 +87,7 @@ class TierContext:
     copy_slots: asyncio.Semaphore
     """A copy keeps its segment open, so no more copies begin than there are threads for."""
     is_known: Callable[[str, int], bool] = lambda _topic, _partition: False
-    """See :attr:`~corral.kafka.log.manager.LogManager.is_known`."""
+    """See :attr:`~corral.kafka.log.dirs.manager.LogManager.is_known`."""
     copied_bytes: int = 0
     copied_segments: int = 0
     copy_failures: int = 0

@@ -18,7 +18,7 @@ from corral.kafka.tiers.stores import StoreError, open_store
 from corral.kafka.tiers.threads import Threads
 from corral.kafka.tiers.tier import ABANDONED_MS, Tier, TierContext
 from corral.system.errors import StorageError
-from corral.system.rates import Rate
+from corral.system.metrics.rates import Rate
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from corral.client import Client
-    from corral.kafka.log.manager import LogManager
+    from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.tiers.contents import StoredTopic

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from corral.mysql.core.errors import ConflictError
 from corral.mysql.errors import UnreachableError
-from corral.system.http_client import HttpClient
-from corral.system.redaction import redact_url
-from corral.system.urls import parse_url
+from corral.system.http.client import HttpClient
+from corral.system.net.urls import parse_url
+from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
     from corral.mysql.core.settings import Webhook

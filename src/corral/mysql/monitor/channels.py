@@ -13,10 +13,10 @@ from email.message import EmailMessage
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.mysql.monitor.alarms import Occasion
-from corral.system.http_client import fetch
+from corral.system.http.client import fetch
+from corral.system.net.urls import is_loopback, parse_url
 from corral.system.settings.errors import ConfigError
-from corral.system.tls import client_context
-from corral.system.urls import is_loopback, parse_url
+from corral.system.tls.contexts import client_context
 
 if TYPE_CHECKING:
     from corral.mysql.monitor.alarms import Notice

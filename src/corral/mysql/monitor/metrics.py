@@ -10,8 +10,8 @@ from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
 from corral.mysql.tasks.states import State
-from corral.system.exposition import CONTENT_TYPE, COUNTER, GAUGE, Metric, Sample, render
-from corral.system.web_server import WebServer
+from corral.system.http.web_server import WebServer
+from corral.system.metrics.exposition import CONTENT_TYPE, COUNTER, GAUGE, Metric, Sample, render
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

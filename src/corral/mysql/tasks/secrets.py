@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cryptography.fernet import Fernet, InvalidToken
 
-from corral.system.redaction import REDACTED, redact_url
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.redaction import REDACTED, redact_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable

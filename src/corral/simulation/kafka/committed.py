@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.kafka.controller.internal_topics import OFFSETS
-from corral.kafka.groups.offset_records import OFFSET_TYPES, OffsetReader
-from corral.kafka.log.producers import read_marker
+from corral.kafka.groups.offsets.records import OFFSET_TYPES, OffsetReader
+from corral.kafka.log.producer_state.producers import read_marker
+from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, read_records
 from corral.simulation.kafka.invariants import Invariant
 

@@ -9,7 +9,7 @@ from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetFetchRequest
 from corral.kafka.protocol.messages.transactions import AddPartitionsToTxnRequest
 from corral.kafka.replication.broker_connection import BrokerConnection
-from corral.system.dialing import dial
+from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

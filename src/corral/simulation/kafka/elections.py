@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.znodes import CONTROLLER_EPOCH, NO_LEADER, PartitionState, state_path
+from corral.kafka.metadata.znodes import CONTROLLER_EPOCH, NO_LEADER, PartitionState, state_path
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.testimony import PARTITIONS, TOPIC
 from corral.zookeeper.server.server import Server

@@ -10,7 +10,7 @@ import os
 from bisect import bisect_right
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.controller.internal_topics import INTERNAL_TOPICS
+from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.testimony import TOPIC

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.system.filesystem import Data, FileSystem
+from corral.system.disk.filesystem import Data, FileSystem
 
 if TYPE_CHECKING:
     import random

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from corral.simulation.world.faults import Nemesis
 from corral.simulation.zookeeper.damage import draw_damage
 from corral.simulation.zookeeper.member import Member
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.storage.files import VERSION_DIRECTORY
 
 if TYPE_CHECKING:

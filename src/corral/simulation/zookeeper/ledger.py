@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from corral.simulation.zookeeper.disk_history import end_of_history
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.model import Model
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.storage.errors import CorruptLogError, LogGapError
 from corral.zookeeper.storage.files import list_snapshots
 from corral.zookeeper.storage.txnlog import read_from
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from corral.simulation.zookeeper.invariants import Broke
     from corral.simulation.zookeeper.member import Member
     from corral.simulation.zookeeper.zab import Zab
-    from corral.zookeeper.quorum.leader import Leader as LeaderTerm
+    from corral.zookeeper.quorum.leader.term import Leader as LeaderTerm
     from corral.zookeeper.quorum.learner import Learning
     from corral.zookeeper.server.server import Server
 

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from corral.simulation.zookeeper.disk_history import History, end_of_history
 from corral.zookeeper.quorum.ensemble import Ensemble
-from corral.zookeeper.quorum.leader import Leader
-from corral.zookeeper.quorum.quorum_counts import is_quorum
+from corral.zookeeper.quorum.leader.quorum_counts import is_quorum
+from corral.zookeeper.quorum.leader.term import Leader
 
 if TYPE_CHECKING:
     import random

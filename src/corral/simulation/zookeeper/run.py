@@ -265,7 +265,7 @@ def simulate(
         simulation = Simulation(seed, scenario or Scenario(), Path(directory), show)
         watches = [
             ("corral.client", ProtocolWatch(simulation.broke)),
-            ("corral.zookeeper.quorum.leader", SyncWatch(simulation.trace, simulation.reaches_back)),
+            ("corral.zookeeper.quorum.leader.term", SyncWatch(simulation.trace, simulation.reaches_back)),
         ]
         with watched_logs(simulation.trace, watches, shown=with_logs):
             return simulation.run()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from corral.jute.ops import CLOSE_SESSION, CREATE_SESSION
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.wire import TrafficChecker
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.packets import PacketType
 from corral.zookeeper.server.connection import Connection
 from corral.zookeeper.storage.txnlog.format import TXN_HEADER

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from corral.simulation.zookeeper.disk_history import History
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.wire import TrafficChecker
+from corral.zookeeper.quorum.leader.quorum_counts import is_quorum
 from corral.zookeeper.quorum.packets import PacketType
-from corral.zookeeper.quorum.quorum_counts import is_quorum
 
 if TYPE_CHECKING:
     from corral.simulation.zookeeper.invariants import Broke

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from corral.system.net.urls import is_loopback
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import File, Host, Names, Switch, Text, Whole
-from corral.system.urls import is_loopback
 
 DEFAULT_PORT: Final = 8090
 _PORT_MAX: Final = 65_535

@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from dataclasses import Field, dataclass, field, fields
 from typing import Any, TypeVar
 
-from corral.system.redaction import redact_value
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.redaction import redact_value
 from corral.system.settings.values import Secret, Value
 
 __all__ = ["Declaration", "admit", "declarations", "setting"]

@@ -15,9 +15,9 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
-from corral.system.properties import InvalidEscapeError, settings
-from corral.system.redaction import is_secret
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.properties import InvalidEscapeError, settings
+from corral.system.settings.redaction import is_secret
 from corral.system.settings.sources import Entry, entries_of_file, entries_of_flags
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from corral.system.properties import InvalidEscapeError, parse
-from corral.system.redaction import redact_value
 from corral.system.settings.doubts import comment_hint
 from corral.system.settings.errors import ConfigError
-from corral.system.text_files import text_bytes
+from corral.system.settings.properties import InvalidEscapeError, parse
+from corral.system.settings.redaction import redact_value
+from corral.system.settings.text_files import text_bytes
 
 __all__ = [
     "FLAG_VARIABLES",

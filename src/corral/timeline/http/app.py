@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.types import ASGIApp, Receive, Scope, Send
 
-    from corral.system.users import User
+    from corral.system.http.users import User
     from corral.timeline.database import Database
     from corral.timeline.http.execution import Execution
     from corral.timeline.http.supervisors import RunningTask

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse
 
-from corral.system.users import Role, User, make_user
+from corral.system.http.users import Role, User, make_user
 from corral.timeline.http.errors import ApiError, describe
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from corral.system.http_guard import HostPolicy
+from corral.system.http.guard import HostPolicy
+from corral.system.http.users import UsersFile
+from corral.system.http.web_server import WebServer
+from corral.system.net.urls import is_loopback
 from corral.system.program import run_on_fast_loop
-from corral.system.urls import is_loopback
-from corral.system.users import UsersFile
-from corral.system.web_server import WebServer
 from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S, Database
 from corral.timeline.http.app import make_app
 from corral.timeline.http.authorization import OPEN_PATHS
@@ -41,7 +41,7 @@ class TimelineServer:
         memory_limit: str = MEMORY_LIMIT,
         time_limit_s: float = TIME_LIMIT_S,
     ) -> None:
-        """Port 0 is any free one. ``users`` is a file of :mod:`corral.system.users`. Raises ConfigError.
+        """Port 0 is any free one. ``users`` is a file of :mod:`corral.system.http.users`. Raises ConfigError.
 
         ``hosts`` are further names under which clients reach the server, such as that of a proxy.
         ``supervisors`` runs the tasks that clients submit. Start it before, and close it afterwards.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from starlette.responses import JSONResponse
 from starlette.routing import Route
 
-from corral.system.redaction import redact_tree
+from corral.system.settings.redaction import redact_tree
 from corral.timeline.errors import SpecificationError
 from corral.timeline.http.errors import ApiError
 from corral.timeline.http.queries import read_json

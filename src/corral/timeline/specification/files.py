@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from corral.system.text_files import text_of
+from corral.system.settings.text_files import text_of
 from corral.timeline.errors import SpecificationError, TimelineError
 from corral.timeline.specification.druid import is_druid, read_druid
 from corral.timeline.specification.short import read_short

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.system.redaction import redact_tree
+from corral.system.settings.redaction import redact_tree
 from corral.timeline.columns import TIME, Column, ColumnType
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.granularity import Granularity

@@ -10,10 +10,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from corral.system.clock import Clock
+from corral.system.disk.filesystem import replace_file
+from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DirectoryInUseError, StorageError
-from corral.system.filesystem import replace_file
-from corral.system.lock import DirectoryLock
-from corral.system.redaction import REDACTED
+from corral.system.settings.redaction import REDACTED
 from corral.timeline import manifest as manifests
 from corral.timeline.errors import ChangeRefusedError, SpecificationError, UnknownSupervisorError
 from corral.timeline.specification.druid import is_druid, read_druid

@@ -10,8 +10,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
+from corral.system.disk.filesystem import FileSystem, remove_if_present, replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import FileSystem, remove_if_present, replace_file
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
 from corral.zookeeper.server.config.rewriting import (
     backup_file,

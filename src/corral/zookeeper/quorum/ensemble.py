@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from corral.system.listeners import ANY_ADDRESSES
+from corral.system.net.listeners import ANY_ADDRESSES
 from corral.zookeeper.server.config.membership import (
     LARGEST_VERSION,
     ClientAddress,

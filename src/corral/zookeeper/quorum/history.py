@@ -21,8 +21,8 @@ from corral.jute.ops import SET_DATA
 from corral.jute.owner import OwnerRules
 from corral.jute.paths import CONFIG
 from corral.jute.records import SetDataTxn
+from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present
 from corral.system.errors import StorageError
-from corral.system.filesystem import REAL, FileSystem, remove_if_present
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.files import (

@@ -19,6 +19,7 @@ from corral.jute.primitives import JuteError
 from corral.system.native import NATIVE
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.history import apply
+from corral.zookeeper.quorum.leader.reconfiguration import is_reconfiguration, read_reconfiguration
 from corral.zookeeper.quorum.learner_server import LearnerServer
 from corral.zookeeper.quorum.member_server import MemberContext
 from corral.zookeeper.quorum.packet_stream import PacketStream
@@ -38,7 +39,6 @@ from corral.zookeeper.quorum.packets import (
     pack_bare,
     packet_max_bytes,
 )
-from corral.zookeeper.quorum.reconfiguration import is_reconfiguration, read_reconfiguration
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
 from corral.zookeeper.storage.snapshot import SnapshotError
 from corral.zookeeper.storage.txnlog import entry_age_ms, is_whole
@@ -47,7 +47,7 @@ from corral.zookeeper.storage.txnlog.format import SMALLEST_ENTRY
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from corral.zookeeper.quorum.elector import Elector
+    from corral.zookeeper.quorum.election.elector import Elector
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import EpochOnDisk, History, HistoryOnDisk
     from corral.zookeeper.quorum.packets import RawPacket

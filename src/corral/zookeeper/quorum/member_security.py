@@ -10,16 +10,16 @@ import asyncio
 import ssl
 from typing import TYPE_CHECKING, TypeVar
 
-from corral.system.dialing import dial
+from corral.system.net.dialing import dial
 from corral.system.repeated_warnings import Complaints
 from corral.zookeeper.quorum.member_logins import MemberLogins
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.system.handshakes import Handshakes
     from corral.system.host import Machine
-    from corral.system.tls import Contexts
+    from corral.system.tls.contexts import Contexts
+    from corral.system.tls.handshakes import Handshakes
     from corral.zookeeper.server.config import QuorumConfig
     from corral.zookeeper.server.config.security import QuorumTlsConfig
 
@@ -41,8 +41,8 @@ class MemberSecurity:
         if not quorum.tls_enabled and not quorum.port_unification:
             return
         # Imported here because members without TLS start sooner without them.
-        from corral.system.handshakes import Handshakes
-        from corral.system.tls import Contexts
+        from corral.system.tls.contexts import Contexts
+        from corral.system.tls.handshakes import Handshakes
 
         self.handshakes = Handshakes(
             Contexts(tls.tls),
@@ -64,7 +64,7 @@ class MemberSecurity:
         """Connect to another member. Raises OSError, also if its certificate is refused."""
         if self._contexts is None:
             return await dial(factory, host, port, timeout_s=timeout_s)
-        from corral.system.handshakes import explain
+        from corral.system.tls.handshakes import explain
 
         try:
             transport, protocol = await dial(factory, host, port, timeout_s=timeout_s, tls=self._contexts.current())
@@ -101,7 +101,7 @@ class MemberSecurity:
         secured = transport.get_extra_info("ssl_object")
         if secured is None or not secured.getpeercert() or not (tls.checks_names_of_clients and tls.checks_host_names):
             return
-        from corral.system.peer_names import WrongHostError, check_address
+        from corral.system.tls.peer_names import WrongHostError, check_address
 
         address = _address(transport)
         try:
@@ -113,7 +113,7 @@ class MemberSecurity:
 
     def refused_by(self, member: int, error: ssl.SSLError) -> None:
         """Warn that another member has ended a connection. With TLS 1.3 it does so after the handshake."""
-        from corral.system.handshakes import explain
+        from corral.system.tls.handshakes import explain
 
         self.complaints.warn("refused", "the connection with server %d has ended: %s", member, explain(error))
 
@@ -123,7 +123,7 @@ def _address(transport: asyncio.BaseTransport) -> str:
 
 
 def _has_name(transport: asyncio.BaseTransport, names: list[str]) -> bool:
-    from corral.system.tls import has_name
+    from corral.system.tls.contexts import has_name
 
     certificate = transport.get_extra_info("ssl_object").getpeercert()
     return any(has_name(certificate, name) for name in names)

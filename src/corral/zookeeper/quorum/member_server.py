@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from corral.zookeeper.quorum.ensemble import Ensemble
-    from corral.zookeeper.server.client_port import ClientPort
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.database import Database
+    from corral.zookeeper.server.network.client_port import ClientPort
     from corral.zookeeper.server.sessions import Session
 
 log = logging.getLogger(__name__)

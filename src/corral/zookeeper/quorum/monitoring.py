@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.zookeeper.quorum.vote import Role
+from corral.zookeeper.quorum.election.vote import Role
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from corral.zookeeper.quorum.broadcast import Broadcast
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import History
-    from corral.zookeeper.quorum.learner_link import Learner
-    from corral.zookeeper.quorum.observer_stats import ObserverStats
+    from corral.zookeeper.quorum.leader.broadcast import Broadcast
+    from corral.zookeeper.quorum.leader.learner_link import Learner
+    from corral.zookeeper.quorum.leader.observer_stats import ObserverStats
     from corral.zookeeper.server.admin.facts import MemberFacts
     from corral.zookeeper.server.config import QuorumConfig
 

@@ -7,29 +7,29 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from corral.system.disk.open_files import ADVICE
 from corral.system.errors import StorageError, is_shortage
 from corral.system.host import Machine
-from corral.system.listeners import ANY_ADDRESSES
-from corral.system.open_files import ADVICE
+from corral.system.net.listeners import ANY_ADDRESSES
 from corral.zookeeper.quorum.configuration_files import ConfigurationFiles
-from corral.zookeeper.quorum.elector import Elector
+from corral.zookeeper.quorum.election.elector import Elector
+from corral.zookeeper.quorum.election.vote import Role
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.quorum.history import History
-from corral.zookeeper.quorum.leader import Leader
+from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.learner import Learning
 from corral.zookeeper.quorum.member_security import MemberSecurity
 from corral.zookeeper.quorum.member_server import MemberContext
 from corral.zookeeper.quorum.monitoring import member_facts
 from corral.zookeeper.quorum.read_only import GRACE_MIN_MS, ReadOnlyServer
-from corral.zookeeper.quorum.vote import Role
-from corral.zookeeper.server.client_port import ClientPort
 from corral.zookeeper.server.database import Database
+from corral.zookeeper.server.network.client_port import ClientPort
 from corral.zookeeper.server.stats import ServerStats
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from corral.zookeeper.quorum.election import Elected
+    from corral.zookeeper.quorum.election.algorithm import Elected
     from corral.zookeeper.server.admin.admin_port import AdminPorts
     from corral.zookeeper.server.admin.facts import MemberFacts, Subject
     from corral.zookeeper.server.config import ServerConfig

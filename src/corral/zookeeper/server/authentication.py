@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from corral.jute.errors import ErrorCode
 from corral.jute.primitives import JuteError, decode_text
 from corral.jute.records import AuthPacket
-from corral.system.tls import subject_name
+from corral.system.tls.contexts import subject_name
 from corral.zookeeper.server.sasl import SASL, sasl_scheme
 from corral.zookeeper.tree.acl import DIGEST, IP, Identity, Scheme
 

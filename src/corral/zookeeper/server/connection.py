@@ -32,9 +32,9 @@ from corral.jute.ops import (
     Xid,
 )
 from corral.jute.primitives import JuteError, hex64
-from corral.system.metrics import Summary
+from corral.system.metrics.instruments import Summary
 from corral.system.native import NATIVE
-from corral.zookeeper.server.channel import Channel
+from corral.zookeeper.server.network.channel import Channel
 from corral.zookeeper.server.reads import READS
 from corral.zookeeper.tree.traffic import count_bytes
 

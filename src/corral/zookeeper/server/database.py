@@ -11,9 +11,9 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.owner import OwnerRules
+from corral.system.disk.filesystem import remove_if_present, sync_path
+from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import remove_if_present, sync_path
-from corral.system.lock import DirectoryLock
 from corral.zookeeper.server.log_flusher import LogFlusher
 from corral.zookeeper.server.snapshots import SnapshotSchedule, Snapshotter
 from corral.zookeeper.storage.files import (

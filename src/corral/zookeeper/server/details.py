@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.system.metrics import Distribution, Summary
+from corral.system.metrics.instruments import Distribution, Summary
 from corral.zookeeper.tree.traffic import summaries
 
 if TYPE_CHECKING:

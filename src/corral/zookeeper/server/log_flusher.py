@@ -10,8 +10,8 @@ Without the module there are three ways:
 - *By the thread, with the loop waiting*, for a client that writes alone. No other client has requests then, and to wait
   is quicker than to be called back. The loop waits for at most :data:`PATIENCE_S`, whatever the device does.
 - *By the kernel*, for batches that follow each other closely: the loop writes into the page cache and asks the kernel
-  to sync in the background (:mod:`corral.system.kernel_sync`). At least every :data:`THREAD_EVERY_S` a batch goes by
-  the thread, because a write into the page cache can block as well.
+  to sync in the background (:mod:`corral.system.disk.kernel_sync`). At least every :data:`THREAD_EVERY_S` a batch
+  goes by the thread, because a write into the page cache can block as well.
 
 The last two are used only while the device is quick. A flush that took longer than :data:`QUICK_FLUSH_MS` ends them
 until one by the thread is quick again.
@@ -23,10 +23,10 @@ import logging
 import os
 from typing import TYPE_CHECKING, Final
 
-from corral.system.disk_thread import DiskThread
+from corral.system.disk.disk_thread import DiskThread
+from corral.system.disk.filesystem import REAL
+from corral.system.disk.kernel_sync import KernelSync
 from corral.system.errors import StorageError, is_shortage
-from corral.system.filesystem import REAL
-from corral.system.kernel_sync import KernelSync
 from corral.system.native import NATIVE
 
 if TYPE_CHECKING:

@@ -12,20 +12,21 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import OpCode
 from corral.jute.primitives import hex64
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.errors import StorageError
-from corral.system.filesystem import REAL, FileSystem
 from corral.system.host import Machine
-from corral.system.listeners import close_listeners, listen
-from corral.system.metrics import Summary
+from corral.system.metrics.instruments import Summary
 from corral.system.native import NATIVE
+from corral.system.net.listeners import close_listeners, listen
 from corral.system.repeated_warnings import Complaints
 from corral.zookeeper.server.authentication import Authentication
-from corral.zookeeper.server.client_security import ClientSecurity
-from corral.zookeeper.server.client_sockets import make_client_sockets
 from corral.zookeeper.server.connection import Connection
-from corral.zookeeper.server.connections import Connections
 from corral.zookeeper.server.database import Database
 from corral.zookeeper.server.handshake import Handshakes
+from corral.zookeeper.server.network.client_security import ClientSecurity
+from corral.zookeeper.server.network.client_sockets import make_client_sockets
+from corral.zookeeper.server.network.connections import Connections
+from corral.zookeeper.server.network.throttle import ConnectThrottle
 from corral.zookeeper.server.pipeline import WritePipeline
 from corral.zookeeper.server.quota_metrics import namespace
 from corral.zookeeper.server.reaper import Reaper
@@ -33,7 +34,6 @@ from corral.zookeeper.server.request_gate import RequestGate
 from corral.zookeeper.server.sasl import SaslLogins
 from corral.zookeeper.server.sessions import Session, SessionTracker, first_session_id
 from corral.zookeeper.server.stats import ReplySizes, ServerStats
-from corral.zookeeper.server.throttle import ConnectThrottle
 from corral.zookeeper.server.words import FourLetterWords, data_and_log_sizes
 from corral.zookeeper.storage.files import ACCEPTED_EPOCH, CURRENT_EPOCH, read_number, write_number
 from corral.zookeeper.tree.acl import AccessControl
@@ -46,12 +46,12 @@ if TYPE_CHECKING:
 
     from corral.jute.records import ReconfigRequest
     from corral.system.clock import Clock
-    from corral.system.listeners import Listener
+    from corral.system.net.listeners import Listener
     from corral.zookeeper.server.admin.admin_port import AdminPorts
     from corral.zookeeper.server.admin.facts import Subject
-    from corral.zookeeper.server.client_port import ClientPort
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.local_sessions import LocalSessions
+    from corral.zookeeper.server.network.client_port import ClientPort
     from corral.zookeeper.server.pipeline import Commitment
     from corral.zookeeper.server.write_target import Writes
     from corral.zookeeper.tree.datatree import DataTree

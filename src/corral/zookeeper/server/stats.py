@@ -10,7 +10,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.ops import EventType
-from corral.system.metrics import (
+from corral.system.metrics.instruments import (
     COUNTERS,
     DISTRIBUTIONS,
     STILL_COUNTERS,
@@ -153,7 +153,7 @@ class ServerStats:
             summary.reset()
 
     def count(self, name: str, by: int = 1) -> None:
-        """Move one of :data:`corral.system.metrics.COUNTERS`."""
+        """Move one of :data:`corral.system.metrics.instruments.COUNTERS`."""
         self.counters[name] += by
 
     def note(self, name: str, value: float, count: int = 1) -> None:

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from corral.system.disk.filesystem import REAL, FileSystem, replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import REAL, FileSystem, replace_file
 from corral.zookeeper.storage.errors import DirectoryLayoutError
 
 VERSION_DIRECTORY: Final = "version-2"

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present
 from corral.system.errors import DiskError
-from corral.system.filesystem import REAL, FileSystem, remove_if_present
 from corral.zookeeper.storage.files import SnapshotFile, list_logs, list_snapshots
 
 FEWEST_KEPT: Final = 3

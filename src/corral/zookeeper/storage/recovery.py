@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 from corral.jute.ops import ERROR
 from corral.jute.primitives import hex64
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.errors import StorageError
-from corral.system.filesystem import REAL, FileSystem
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.files import SnapshotFile, list_logs, list_snapshots
 from corral.zookeeper.storage.replay import apply_entry, digest_of

@@ -12,8 +12,8 @@ import zlib
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.jute.checksums import adler32
+from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present, write_fully
 from corral.system.errors import DiskError
-from corral.system.filesystem import REAL, FileSystem, remove_if_present, write_fully
 from corral.zookeeper.storage.files import SnapshotFile, snapshot_name
 from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotError, SnapshotReader, load_tree, seal
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final
 
-from corral.system.metrics import Summary
+from corral.system.metrics.instruments import Summary
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

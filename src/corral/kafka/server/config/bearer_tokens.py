@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, urlsplit
 
-from corral.system.redaction import redact_url
 from corral.system.settings.declarations import admit, declarations, setting
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.redaction import redact_url
 from corral.system.settings.values import INT_MAX, LONG_MAX, Items, Text, Whole
 
 if TYPE_CHECKING:

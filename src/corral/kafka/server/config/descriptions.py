@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from importlib import resources
 
-from corral.kafka.controller.topic_configs import BROKER_KEYS
+from corral.kafka.metadata.topic_configs import BROKER_KEYS
 
 
 @functools.cache

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.controller.topic_configs import BROKER_KEYS
+from corral.kafka.metadata.topic_configs import BROKER_KEYS
 from corral.kafka.server.config.addresses import parse_protocols
 from corral.kafka.server.config.authentication import LISTENER_KEYS, MECHANISM_KEYS, MECHANISMS, SHARED_KEYS
 from corral.kafka.server.config.key_support import GUARDED_PREFIXES, IGNORED, KRAFT, NO_EFFECT, RESTRICTED, is_guarded
@@ -12,9 +12,9 @@ from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.listener_keys import LISTENER_PREFIX, prefix_of
 from corral.kafka.server.config.model import LISTENER_LIMITS, PLACES
 from corral.kafka.server.config.tls import TLS_KEYS
-from corral.system.redaction import redact_value
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key, printable_key
+from corral.system.settings.redaction import redact_value
 
 if TYPE_CHECKING:
     from corral.kafka.server.config.model import NetworkSettings

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from corral.system.redaction import redact_value
 from corral.system.settings.declarations import declarations
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.redaction import redact_value
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -2,7 +2,7 @@
 
 Each setting is declared once: the name of its field, its key in ``server.properties``, what values it takes and its
 default, which is Kafka 3.9's. Settings of other rooms are declared there. Those of topics are in
-:mod:`corral.kafka.controller.topic_configs`.
+:mod:`corral.kafka.metadata.topic_configs`.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from corral.kafka.controller.controller import ControllerSettings
-from corral.kafka.controller.delegation_tokens import TokenSettings
-from corral.kafka.controller.internal_topics import InternalTopicSettings
 from corral.kafka.groups.config import GroupConfig
-from corral.kafka.log.manager import ManagerSettings
+from corral.kafka.log.dirs.manager import ManagerSettings
+from corral.kafka.metadata.internal_topics import InternalTopicSettings
 from corral.kafka.replication.quotas import ReplicationQuotaSettings
 from corral.kafka.replication.settings import ReplicationSettings
-from corral.kafka.server.authorizer import AuthorizerSettings
+from corral.kafka.security.authorizer import AuthorizerSettings
+from corral.kafka.security.delegation_tokens import TokenSettings
 from corral.kafka.server.config.addresses import (
     ANY_HOSTS,
     Address,
@@ -48,7 +48,7 @@ from corral.system.settings.console import ConsoleSettings
 from corral.system.settings.declarations import Declaration, admit, declarations, setting
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import INT_MAX, LONG_MAX, Items, Switch, Text, Whole
-from corral.system.tls import TlsSettings
+from corral.system.tls.contexts import TlsSettings
 
 _COUNT: Final = Whole(1, decimal_only=True)
 _SIZE: Final = Whole(0, decimal_only=True)

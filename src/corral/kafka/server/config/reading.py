@@ -15,21 +15,21 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 from corral.client.security import read_security
-from corral.kafka.controller.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.log.checkpoints import META_PROPERTIES
+from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.server.config.authentication import JAAS_FILE
 from corral.kafka.server.config.key_checks import check_key, check_listener_key
 from corral.kafka.server.config.key_support import KRAFT
 from corral.kafka.server.config.kraft_keys import without_kraft
 from corral.kafka.server.config.listener_keys import LISTENER_PREFIX
 from corral.kafka.server.config.model import GROUPS, PLACES, BrokerConfig, NetworkSettings, Place
-from corral.system.redaction import redact_text, redact_value
 from corral.system.settings.doubts import comment_hint, doubt_about_path
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import printable_key
 from corral.system.settings.providers import ALLOWED_CLASSES, Providers, is_provider_key
+from corral.system.settings.redaction import redact_text, redact_value
 from corral.system.settings.sources import PROPERTY_MARK, Entry, Layer, entries_of_file, entries_of_flags
-from corral.system.tls import make_context
+from corral.system.tls.contexts import make_context
 
 __all__ = ["FLAG_VARIABLES", "PLACES", "Reading", "overridden", "read"]
 

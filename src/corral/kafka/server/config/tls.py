@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
 from corral.kafka.server.config.principal_rules import KEY, parse_rules
-from corral.system.key_stores import StoreFile
 from corral.system.settings.declarations import admit, declarations, setting
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import Items, OneOf, Secret, Switch, Text
-from corral.system.tls import PROTOCOLS, TlsSettings
+from corral.system.tls.contexts import PROTOCOLS, TlsSettings
+from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -6,22 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from corral.client import BadArgumentsError, KeeperError, RequestTooLargeError
 from corral.jute.paths import validate_path
-from corral.kafka.controller.acl_matching import entry_problem
-from corral.kafka.controller.acl_store import znode_path
-from corral.kafka.controller.acls import (
-    ANY,
-    CLUSTER_NAME,
-    EVERYTHING,
-    Entry,
-    Filter,
-    Operation,
-    Pattern,
-    PatternType,
-    Permission,
-    ResourceType,
-)
 from corral.kafka.controller.topics import TopicError, check_name
-from corral.kafka.controller.znodes import ZnodeDataError
+from corral.kafka.metadata.znodes import ZnodeDataError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.security import (
     AclCreation,
@@ -38,12 +24,26 @@ from corral.kafka.protocol.messages.security import (
     DescribeAclsResource,
     DescribeAclsResponse,
 )
+from corral.kafka.security.acl_matching import entry_problem
+from corral.kafka.security.acl_store import znode_path
+from corral.kafka.security.acls import (
+    ANY,
+    CLUSTER_NAME,
+    EVERYTHING,
+    Entry,
+    Filter,
+    Operation,
+    Pattern,
+    PatternType,
+    Permission,
+    ResourceType,
+)
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
-    from corral.kafka.controller.acl_store import AclStore
+    from corral.kafka.security.acl_store import AclStore
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _NO_AUTHORIZER: Final = "No Authorizer is configured."
 _RANGES_UNSUPPORTED: Final = "Apache's brokers in this cluster would ignore an address range. Name single addresses."

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from corral.client import KeeperError, RequestTooLargeError
-from corral.kafka.controller.config_changes import Change, ChangeError, Operation, apply_changes
-from corral.kafka.controller.znodes import DEFAULT_ENTITY
 from corral.kafka.log.config import TOPIC_KEYS, ConfigType, text_of
+from corral.kafka.metadata.config_changes import Change, ChangeError, Operation, apply_changes
+from corral.kafka.metadata.znodes import DEFAULT_ENTITY
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.configs import (
     AlterConfigsRequest,
@@ -28,7 +28,7 @@ from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 R = TypeVar("R", AlterConfigsResourceResponse, IncrementalAlterConfigsResourceResponse)
 

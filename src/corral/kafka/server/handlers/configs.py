@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.config_changes import ChangeError
 from corral.kafka.controller.topics import TopicError, check_name
+from corral.kafka.metadata.config_changes import ChangeError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.configs import (
     ConfigResource,
@@ -24,7 +24,7 @@ from corral.kafka.server.group_configs import configured_groups, group_entries
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 TOPIC: Final = 2
 BROKER: Final = 4

@@ -9,7 +9,7 @@ from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 
 def heartbeat(broker: Broker, request: Request) -> None:

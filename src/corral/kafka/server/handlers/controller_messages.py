@@ -17,7 +17,7 @@ from corral.kafka.protocol.messages.brokers import (
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _RESPONSES: Final = {
     LeaderAndIsrRequest: LeaderAndIsrResponse,

@@ -9,8 +9,8 @@ from corral.kafka.controller.cluster import Cluster, TopicPartition
 from corral.kafka.controller.controller import NotControllerError
 from corral.kafka.controller.isr_changes import complete_response, propose_isr_changes
 from corral.kafka.controller.log_ends import find_log_ends
-from corral.kafka.controller.producer_ids import BLOCK_SIZE, take_block
-from corral.kafka.controller.znodes import ZnodeDataError
+from corral.kafka.metadata.producer_ids import BLOCK_SIZE, take_block
+from corral.kafka.metadata.znodes import ZnodeDataError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
     AllocateProducerIdsRequest,
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.controller.log_ends import LogEnds
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 NOT_CONTROLLER_TEXT: Final = "This is not the correct controller for this cluster."
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.acls import Operation, ResourceType
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.security import (
     CreateDelegationTokenRequest,
@@ -19,13 +18,14 @@ from corral.kafka.protocol.messages.security import (
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 )
-from corral.kafka.server.connection import Connection
-from corral.kafka.server.request import ANONYMOUS
+from corral.kafka.security.acls import Operation, ResourceType
+from corral.kafka.server.network.connection import Connection
+from corral.kafka.server.requests.request import ANONYMOUS
 
 if TYPE_CHECKING:
-    from corral.kafka.controller.delegation_tokens import Token
+    from corral.kafka.security.delegation_tokens import Token
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _ID_BYTES: Final = 16
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.internal_topics import INTERNAL_TOPICS
 from corral.kafka.log.errors import OffsetOutOfRangeError
+from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     DeleteRecordsPartitionResult,
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
     from corral.kafka.tiers.tier import Tier
 
 log = logging.getLogger(__name__)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.internal_topics import OFFSETS, SHARE_GROUPS, TRANSACTIONS
 from corral.kafka.controller.topics import TopicError
+from corral.kafka.metadata.internal_topics import OFFSETS, SHARE_GROUPS, TRANSACTIONS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.groups import FindCoordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from corral.kafka.replication.coordinators import coordinator_partition
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _TOPICS: Final = {0: OFFSETS, 1: TRANSACTIONS, 2: SHARE_GROUPS}
 """The internal topic by type of key. The leader of the key's partition is its coordinator."""

@@ -23,7 +23,7 @@ from corral.system.turns import gather_in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 
 def caller(request: Request) -> Caller:

@@ -6,7 +6,7 @@ import logging
 import shutil
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.log.manager import CordonedError
+from corral.kafka.log.dirs.manager import CordonedError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
     AlterReplicaLogDirPartitionResult,
@@ -23,9 +23,9 @@ from corral.system.errors import StorageError
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
-    from corral.kafka.log.directory import LogDirectory
+    from corral.kafka.log.dirs.directory import LogDirectory
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 log: Final = logging.getLogger(__name__)
 

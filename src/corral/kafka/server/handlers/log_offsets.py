@@ -29,9 +29,9 @@ from corral.system.turns import Steps, Turn, gather_in_turns, in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.batch_work import BatchWork
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.produce.batch_work import BatchWork
+    from corral.kafka.server.requests.request import Request
     from corral.kafka.tiers.tier import Tier
     from corral.kafka.tiers.tiers import Tiers
 

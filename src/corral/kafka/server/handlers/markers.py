@@ -6,9 +6,9 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.internal_topics import OFFSETS
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import Origin
+from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import (
     DescribeProducersPartitionResponse,
@@ -28,7 +28,7 @@ from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 log: Final = logging.getLogger(__name__)
 

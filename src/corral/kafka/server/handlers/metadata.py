@@ -10,10 +10,9 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.controller.acls import Operation, ResourceType
-from corral.kafka.controller.internal_topics import INTERNAL_TOPICS
-from corral.kafka.controller.metadata_cache import MetadataCache, TopicMetadata
 from corral.kafka.controller.topics import TopicError, check_name
+from corral.kafka.metadata.cache import MetadataCache, TopicMetadata
+from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import AUTO_CREATED_TOPICS_MAX
 from corral.kafka.protocol.messages.cluster import (
@@ -29,14 +28,15 @@ from corral.kafka.protocol.messages.cluster import (
 )
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.protocol.schema import Encoded
-from corral.kafka.server.rights import cluster_operations
+from corral.kafka.security.acls import Operation, ResourceType
+from corral.kafka.server.requests.authorization import cluster_operations
 from corral.system.turns import Steps, Turn, gather_in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.messages.brokers import UpdateMetadataEndpoint, UpdateMetadataPartitionState
-    from corral.kafka.server.authorizer import Authorizer
+    from corral.kafka.security.authorizer import Authorizer
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 NOT_REQUESTED: Final = -(2**31)
 TOPIC_OPERATIONS: Final = sum(1 << each for each in (3, 4, 5, 6, 7, 8, 10, 11))

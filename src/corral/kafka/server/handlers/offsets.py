@@ -11,7 +11,7 @@ from corral.kafka.protocol.messages.offsets import (
     OffsetFetchRequestTopics,
 )
 from corral.kafka.server.handlers.groups import caller
-from corral.kafka.server.splitting import find_split, handle_in_pieces
+from corral.kafka.server.requests.splitting import find_split, handle_in_pieces
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.protocol.schema import Message
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _FETCHED_AT_ONCE: Final = 500
 _BY_TOPIC_ID_SINCE: Final = 10

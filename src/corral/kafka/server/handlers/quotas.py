@@ -5,17 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError, RequestTooLargeError
-from corral.kafka.controller.quotas import (
-    Match,
-    QuotaChange,
-    QuotaError,
-    apply_changes,
-    check_filter,
-    entity_path,
-    is_wanted,
-    parse_entity,
-    read_quotas,
-)
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.configs import (
     AlterClientQuotasRequest,
@@ -29,11 +18,22 @@ from corral.kafka.protocol.messages.configs import (
     DescribeClientQuotasResponse,
     DescribeClientQuotasValueData,
 )
+from corral.kafka.quotas.entities import (
+    Match,
+    QuotaChange,
+    QuotaError,
+    apply_changes,
+    check_filter,
+    entity_path,
+    is_wanted,
+    parse_entity,
+    read_quotas,
+)
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 
 async def describe(broker: Broker, request: Request) -> None:

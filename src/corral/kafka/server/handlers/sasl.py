@@ -10,12 +10,12 @@ from corral.kafka.protocol.messages.security import (
     SaslHandshakeRequest,
     SaslHandshakeResponse,
 )
-from corral.kafka.server.connection import Connection
-from corral.kafka.server.logins import already_logged_in
+from corral.kafka.server.network.authentication import already_logged_in
+from corral.kafka.server.network.connection import Connection
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 
 def handshake(_: Broker, request: Request) -> None:

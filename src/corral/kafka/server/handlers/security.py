@@ -6,8 +6,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError
-from corral.kafka.controller.scram import ITERATIONS_MAX, MECHANISMS, decode_credential, encode_credential
-from corral.kafka.controller.znodes import desanitize, sanitize
+from corral.kafka.metadata.znodes import desanitize, sanitize
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
@@ -19,6 +18,7 @@ from corral.kafka.protocol.messages.security import (
     DescribeUserScramCredentialsResult,
     ScramCredentialUpsertion,
 )
+from corral.kafka.security.scram import ITERATIONS_MAX, MECHANISMS, decode_credential, encode_credential
 from corral.sasl.scram import ITERATIONS_MIN, ScramCredential
 from corral.system.turns import in_turns
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _USER_US: Final = 20
 

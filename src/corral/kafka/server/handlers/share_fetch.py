@@ -6,13 +6,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.acls import Operation, ResourceType
-from corral.kafka.groups.assignors import TopicPartition
+from corral.kafka.groups.consumer.assignors import TopicPartition
 from corral.kafka.groups.group import RequestError
-from corral.kafka.groups.share_partition import Acknowledgement, AcknowledgeType, AcquiredRecords
-from corral.kafka.groups.share_reader import FetchLimits, ShareReader
-from corral.kafka.groups.share_sessions import CLOSE, OPEN, ShareSession
-from corral.kafka.groups.share_state import ShareKey
+from corral.kafka.groups.share.partition import Acknowledgement, AcknowledgeType, AcquiredRecords
+from corral.kafka.groups.share.reader import FetchLimits, ShareReader
+from corral.kafka.groups.share.sessions import CLOSE, OPEN, ShareSession
+from corral.kafka.groups.share.state import ShareKey
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.share_groups import (
     AcknowledgeTopic,
@@ -31,10 +30,11 @@ from corral.kafka.protocol.messages.share_groups import (
     ShareFetchTopic,
 )
 from corral.kafka.protocol.messages.share_groups import AcquiredRecords as AcquiredRecordsField
+from corral.kafka.security.acls import Operation, ResourceType
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _STRICT: Final = 1
 """Acquire mode in which a member never gets more records than it has asked for."""

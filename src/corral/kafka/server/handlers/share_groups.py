@@ -6,10 +6,10 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.internal_topics import SHARE_GROUPS
 from corral.kafka.groups.group import RequestError, unattended
-from corral.kafka.groups.share import JOIN
-from corral.kafka.groups.share_state import ShareKey
+from corral.kafka.groups.share.group import JOIN
+from corral.kafka.groups.share.state import ShareKey
+from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.share_groups import (
     AlterShareGroupOffsetsRequest,
@@ -37,7 +37,7 @@ from corral.system.turns import gather_in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _PARTITION_US: Final = 50
 

@@ -6,16 +6,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.groups.share_state import ShareKey, ShareState, read_batches
+from corral.kafka.groups.share.state import ShareKey, ShareState, read_batches
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
 from corral.kafka.protocol.messages.share_state import PartitionResult, ReadPartitionResult, SummaryPartitionResult
 from corral.kafka.protocol.schema import Message
 
 if TYPE_CHECKING:
-    from corral.kafka.groups.share_state import ShareStates
+    from corral.kafka.groups.share.state import ShareStates
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _NO_OFFSET: Final = -1
 

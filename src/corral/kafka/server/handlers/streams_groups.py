@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.controller.acls import Operation, ResourceType
 from corral.kafka.controller.topics import TopicError
-from corral.kafka.groups.streams_topology import Status
+from corral.kafka.groups.streams.topology import Status
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.streams_groups import (
     StreamsGroupDescribeRequest,
@@ -16,11 +15,12 @@ from corral.kafka.protocol.messages.streams_groups import (
     TopicInfo,
 )
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
+from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _NOT_STORED: Final = 1
 """Status of a description of the topology's nodes: this broker does not keep them."""

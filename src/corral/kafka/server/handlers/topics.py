@@ -27,12 +27,12 @@ from corral.kafka.protocol.messages.topics import (
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.protocol.schema import SharedList
 from corral.kafka.server.config_entries import describe_topic
-from corral.kafka.server.mutation_quota import MutationQuota
+from corral.kafka.server.requests.mutation_quota import MutationQuota
 from corral.system.turns import gather_in_turns, in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 Result = TypeVar("Result")
 

@@ -7,8 +7,8 @@ from functools import partial
 from itertools import starmap
 from typing import TYPE_CHECKING, Final, cast
 
-from corral.kafka.controller.internal_topics import OFFSETS
 from corral.kafka.groups.topic_patterns import InvalidPatternError, matching_topics
+from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import (
     AddOffsetsToTxnRequest,
@@ -36,13 +36,13 @@ from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitResponseTopic,
 )
 from corral.kafka.server.handlers.groups import caller
-from corral.kafka.server.transaction_admission import Refused
+from corral.kafka.server.produce.transaction_admission import Refused
 from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, TopicPartition, Transaction
 
 if TYPE_CHECKING:
-    from corral.kafka.controller.peer_features import Connection
+    from corral.kafka.metadata.peer_features import Connection
     from corral.kafka.server.broker import Broker
-    from corral.kafka.server.request import Request
+    from corral.kafka.server.requests.request import Request
 
 _FENCED_SINCE_INIT: Final = 4
 _FENCED_SINCE: Final = 2

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.server.metrics.broker_metrics import broker_metrics, storage_metrics
 from corral.kafka.server.metrics.cluster_metrics import cluster_metrics
 from corral.kafka.server.metrics.health import Readiness
-from corral.system.exposition import CONTENT_TYPE, Metric, Sample, render_in_steps
-from corral.system.http import HttpRequest, HttpResponse, HttpServer
-from corral.system.http_guard import HostPolicy
-from corral.system.process_metrics import LoopWatch, process_metrics
+from corral.system.http.guard import HostPolicy
+from corral.system.http.server import HttpRequest, HttpResponse, HttpServer
+from corral.system.metrics.exposition import CONTENT_TYPE, Metric, Sample, render_in_steps
+from corral.system.metrics.process import LoopWatch, process_metrics
 from corral.system.turns import TURN_US, Turn, in_turns
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from corral.system.exposition import GAUGE, LazySamples, Metric, Sample
+from corral.system.metrics.exposition import GAUGE, LazySamples, Metric, Sample
 from corral.system.turns import Turn, in_turns
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from corral.kafka.protocol.errors import ErrorCode
 if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
-    from corral.kafka.server.fetch_codec import FetchedPartition
-    from corral.kafka.server.fetch_sessions import Position
+    from corral.kafka.server.fetch.codec import FetchedPartition
+    from corral.kafka.server.fetch.sessions import Position
 
 _TOO_LARGE: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 _EXPECTED: Final = frozenset(

@@ -9,10 +9,10 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.paths import ROOT
-from corral.system.exposition import CONTENT_TYPE, render
-from corral.system.http import BODY_BYTES_MAX, HTML, HttpRequest, HttpResponse, HttpServer
-from corral.system.http_guard import PROBE_PATHS, HostPolicy, is_cross_site
-from corral.system.process_metrics import LoopWatch, process_metrics
+from corral.system.http.guard import PROBE_PATHS, HostPolicy, is_cross_site
+from corral.system.http.server import BODY_BYTES_MAX, HTML, HttpRequest, HttpResponse, HttpServer
+from corral.system.metrics.exposition import CONTENT_TYPE, render
+from corral.system.metrics.process import LoopWatch, process_metrics
 from corral.zookeeper.server.admin import commands, own_commands
 from corral.zookeeper.server.admin.callers import Caller, identify
 from corral.zookeeper.server.admin.metrics import PER_NAMESPACE, server_metrics
@@ -22,8 +22,8 @@ from corral.zookeeper.server.authentication import AuthenticationError
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from corral.system.handshakes import Handshakes
     from corral.system.host import Machine
+    from corral.system.tls.handshakes import Handshakes
     from corral.zookeeper.server.admin.facts import Subject
     from corral.zookeeper.server.config import ServerConfig
 
@@ -69,9 +69,9 @@ class AdminPorts:
         if not self._is_secured:
             return None
         # Imported here because ports without TLS start sooner without them.
-        from corral.system.handshakes import Handshakes
         from corral.system.repeated_warnings import Complaints
-        from corral.system.tls import Contexts
+        from corral.system.tls.contexts import Contexts
+        from corral.system.tls.handshakes import Handshakes
 
         admin, clients, tls = self._config.admin, self._config.secure, self._config.quorum_tls.tls
         # A certificate is an identity, as at the client port. So it is checked as strictly, and probes need none.

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.ops import Permission
 from corral.jute.paths import ROOT
-from corral.system.key_stores import read_trusted
+from corral.system.net.urls import is_loopback
 from corral.system.settings.errors import ConfigError
-from corral.system.urls import is_loopback
+from corral.system.tls.key_stores import read_trusted
 from corral.zookeeper.server.authentication import SUPER, AuthenticationError
 from corral.zookeeper.server.sasl import SASL, sasl_identities
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from corral.system.http import HttpRequest
+    from corral.system.http.server import HttpRequest
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.server import Server
     from corral.zookeeper.tree.acl import Identity
@@ -135,7 +135,7 @@ def _is_client_certificate(config: ServerConfig, certificate: bytes) -> bool:
         return False
     from cryptography import x509
 
-    from corral.system.tls import has_signed
+    from corral.system.tls.contexts import has_signed
 
     try:
         trusted = read_trusted(clients.trust_store)

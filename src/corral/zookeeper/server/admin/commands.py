@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from corral.jute.paths import ROOT
-from corral.system.redaction import redact_properties
+from corral.system.settings.redaction import redact_properties
 from corral.zookeeper.server.admin.facts import Call
 from corral.zookeeper.server.admin.metrics import PER_NAMESPACE
 from corral.zookeeper.server.config.model import ADMIN_WORDS

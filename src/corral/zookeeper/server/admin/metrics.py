@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from corral.system.exposition import COUNTER, GAUGE, SUMMARY, Metric, Sample
-from corral.system.metrics import (
+from corral.system.metrics.exposition import COUNTER, GAUGE, SUMMARY, Metric, Sample
+from corral.system.metrics.instruments import (
     COUNTERS,
     DISTRIBUTIONS,
     STILL_COUNTERS,

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.jute.ops import OpCode, Permission
 from corral.jute.paths import ROOT
 from corral.jute.records import Acl, Id
-from corral.system.key_stores import read_key
 from corral.system.settings.errors import ConfigError
+from corral.system.tls.key_stores import read_key
 from corral.zookeeper.server.admin import commands
 
 if TYPE_CHECKING:

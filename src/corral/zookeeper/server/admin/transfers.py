@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.ops import Permission
 from corral.system.errors import StorageError
-from corral.system.http import BINARY, HttpResponse
+from corral.system.http.server import BINARY, HttpResponse
 from corral.zookeeper.server.admin.callers import identify
 from corral.zookeeper.server.authentication import AuthenticationError
 from corral.zookeeper.storage.files import list_snapshots
@@ -24,7 +24,7 @@ from corral.zookeeper.storage.snapshot import SnapshotReader, load_tree
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from corral.system.http import HttpRequest
+    from corral.system.http.server import HttpRequest
     from corral.zookeeper.server.admin.facts import Subject
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.server import Server

@@ -18,9 +18,9 @@ from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import printable_key
 from corral.system.settings.providers import refuse_placeholder
 from corral.system.settings.sources import PREFIX, PROPERTY_MARK, Entry, Layer, entries_of_file, wrong_value
+from corral.system.settings.text_files import text_bytes
 from corral.system.settings.values import Directory, Fraction, Names, OneOf, Switch, Whole
-from corral.system.text_files import text_bytes
-from corral.system.tls import make_context
+from corral.system.tls.contexts import make_context
 from corral.zookeeper.server.config.guarded_keys import STRICT_SWITCHES, is_guarded, refuse_misspelt, refuse_unsupported
 from corral.zookeeper.server.config.membership import Member, Membership, is_ensemble, read_membership
 from corral.zookeeper.server.config.model import (

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from corral.system.listeners import ANY_ADDRESSES
+from corral.system.net.listeners import ANY_ADDRESSES
 from corral.system.settings.doubts import comment_hint
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import Entry

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from corral.system.listeners import ANY_ADDRESSES
+from corral.system.net.listeners import ANY_ADDRESSES
 from corral.system.settings.console import ConsoleSettings
 from corral.system.settings.declarations import Declaration, admit
 from corral.system.settings.declarations import setting as declare

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.system.properties import parse
+from corral.system.settings.properties import parse
 from corral.system.settings.sources import PREFIX
-from corral.system.text_files import text_bytes
+from corral.system.settings.text_files import text_bytes
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -4,12 +4,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from corral.system.key_stores import StoreFile
 from corral.system.settings.declarations import admit
 from corral.system.settings.declarations import setting as declare
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import Host, Items, OneOf, Secret, Switch, Text, Whole
-from corral.system.tls import PROTOCOLS, TlsSettings
+from corral.system.tls.contexts import PROTOCOLS, TlsSettings
+from corral.system.tls.key_stores import StoreFile
 from corral.zookeeper.server.config.sources import Source, setting
 
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import REAL, FileSystem
 from corral.zookeeper.storage.errors import CorruptLogError, LogGapError
 from corral.zookeeper.storage.files import LogFile, list_logs
 from corral.zookeeper.storage.txnlog.ending import Ending, EndKind

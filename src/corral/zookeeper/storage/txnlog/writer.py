@@ -19,9 +19,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from corral.system.disk.filesystem import REAL, FileSystem, write_fully
+from corral.system.disk.open_files import retry_during_shortage
 from corral.system.errors import DiskError, StorageError
-from corral.system.filesystem import REAL, FileSystem, write_fully
-from corral.system.open_files import retry_during_shortage
 from corral.zookeeper.storage.files import log_name
 from corral.zookeeper.storage.txnlog.format import (
     FRAME,

@@ -1,0 +1,1 @@
+"""Commands for ensembles and clusters of brokers."""

@@ -1,0 +1,247 @@
+"""``corral cluster``: configure, start, check, restart and stop brokers with their coordination service."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from corral.cli.clusters.member_commands import (
+    ask_all,
+    print_members,
+    remote_options,
+    restart_in_turn,
+    start_all,
+    stop_all,
+    target_argument,
+)
+from corral.cli.files.options import print_json
+from corral.cli.messaging.cluster import Cluster, cluster_options
+from corral.cli.messaging.output import print_rows
+from corral.cli.messaging.replicas import (
+    failed_directories,
+    minimums,
+    read_state,
+    without_coming_replicas,
+    without_ended_brokers,
+)
+from corral.cli.servers.configuration import Request
+from corral.cli.servers.control import program_of
+from corral.cli.servers.file_kinds import is_broker_file
+from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster
+from corral.ops.cluster.cluster_hosts import plan_files, write_remotely
+from corral.ops.cluster.cluster_members import await_sync, describe_members, restart_brokers, servers_and_brokers
+from corral.ops.cluster.cluster_report import BROKER_COLUMNS, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members
+from corral.ops.cluster.members import Remote, members_of
+from corral.ops.cluster.ports import choose_ports, explain_place_errors, in_brackets, place_options
+from corral.ops.processes.server_status import place_of
+
+DEFAULT_SIZE: Final = 3
+"""Brokers and servers. Two of three suffice."""
+SYNC_LIMIT_S: Final = 60.0
+"""How long ``start`` waits until all replicas are in sync."""
+
+
+@click.group()
+def cluster() -> None:
+    """Configure, start, check, restart and stop a cluster of brokers with its coordination service.
+
+    TARGET is a directory that `corral cluster init` has written, or a file with a line HOST CONFIGURATION for each
+    broker and each server of the coordination service. The commands then run on these hosts over ssh, which must not
+    ask for a password. HOST is [USER@]HOST[:PORT] as for ssh, and a comment (#) can follow.
+    """
+
+
+@cluster.command()
+@click.argument("directory", type=click.Path(path_type=Path))
+@click.option(
+    "--brokers", type=click.IntRange(1, 999), help="How many brokers.  [default: 3, or one on each host of --on]"
+)
+@click.option(
+    "--servers",
+    type=click.IntRange(1, 99),
+    help="How many servers the coordination service has.  [default: 3, or 1 with fewer than three hosts]",
+)
+@place_options
+@click.option(
+    "--on",
+    "hosts",
+    metavar="HOST,HOST,…",
+    help="Set the cluster up on these machines, over ssh. DIRECTORY becomes a file with the list of them.",
+)
+@click.option(
+    "--at",
+    "remote_directory",
+    default="/var/lib/corral",
+    show_default=True,
+    metavar="PATH",
+    help="The directory for everything on the machines of --on.",
+)
+@remote_options
+def init(
+    directory: Path,
+    brokers: int | None,
+    servers: int | None,
+    host: str,
+    base_port: int | None,
+    hosts: str | None,
+    remote_directory: str,
+    remote: Remote,
+) -> None:
+    """Write the configurations for a cluster: on this machine to DIRECTORY, or on several machines."""
+    if hosts is not None:
+        init_remotely(directory, hosts, remote_directory, brokers, servers, base_port, remote)
+        return
+    brokers = brokers or DEFAULT_SIZE
+    servers = servers or DEFAULT_SIZE
+    host = host.removeprefix("[").removesuffix("]")
+    with explain_place_errors(host):
+        ports = choose_ports(host, brokers + PORTS_PER_MEMBER * servers, base_port)
+        write_cluster(directory, host, ports_of_members(ports[brokers:]), ports[:brokers])
+    for name, path in cluster_configurations(directory).items():
+        click.echo(f"{name}: see {path}")
+    click.echo(f"Start them: corral cluster start {shlex.quote(str(directory))}")
+    click.echo(f"Connect:    {','.join(f'{in_brackets(host)}:{port}' for port in ports[:brokers])}")
+
+
+def init_remotely(
+    target: Path,
+    hosts: str,
+    directory: str,
+    brokers: int | None,
+    servers: int | None,
+    base_port: int | None,
+    remote: Remote,
+) -> None:
+    """Write the configurations to several machines, and a file with the list of them here."""
+    names = [each.strip() for each in hosts.split(",")]
+    if not all(names) or len(set(names)) < len(names) or any(each.startswith("-") for each in names):
+        raise click.BadParameter(f"{hosts!r} is not a list of different hosts", param_hint="--on")
+    if not directory.startswith("/"):
+        raise click.BadParameter(f"{directory!r} does not begin with a slash", param_hint="--at")
+    if target.exists():
+        raise click.ClickException(f"{target} exists already")
+    wanted = servers or (DEFAULT_SIZE if len(names) >= DEFAULT_SIZE else 1)
+    if wanted > len(names):
+        raise click.BadParameter("each server needs a machine of its own", param_hint="--servers")
+    files = plan_files(names, directory, brokers or len(names), wanted, base_port)
+    write_remotely(files, remote)
+    lines = [f"{each.host} {each.path}\n" for each in files if each.is_configuration]
+    try:
+        target.write_text("".join(lines), "utf-8")
+    except OSError as error:
+        raise click.ClickException(f"cannot write {target}: {error.strerror}") from error
+    click.echo("".join(lines), nl=False)
+    click.echo(f"Start them: corral cluster start {shlex.quote(str(target))}")
+
+
+@cluster.command()
+@target_argument
+@remote_options
+def start(target: Path, remote: Remote) -> None:
+    """Start everything that does not run yet in the background, and wait until all replicas are in sync.
+
+    The exit status is 0 if they are. If something cannot be started, the command does not wait.
+    """
+    servers, brokers = servers_and_brokers(target, remote)
+    # Brokers can start as soon as a majority of the servers runs.
+    is_complete = not servers or start_all(servers)
+    is_complete = start_all(brokers) and is_complete
+    sys.exit(0 if is_complete and await_sync(brokers, SYNC_LIMIT_S) else 1)
+
+
+@cluster.command()
+@target_argument
+@remote_options
+def stop(target: Path, remote: Remote) -> None:
+    """Stop all brokers, and then the coordination service."""
+    servers, brokers = servers_and_brokers(target, remote)
+    is_complete = stop_all(brokers)
+    # The brokers hand over to it what they know, so it must not end before them.
+    is_complete = (not servers or stop_all(servers)) and is_complete
+    sys.exit(0 if is_complete else 1)
+
+
+@cluster.command()
+@target_argument
+@click.option(
+    "--patience",
+    "patience_s",
+    type=click.FloatRange(1),
+    default=600.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait until the replicas of a broker are in sync again.",
+)
+@remote_options
+def restart(target: Path, patience_s: float, remote: Remote) -> None:
+    """Restart one broker after the other, and then the coordination service. Clients continue to work.
+
+    The next broker is only restarted once all replicas of all partitions are in sync again.
+    """
+    servers, brokers = servers_and_brokers(target, remote)
+    sys.exit(0 if restart_brokers(brokers, patience_s) and (not servers or restart_in_turn(servers)) else 1)
+
+
+@cluster.command()
+@click.argument("target", type=click.Path(exists=True, path_type=Path), required=False)
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@remote_options
+@cluster_options
+def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool) -> None:
+    """Print what is wrong with a cluster and what to do, and then a table of its brokers.
+
+    TARGET can also be the server.properties of one of the brokers. Without a TARGET, the brokers at --bootstrap-server
+    are asked, of any cluster that speaks Kafka's protocol.
+
+    The exit status is 0 if all is well, 1 if something is missing but clients can work, and 2 if some clients cannot.
+    """
+    if target is None or (target.is_file() and is_broker_file(target)):
+        if target is not None:
+            place = place_of(*program_of(Request((str(target),)), is_to_run=False).address)
+            cluster = Cluster({**cluster.settings, "bootstrap.servers": place})
+        try:
+            found = read_report(cluster)
+        except click.ClickException as error:
+            error.show()
+            if as_json:
+                print_json(NO_BROKER_ANSWERS)
+            sys.exit(Condition.FAILING)
+        print_report(found, as_json=as_json)
+        sys.exit(Condition[found["condition"].upper()])
+    members = members_of(target, remote, cluster_configurations)
+    healths = ask_all(members)
+    found = describe_members(members, healths, target)
+    print_report(found, as_json=as_json)
+    if not as_json:
+        click.echo()
+        print_members(members, healths)
+    sys.exit(Condition[found["condition"].upper()])
+
+
+def read_report(cluster: Cluster) -> dict[str, Any]:
+    """Ask a broker for the state of its cluster."""
+    state = without_coming_replicas(cluster, without_ended_brokers(read_state(cluster)))
+    lacking = {each.topic for each in state.partitions if each.missing}
+    return ClusterReport.of(state, minimums(cluster, lacking), failed_directories(cluster, state)).to_json()
+
+
+def print_report(found: dict[str, Any], *, as_json: bool) -> None:
+    """Print first what is wrong, and then the brokers."""
+    if as_json:
+        print_json(found)
+        return
+    for finding in found["findings"]:
+        click.echo(f"{finding['condition'].upper()}: {finding['problem']}")
+        click.echo(f"    To do: {finding['remedy']}")
+    if not found["findings"]:
+        running = "1 broker runs" if len(found["brokers"]) == 1 else f"{len(found['brokers'])} brokers run"
+        partitions = "1 partition" if found["partitions"] == 1 else f"{found['partitions']} partitions"
+        click.echo(f"All is well: {running}, and all replicas of {partitions} are in sync.")
+    if found["brokers"]:
+        click.echo()
+        print_rows(BROKER_COLUMNS, [tuple(each.values()) for each in found["brokers"]], as_json=False)

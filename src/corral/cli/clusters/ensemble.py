@@ -1,0 +1,98 @@
+"""``corral ensemble``: configure, start, monitor and stop the servers of an ensemble, here or over ssh."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from pathlib import Path
+
+import click
+
+from corral.cli.clusters.member_commands import (
+    ask_all,
+    member_as_json,
+    print_members,
+    remote_options,
+    restart_in_turn,
+    start_all,
+    stop_all,
+    target_argument,
+)
+from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members, write_files
+from corral.ops.cluster.members import Remote, members_of
+from corral.ops.cluster.ports import choose_ports, explain_place_errors, in_brackets, place_options
+
+__all__ = ["ensemble"]
+
+
+@click.group()
+def ensemble() -> None:
+    """Configure, start, monitor and stop the servers of an ensemble.
+
+    TARGET is a directory that `corral ensemble init` has written, or a file with a line HOST CONFIGURATION for each
+    server. The commands then run on these hosts over ssh, which must not ask for a password. HOST is [USER@]HOST[:PORT]
+    as for ssh, and a comment (#) can follow.
+    """
+
+
+@ensemble.command()
+@click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
+@click.option("--servers", type=click.IntRange(1, 99), default=3, show_default=True, help="How many members vote.")
+@click.option(
+    "--observers", type=click.IntRange(0, 99), default=0, show_default=True, help="How many members do not vote."
+)
+@place_options
+def init(directory: Path, servers: int, observers: int, host: str, base_port: int | None) -> None:
+    """Write the configurations for an ensemble on this machine to DIRECTORY."""
+    host = host.removeprefix("[").removesuffix("]")
+    with explain_place_errors(host):
+        ports = ports_of_members(choose_ports(host, PORTS_PER_MEMBER * (servers + observers), base_port))
+        write_files(directory, host, ports, observers)
+    for sid, each in enumerate(ports, 1):
+        role = "observer" if sid > servers else "participant"
+        click.echo(f"server {sid}: {role}, clients on {each.client}, see {directory / str(sid) / 'zoo.cfg'}")
+    click.echo(f"Start them: corral ensemble start {shlex.quote(str(directory))}")
+    click.echo(f"Connect:    {','.join(f'{in_brackets(host)}:{each.client}' for each in ports)}")
+
+
+@ensemble.command()
+@target_argument
+@remote_options
+def start(target: Path, remote: Remote) -> None:
+    """Start all servers that do not run yet in the background, and wait until all serve clients.
+
+    The exit status is 0 if they do.
+    """
+    sys.exit(0 if start_all(members_of(target, remote)) else 1)
+
+
+@ensemble.command()
+@target_argument
+@remote_options
+def stop(target: Path, remote: Remote) -> None:
+    """Stop all servers."""
+    sys.exit(0 if stop_all(members_of(target, remote)) else 1)
+
+
+@ensemble.command()
+@target_argument
+@remote_options
+@click.option("--json", "wants_json", is_flag=True, help="Print a list of JSON objects.")
+def status(target: Path, remote: Remote, wants_json: bool) -> None:
+    """Print mode, last zxid and number of clients of each server. The exit status is 0 if all serve clients."""
+    members = members_of(target, remote)
+    found = ask_all(members)
+    if wants_json:
+        click.echo(json.dumps([member_as_json(*each) for each in zip(members, found, strict=True)], indent=2))
+    else:
+        print_members(members, found)
+    sys.exit(0 if all(health.mode for health in found) else 1)
+
+
+@ensemble.command()
+@target_argument
+@remote_options
+def restart(target: Path, remote: Remote) -> None:
+    """Restart the servers one after the other, each after the one before serves again. The leader is last."""
+    sys.exit(0 if restart_in_turn(members_of(target, remote)) else 1)

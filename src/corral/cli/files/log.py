@@ -1,0 +1,350 @@
+"""``corral log``: print, verify, repair and cut transaction logs, as zkTxnLogToolkit.sh does."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from corral.cli.files.log_text import transaction_line, transaction_object
+from corral.cli.files.options import (
+    existing_files,
+    parse_zxid,
+    print_error,
+    print_json,
+    report_storage_errors,
+    write_line,
+)
+from corral.jute.primitives import JuteError
+from corral.system.disk.filesystem import REAL, write_fully
+from corral.system.errors import StorageError
+from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs, list_lookalikes
+from corral.zookeeper.storage.txnlog import Damage, EndKind, GoodRecord, Transaction, decode_entry, read_from, scan_log
+from corral.zookeeper.storage.txnlog.format import HEADER, MAGIC, entry_zxid, frame_entries
+
+__all__ = ["log"]
+
+_BATCH_BYTES: Final = 1 << 20
+
+
+@click.group()
+def log() -> None:
+    """Print, verify, repair and cut transaction logs."""
+    # These commands report the same damage themselves.
+    logging.getLogger("corral.zookeeper.storage").addHandler(logging.NullHandler())
+
+
+@log.command()
+@click.argument("paths", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object on each line, with data in base64.")
+def dump(paths: tuple[Path, ...], as_json: bool) -> None:
+    """Print every transaction in FILES, or in all logs in DIRECTORIES.
+
+    Damage is reported on standard error, with exit status 1.
+    """
+    damaged = False
+    for path in paths:
+        with report_storage_errors():
+            for file in _logs_in(path) if path.is_dir() else (path,):
+                damaged |= _dump_json(file) if as_json else _dump_text(file)
+    if damaged:
+        raise SystemExit(1)
+
+
+@log.command()
+@click.argument("paths", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object on each line.")
+def verify(paths: tuple[Path, ...], as_json: bool) -> None:
+    """Check FILES, or all logs in DIRECTORIES.
+
+    In a directory no transaction may be missing between two logs. Exit status 1 if something is damaged or missing. An
+    incomplete end after a crash is not damage: a server cuts it off when it starts.
+    """
+    sound = True
+    for path in paths:
+        with report_storage_errors():
+            if path.is_dir():
+                sound &= _verify_directory(path, as_json)
+            else:
+                sound &= _verify_file(path, as_json)
+    if not sound:
+        raise SystemExit(1)
+
+
+@log.command()
+@click.argument("file", type=existing_files)
+@click.option("--output", "-o", required=True, type=click.Path(path_type=Path), help="The new file. It must not exist.")
+@click.option(
+    "--damaged",
+    type=click.Choice(["recompute", "drop", "stop"]),
+    default="recompute",
+    show_default=True,
+    help="What to do with a record in which more than one byte has changed: keep it as it is now, with a new checksum;"
+    " leave it out; or end the copy before it.",
+)
+@click.option("-v", "--verbose", is_flag=True, help="Print every transaction in the copy, not only the damaged ones.")
+def repair(file: Path, output: Path, damaged: str, verbose: bool) -> None:
+    """Copy all readable transactions of FILE to a new file. FILE itself never changes.
+
+    If a single byte of a record has changed, its checksum shows which one, and the copy has the original record. Exit
+    status 1 if other damaged records were left out or kept. A server refuses a log without all its transactions, but
+    you can inspect it, or cut it with `corral log chop`.
+    """
+    with report_storage_errors():
+        copy = _Copy(file, damaged, verbose)
+        _write_log(output, copy.entries())
+    write_line(
+        f"{output}: {copy.kept} transactions kept, {copy.restored} of them restored and {copy.recomputed} with a new"
+        f" checksum; {copy.left_out} damaged places left out"
+    )
+    if copy.left_out or copy.recomputed:
+        raise SystemExit(1)
+
+
+@log.command()
+@click.argument("file", type=existing_files)
+@click.option(
+    "-z", "--zxid", required=True, callback=parse_zxid, help="The last transaction to keep, as 0x… or a decimal number."
+)
+@click.option("--output", "-o", type=click.Path(path_type=Path), help="The new file  [default: FILE.chopped<zxid>]")
+def chop(file: Path, zxid: int, output: Path | None) -> None:
+    """Copy the transactions of FILE to a new file, up to and including ZXID."""
+    target = output or file.with_name(f"{file.name}.chopped{zxid}")
+    with report_storage_errors():
+        entries: list[bytes] = []
+        last_zxid, beyond = -1, False
+        for item in scan_log(file):
+            if isinstance(item, Damage):
+                raise StorageError(f"damaged before zxid {zxid:#x}: {item.ending.reason}", file, item.offset)
+            if item.zxid > zxid:
+                beyond = True
+                break
+            last_zxid = item.zxid
+            entries.append(item.entry)
+        if last_zxid != zxid:
+            raise StorageError(f"this log does not contain zxid {zxid:#x}", file)
+        if not beyond:
+            raise StorageError(f"nothing to cut off: the log ends at zxid {zxid:#x}", file)
+        _write_log(target, iter(entries))
+    write_line(f"{target}: {len(entries)} transactions, the last one {zxid:#x}")
+
+
+def _dump_text(path: Path) -> bool:
+    version, database_id = _read_header(path)
+    write_line(f"ZooKeeper Transactional Log File with dbid {database_id} txnlog format version {version}")
+    count, damaged = 0, False
+    for item in scan_log(path):
+        if isinstance(item, GoodRecord):
+            write_line(transaction_line(_decode(path, item.offset, item.entry)))
+            count += 1
+            continue
+        damaged = True
+        print_error(f"{path} at offset {item.offset}: {item.ending.reason}")
+        if item.entry is not None:
+            count += 1
+            try:
+                write_line(f"CRC ERROR - {transaction_line(decode_entry(item.entry))}")
+            except JuteError as error:
+                write_line(f"CRC ERROR - not decodable: {error}")
+    write_line(f"EOF reached after {count} txns.")
+    return damaged
+
+
+def _dump_json(path: Path) -> bool:
+    _read_header(path)
+    damaged = False
+    for item in scan_log(path):
+        place: dict[str, Any] = {"file": str(path), "offset": item.offset}
+        if isinstance(item, GoodRecord):
+            print_json({**place, **transaction_object(_decode(path, item.offset, item.entry))})
+            continue
+        damaged = True
+        print_error(f"{path} at offset {item.offset}: {item.ending.reason}")
+        if item.entry is not None:
+            try:
+                place |= transaction_object(decode_entry(item.entry))
+            except JuteError as error:
+                place["undecodable"] = str(error)
+        print_json({**place, "damage": item.ending.reason, "kind": item.ending.kind.value})
+    return damaged
+
+
+def _verify_file(path: Path, as_json: bool) -> bool:
+    count = 0
+    first_zxid: int | None = None
+    last_zxid: int | None = None
+    damages: list[Damage] = []
+    undecodable: list[str] = []
+    for item in scan_log(path):
+        if isinstance(item, Damage):
+            damages.append(item)
+            continue
+        count += 1
+        last_zxid = item.zxid
+        first_zxid = item.zxid if first_zxid is None else first_zxid
+        try:
+            decode_entry(item.entry)
+        except JuteError as error:
+            undecodable.append(f"{path} at offset {item.offset}: the transaction cannot be decoded: {error}")
+    sound = not undecodable and all(damage.ending.kind is EndKind.TORN for damage in damages)
+    if as_json:
+        print_json(
+            {
+                "file": str(path),
+                "transactions": count,
+                "first_zxid": None if first_zxid is None else hex(first_zxid),
+                "last_zxid": None if last_zxid is None else hex(last_zxid),
+                "sound": sound,
+                "damage": [
+                    {"offset": damage.offset, "kind": damage.ending.kind.value, "reason": damage.ending.reason}
+                    for damage in damages
+                ],
+                "undecodable": undecodable,
+            }
+        )
+        return sound
+    span = "" if first_zxid is None or last_zxid is None else f", zxid {first_zxid:#x} to {last_zxid:#x}"
+    write_line(f"{path}: {count} transactions{span}")
+    for damage in damages:
+        kind = "torn by a crash" if damage.ending.kind is EndKind.TORN else "damaged"
+        print_error(f"{path} at offset {damage.offset}: {kind}: {damage.ending.reason}")
+    for line in undecodable:
+        print_error(line)
+    return sound
+
+
+def _logs_in(directory: Path) -> list[Path]:
+    """The logs in a data directory, or in the ``version-2`` within it."""
+    logs = list_logs(directory) or list_logs(directory / VERSION_DIRECTORY)
+    if not logs:
+        raise StorageError("no transaction log here", directory)
+    return [each.path for each in logs]
+
+
+def _verify_directory(directory: Path, as_json: bool) -> bool:
+    logs = list_logs(directory)
+    if not logs and (directory / VERSION_DIRECTORY).is_dir():
+        return _verify_directory(directory / VERSION_DIRECTORY, as_json)
+    if not logs:
+        if directory.name != VERSION_DIRECTORY:
+            raise StorageError("no transaction log here", directory)
+        if not as_json:
+            write_line(f"{directory}: no transactions yet")
+        return True
+    for path in list_lookalikes(directory):
+        print_error(f"{path}: ignored, because this is not the name of a log or snapshot")
+    sound = True
+    for log_file in logs:
+        sound &= _verify_file(log_file.path, as_json)
+    try:
+        for _ in read_from(directory, logs[0].zxid - 1):
+            pass
+    except StorageError as error:
+        print_error(f"a server would refuse these logs: {error}")
+        return False
+    return sound
+
+
+class _Copy:
+    """Selects the entries of a log for a repaired copy, and counts what it did with them."""
+
+    def __init__(self, path: Path, damaged: str, verbose: bool) -> None:
+        self.kept = 0
+        self.restored = 0
+        self.recomputed = 0
+        self.left_out = 0
+        self._path = path
+        self._damaged = damaged
+        self._verbose = verbose
+        self._last_zxid = -1
+
+    def entries(self) -> Iterator[bytes]:
+        """The entries to keep. Prints what is wrong with the others."""
+        for item in scan_log(self._path):
+            if isinstance(item, GoodRecord):
+                if self._verbose:
+                    write_line(transaction_line(_decode(self._path, item.offset, item.entry)))
+                entry: bytes | None = item.entry
+            else:
+                entry = self._repaired(item)
+                if entry is None and self._damaged == "stop":
+                    return
+            if entry is not None:
+                self.kept += 1
+                self._last_zxid = entry_zxid(entry)
+                yield entry
+
+    def _repaired(self, damage: Damage) -> bytes | None:
+        if damage.restored is not None and (line := self._line(damage.restored)) is not None:
+            write_line(f"RESTORED - {line}")
+            self.restored += 1
+            return damage.restored
+        line = None if damage.entry is None else self._line(damage.entry)
+        if line is not None and self._damaged == "recompute":
+            write_line(f"CRC FIXED - {line}")
+            self.recomputed += 1
+            return damage.entry
+        self.left_out += 1
+        print_error(f"{self._path} at offset {damage.offset}: left out: {damage.ending.reason}")
+        if line is not None:
+            write_line(f"CRC ERROR - {line}")
+        return None
+
+    def _line(self, entry: bytes) -> str | None:
+        """The transaction as text; None if it cannot be decoded, or its zxid is not higher than the one before."""
+        try:
+            return transaction_line(decode_entry(entry)) if entry_zxid(entry) > self._last_zxid else None
+        except JuteError:
+            return None
+
+
+def _write_log(path: Path, entries: Iterator[bytes]) -> None:
+    """Write and sync a new log without padding. Removes the file if that fails."""
+    try:
+        descriptor = REAL.create(path)
+    except OSError as error:
+        raise StorageError(f"cannot create the file: {os.strerror(error.errno or 0)}", path) from error
+    position = 0
+    try:
+        try:
+            pending: list[bytes] = []
+            size = 0
+            data = HEADER
+            for entry in entries:
+                pending.append(entry)
+                size += len(entry)
+                if size >= _BATCH_BYTES:
+                    data += frame_entries(pending)
+                    write_fully(REAL, descriptor, data, position)
+                    position += len(data)
+                    pending, size, data = [], 0, b""
+            write_fully(REAL, descriptor, data + frame_entries(pending), position)
+            REAL.sync_data(descriptor)
+        finally:
+            REAL.close(descriptor)
+    except BaseException:
+        path.unlink(missing_ok=True)
+        raise
+
+
+def _decode(path: Path, offset: int, entry: bytes) -> Transaction:
+    try:
+        return decode_entry(entry)
+    except JuteError as error:
+        raise StorageError(f"the transaction cannot be decoded: {error}", path, offset) from error
+
+
+def _read_header(path: Path) -> tuple[int, int]:
+    """Format version and database id. Raises StorageError if the file does not begin like a log."""
+    with path.open("rb") as file:
+        head = file.read(len(HEADER))
+    if len(head) < len(HEADER):
+        raise StorageError(f"the file has only {len(head)} bytes, but the header of a log has {len(HEADER)}", path)
+    if int.from_bytes(head[:4], "big") != MAGIC:
+        raise StorageError(f"not a transaction log: it begins with {json.dumps(head[:4].hex())}", path, 0)
+    return int.from_bytes(head[4:8], "big", signed=True), int.from_bytes(head[8:], "big", signed=True)

@@ -1,0 +1,296 @@
+"""``corral move``: moves topics and consumer groups between two clusters while everybody keeps working."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from corral.cli.files.options import print_json
+from corral.cli.messaging.output import json_option, print_rows
+from corral.cli.move.clusters import ALL_TOPICS, MOVE, two_clusters, wait_option
+from corral.cli.move.cutover import cutover
+from corral.cli.move.progress import copying_bar
+from corral.cli.move.promote import promote
+from corral.cli.servers.foreground import LEVELS, log_to_stderr
+from corral.move.bindings import read_conflicts
+from corral.move.endpoints import MoveError
+from corral.move.estimate import make_estimate
+from corral.move.group_offsets import read_groups
+from corral.move.links import with_links
+from corral.move.plan import make_plan
+from corral.move.progress import read_notes, read_progress
+from corral.move.quotas import read_quotas
+from corral.move.rights import read_rights
+from corral.move.status import Status
+from corral.move.time_rules import suspended_rules
+from corral.move.verifying import verify_topics
+from corral.move.worker import Worker
+from corral.ops.doctor.machine import in_words
+from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from corral.move.endpoints import Endpoint
+    from corral.move.estimate import Estimate
+
+_SHOW_S: Final = 1.0
+_MINUTE_S: Final = 60
+
+
+@click.group()
+def move() -> None:
+    """Move topics and consumer groups to another cluster that speaks Kafka's protocol.
+
+    First `plan`, then `run`, which copies and follows. When `status` shows no lag, move one group after the other with
+    `cutover`.
+    """
+
+
+move.add_command(cutover)
+move.add_command(promote)
+
+
+@move.command()
+@json_option
+@two_clusters
+def plan(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
+    """Say what moves, how much it is and how long it takes, and what does not move. Nothing is changed."""
+    created = suspended_rules(with_links(target, read_notes).entries, name)
+    found = make_plan(source, target, patterns, is_begun=bool(read_progress(target, name)), created=created)
+    found.obstacles |= read_conflicts(source, target, name, found.topics)
+    inherited = {
+        topic: {key: value for key, value in new.settings.items() if key not in found.topics[topic].settings}
+        for topic, new in found.new.items()
+    }
+    estimate = make_estimate(source, {place: first for place, (first, _) in found.ends.items()})
+    rows = [
+        (
+            topic.name,
+            topic.partitions,
+            found.records(topic.name),
+            estimate.sizes.get(topic.name) if as_json else _size(estimate.sizes.get(topic.name)),
+            "new" if topic.name in found.new else "exists",
+        )
+        for topic in found.topics.values()
+    ]
+    groups = read_groups(source, found.topics)
+    rights = read_rights(source, found.topics.keys(), groups.keys)
+    quotas = read_quotas(source)
+    size = sum(estimate.sizes.values())
+    seconds = size / estimate.bytes_per_s if size and estimate.bytes_per_s else None
+    if as_json:
+        titles = ("topic", "partitions", "records", "bytes", "at_the_target")
+        print_json(
+            {
+                "topics": [dict(zip(titles, row, strict=True)) for row in rows],
+                "inherited_settings": inherited,
+                "groups": sorted(groups),
+                "rights": None if rights is None else len(rights),
+                "quotas": None if quotas is None else len(quotas),
+                "seconds": seconds,
+                "warnings": found.warnings,
+                "obstacles": found.obstacles,
+            }
+        )
+        raise click.exceptions.Exit(1 if found.obstacles else 0)
+    print_rows(("TOPIC", "PARTITIONS", "RECORDS AT MOST", "SIZE", "AT THE TARGET"), rows, as_json=False)
+    if seconds is not None:
+        click.echo(_duration(seconds, estimate))
+    for topic, settings in inherited.items():
+        if settings:
+            values = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))
+            click.echo(f"{topic} gets values that it has from its broker: {values}")
+    click.echo(f"Groups that can move: {', '.join(groups) or 'none'}")
+    click.echo(f"Access rules to copy: {'none, the cluster has no authorizer' if rights is None else len(rights)}")
+    click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
+    click.echo("Not copied: users and their passwords, and schemas outside of the topics.")
+    _report(found.warnings, found.obstacles.values())
+
+
+def _size(size: int | None) -> str | None:
+    return None if size is None else in_words(size)
+
+
+def _duration(seconds: float, estimate: Estimate) -> str:
+    text = in_time(seconds)
+    speed = in_words(int(estimate.bytes_per_s))
+    return f"Copying takes at least {text}: a short trial has read {speed} a second from the source."
+
+
+def in_time(seconds: float) -> str:
+    """A time as people say it."""
+    minutes = round(seconds / _MINUTE_S)
+    if minutes < 2:
+        return f"{max(1, round(seconds))} s"
+    return f"{minutes} min" if minutes < 2 * _MINUTE_S else f"{minutes / _MINUTE_S:.0f} h"
+
+
+def _report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
+    """Print messages. The exit status is 1 if there is an error."""
+    for warning in warnings:
+        click.echo(f"Warning: {warning}", err=True)
+    lines = [f"Error: {error}" for error in errors]
+    if lines:
+        click.echo("\n".join(lines), err=True)
+        raise click.exceptions.Exit(1)
+
+
+@move.command()
+@click.option("--once", is_flag=True, help="End when everything is copied that is there now, instead of following.")
+@click.option(
+    "--rights/--no-rights", default=True, show_default=True, help="Copy the access rules of topics and groups."
+)
+@click.option(
+    "--quotas/--no-quotas", default=True, show_default=True, help="Copy the quotas of users, clients and addresses."
+)
+@click.option("--limit", type=click.FloatRange(0, min_open=True), metavar="MB", help="Copy at most this much a second.")
+@click.option(
+    "--refresh",
+    type=click.FloatRange(0, min_open=True),
+    default=10,
+    show_default=True,
+    metavar="SECONDS",
+    help="How often to look for new topics and changed settings.",
+)
+@click.option(
+    "--keep-offsets",
+    is_flag=True,
+    help="Let records keep their offsets. The target must be Corral's, and lets others write after `promote` only.",
+)
+@click.option(
+    "--zookeeper",
+    metavar="HOST:PORT,…",
+    help="Share the work with all runs of this move that use the same coordination service.",
+)
+@click.option(
+    "--client-configuration",
+    "client_properties",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="TLS and authentication for --zookeeper, as zkCli takes them.",
+)
+@wait_option
+@click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
+@two_clusters
+def run(
+    source: Endpoint,
+    target: Endpoint,
+    patterns: tuple[str, ...],
+    name: str,
+    once: bool,
+    rights: bool,
+    quotas: bool,
+    limit: float | None,
+    refresh: float,
+    keep_offsets: bool,
+    zookeeper: str | None,
+    client_properties: Path | None,
+    wait: float,
+    log_level: str,
+) -> None:
+    """Copy records, and follow until SIGTERM or SIGINT. It continues where an earlier run was stopped or killed.
+
+    The exit status is 1 if records are missing that it should have copied.
+    """
+    if client_properties is not None and zookeeper is None:
+        raise click.UsageError("--client-configuration needs --zookeeper")
+    worker = Worker(
+        source,
+        target,
+        name,
+        patterns,
+        once=once,
+        rights=rights,
+        quotas=quotas,
+        bytes_per_s=None if limit is None else limit * 1_000_000,
+        refresh_s=refresh,
+        keeps_offsets=keep_offsets,
+        wait_s=wait,
+    )
+    with copying_bar() as show:
+        log_to_stderr(log_level)
+        asyncio.run(_run(worker, zookeeper, client_properties, show))
+    copied = sum(worker.counts.records.values())
+    click.echo(f"{copied:,} record{'' if copied == 1 else 's'} copied")
+    _report((), worker.missing())
+
+
+async def _run(
+    worker: Worker, zookeeper: str | None, properties: Path | None, show: Callable[[int, int | None], None] | None
+) -> None:
+    from corral import client
+
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        loop.add_signal_handler(number, worker.stop)
+    showing = None if show is None else asyncio.create_task(_keep_showing(worker, show))
+    try:
+        if zookeeper is None:
+            await worker.run()
+        else:
+            async with client.connect(zookeeper, properties=properties) as zk:
+                identities = [] if properties is None else await zk.who_am_i()
+                await worker.run(zk, is_private=any(identity.scheme != "ip" for identity in identities))
+    except client.ConnectionLoss as error:
+        raise MoveError(f"no connection to the coordination service: {error}") from error
+    except (client.KeeperError, ConfigError) as error:
+        raise MoveError(f"the coordination service at {zookeeper}: {error}; see --client-configuration") from error
+    finally:
+        if showing is not None:
+            showing.cancel()
+
+
+async def _keep_showing(worker: Worker, show: Callable[[int, int | None], None]) -> None:
+    while True:
+        await asyncio.sleep(_SHOW_S)
+        show(sum(worker.counts.records.values()), worker.left())
+
+
+@move.command()
+@json_option
+@two_clusters
+def status(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
+    """Show for each topic how many records are missing at the target, how fast they come, and why not."""
+    state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
+    topics, problems = state.measure()
+    rows: list[tuple[object, ...]] = []
+    for topic, row in topics.items():
+        rate = round(row.rate)
+        left_s = row.lag / rate if rate and row.lag else None
+        if as_json:
+            rows.append((topic, row.copied, row.lag, rate, left_s, row.is_exact))
+        else:
+            lag = row.lag if row.is_exact else f"at most {row.lag}"
+            rows.append((topic, row.copied, lag, rate, None if left_s is None else in_time(left_s)))
+    titles = ("TOPIC", "COPIED", "LAG", "PER SECOND", "TIME LEFT")
+    print_rows((*titles, "LAG IS EXACT") if as_json else titles, rows, as_json=as_json)
+    if not state.workers:
+        problems.append("`corral move run` is not running" + ("" if name == MOVE else f" with --name {name}"))
+    _report([*state.history(), *problems])
+
+
+@move.command()
+@wait_option
+@two_clusters
+def verify(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, wait: float) -> None:
+    """Read both clusters as a consumer does, and check that the target has every record of the source.
+
+    The exit status is 1 if it lacks any, also if they are only not copied yet.
+    """
+    state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
+    if not state.topics:
+        raise MoveError(f"no topic of {source.address} matches")
+    different = 0
+    for verdict in verify_topics(source, target, state.topics, wait):
+        click.echo(verdict.text)
+        _report(verdict.warnings)
+        different += not verdict.is_same
+    warnings = state.history()
+    if state.other_topics:
+        warnings.append(f"not part of this move, and not compared: {', '.join(state.other_topics)}")
+    _report(warnings, [f"partitions that are not the same: {different}"] if different else [])

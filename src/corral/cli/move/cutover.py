@@ -1,0 +1,93 @@
+"""``corral move cutover``: lets consumer groups go on at the other cluster."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from corral.cli.messaging.cluster import explain
+from corral.cli.messaging.output import dry_run_option
+from corral.cli.move.clusters import two_clusters
+from corral.move.endpoints import MoveError
+from corral.move.links import PASSING, LinkError
+from corral.move.turnover import NotYetError, Turnover
+
+if TYPE_CHECKING:
+    from corral.move.endpoints import Endpoint
+    from corral.move.group_offsets import Group
+    from corral.move.turnover import Step
+
+__all__ = ["cutover"]
+
+_AGAIN_S: Final = 0.2
+
+
+@click.command()
+@click.argument("groups", nargs=-1, required=True, metavar="GROUP…")
+@click.option("--back", is_flag=True, help="Return to the old cluster, with the progress made at the new one.")
+@click.option(
+    "--wait",
+    type=click.FloatRange(0),
+    default=0,
+    metavar="SECONDS",
+    help="Wait for the last consumer of each group to leave, and for the last records to be copied.",
+)
+@click.option("--force", is_flag=True, help="With --back: leave records behind that only the new cluster has.")
+@dry_run_option
+@two_clusters
+def cutover(
+    source: Endpoint,
+    target: Endpoint,
+    patterns: tuple[str, ...],
+    name: str,
+    groups: tuple[str, ...],
+    back: bool,
+    wait: float,
+    force: bool,
+    dry_run: bool,
+) -> None:
+    """Let consumer groups go on at the other cluster, at exactly the same record.
+
+    Stop the consumers of a group first, and start them with the new address afterwards. With --wait, begin this command
+    before you stop them: it ends as soon as they can start again.
+    """
+    turnover = Turnover(source, target, name, patterns, back=back)
+    for group in groups:
+        found, steps = _prepare(turnover, group, wait, force=force)
+        if found.others:
+            click.echo(f"Warning: {group} also reads {', '.join(sorted(found.others))}, left out by --topic", err=True)
+        if not dry_run:
+            turnover.commit(found, steps)
+        for step in steps:
+            topic, partition = step.place
+            if step.has_left:
+                click.echo(f"{group}: {topic}-{partition} has moved before, and is at {step.after}")
+                continue
+            deleted = f"; {step.deleted} offsets before that were deleted there" if step.deleted else ""
+            click.echo(f"{group}: {topic}-{partition} from {step.before} to {step.after}{deleted}")
+
+
+def _prepare(turnover: Turnover, group: str, wait_s: float, *, force: bool) -> tuple[Group, list[Step]]:
+    """Wait until a group can move. Meanwhile brokers may be away."""
+    from confluent_kafka import KafkaError, KafkaException
+
+    away = {KafkaError._TRANSPORT, KafkaError._TIMED_OUT, KafkaError._ALL_BROKERS_DOWN, *PASSING}
+    deadline_s = time.monotonic() + wait_s
+    is_told = False
+    while True:
+        try:
+            return turnover.prepare(group, force=force)
+        except (NotYetError, LinkError, KafkaException) as error:
+            if isinstance(error, KafkaException) and error.args[0].code() not in away:
+                raise
+            if time.monotonic() >= deadline_s:
+                if isinstance(error, NotYetError):
+                    raise MoveError(str(error)) from error
+                raise
+            if not is_told:
+                text = explain(error) if isinstance(error, KafkaException) else error
+                click.echo(f"Waiting: {text}", err=True)
+                is_told = True
+        time.sleep(_AGAIN_S)

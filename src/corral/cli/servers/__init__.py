@@ -1,0 +1,1 @@
+"""Commands that run and control one server or broker."""

@@ -1,0 +1,157 @@
+"""``corral broker``: a broker in the foreground, with a coordination service beside it unless it is given one."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import socket
+import sys
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from corral import client
+from corral.cli.servers.broker_configuration import BrokerRequest, broker_options, is_port_taken
+from corral.cli.servers.foreground import LEVELS, announce_console, log_to_stderr, own_command
+from corral.kafka.metadata.internal_topics import OFFSETS
+from corral.kafka.metadata.registration import MembershipError
+from corral.kafka.metadata.znodes import ZnodeDataError
+from corral.ops.processes.server_status import place_of
+from corral.services import Services
+from corral.system import program
+from corral.system.metrics import otlp
+from corral.system.settings.errors import ConfigError
+from corral.version import __version__
+
+if TYPE_CHECKING:
+    from corral.kafka.server.config import BrokerConfig
+
+log = logging.getLogger(__name__)
+
+DEFAULT_ADDRESS: Final = "127.0.0.1:9092"
+"""The address that `corral topic` uses without an option."""
+_LISTENING_ERRORS: Final = (errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EACCES)
+
+
+def make_services(config: BrokerConfig, request: BrokerRequest) -> Services:
+    """The services that a command asks for; not started."""
+    if not request.has_own_zookeeper:
+        return Services(config)
+    # Imported here because a broker with a file starts sooner without them.
+    from corral.zookeeper.server.config import ServerConfig
+    from corral.zookeeper.server.server import Server
+
+    return Services(
+        config,
+        Server(
+            ServerConfig(
+                data_dir=request.data_directory,
+                client_port=request.own_zookeeper_port,
+                client_port_address="127.0.0.1",
+            )
+        ),
+    )
+
+
+def announce(services: Services) -> None:
+    """Say where clients connect, and what can be tried."""
+    assert services.broker is not None
+    (endpoint, *_) = services.broker.endpoints
+    place = place_of(endpoint.host, endpoint.port)
+    option = "" if place == DEFAULT_ADDRESS else f" -b {place}"
+    click.echo(f"Corral {__version__} is ready for Kafka clients on {place}. Try, in another terminal:")
+    click.echo(f"    echo hello | {own_command()} topic produce{option} greetings")
+    click.echo(f"    {own_command()} topic consume{option} greetings")
+    if services.coordination is not None:
+        place = place_of("127.0.0.1", services.coordination.port)
+        # Scripts wait for this line, which `corral server` prints too.
+        click.echo(f"Corral {__version__} is ready for ZooKeeper clients on {place}. Try:")
+        click.echo(f"    {own_command()} shell --server {place}")
+
+
+def started(services: Services) -> None:
+    """Clients are served."""
+    announce(services)
+    _warn_of_too_few_brokers(services)
+    if otlp.is_wanted():
+        otlp.MetricsPush("corral-broker", services.metrics).start()
+
+
+def _warn_of_too_few_brokers(services: Services) -> None:
+    """A lone broker with Kafka's defaults takes records, but its consumer groups wait for ever."""
+    broker = services.broker
+    assert broker is not None
+    replicas = broker.config.internal_topics.offsets_topic_replication_factor
+    if len(broker.metadata.brokers) == 1 and replicas > 1 and OFFSETS not in broker.metadata.topics:
+        log.warning(
+            "consumer groups work only when %d brokers run. If this one stays alone, set"
+            " offsets.topic.replication.factor=1, and for transactions transaction.state.log.replication.factor=1 and"
+            " transaction.state.log.min.isr=1",
+            replicas,
+        )
+
+
+def explain(error: OSError, config: BrokerConfig, request: BrokerRequest) -> str:
+    """Why a broker, or the coordination service beside it, cannot listen."""
+    places = [(address.host, address.port, "--port or listeners") for address in config.network.addresses]
+    if request.has_own_zookeeper:
+        places.append(("127.0.0.1", request.own_zookeeper_port, "--zookeeper-port"))
+    if isinstance(error, socket.gaierror):
+        unknown = [host for host, *_ in places if not is_known_host(host)]
+        return f"{', '.join(unknown) or 'the name in listeners'} is not a known host: {error.strerror}"
+    if error.errno == errno.EADDRINUSE:
+        for host, port, setting in places:
+            if port and is_port_taken(port, host):
+                return f"port {port} of {host} is in use by another process; choose another one with {setting}"
+    return f"cannot listen on {', '.join(place_of(host, port) for host, port, _ in places)}: {error.strerror}"
+
+
+def is_known_host(host: str) -> bool:
+    """Whether a name has an address, or stands for all addresses."""
+    try:
+        return not host or bool(socket.getaddrinfo(host, None))
+    except OSError:
+        return False
+
+
+@click.command()
+@broker_options
+@click.option("--free-ports", is_flag=True, help="Take other ports if the default ones are in use.")
+@click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
+def broker(request: BrokerRequest, free_ports: bool, log_level: str) -> None:
+    """Run a broker for Kafka's clients in the foreground until it gets SIGTERM or SIGINT.
+
+    PROPERTIES is the server.properties of Apache Kafka 3.9. Without one the broker is for this machine only, on
+    127.0.0.1:9092, with its data in ./corral-data, and a coordination service runs beside it on 127.0.0.1:2181.
+    Options win over the file.
+    """
+    log_to_stderr(log_level)
+    if free_ports:
+        request = request.with_free_ports()
+    reading = request.read()
+    reading.log()
+    try:
+        if reading.config.console.port is None:
+            status = program.run(lambda: make_services(reading.config, request), started)
+        else:
+            # Imported here because a broker starts sooner without it.
+            from corral.with_console import WithConsole
+
+            status = program.run(
+                lambda: WithConsole(make_services(reading.config, request), reading.config.console, announce_console),
+                lambda running: started(running.service),
+            )
+    except (client.ConnectionLoss, client.AuthFailedError) as error:
+        raise click.ClickException(f"no connection to the coordination service: {error}") from error
+    except client.NoAuthError as error:
+        raise click.ClickException(
+            f"ZooKeeper refuses this broker: {error}. All brokers need the identity that owns their znodes;"
+            " see docs/securing.md"
+        ) from error
+    except (MembershipError, ZnodeDataError, ConfigError) as error:
+        raise click.ClickException(str(error)) from error
+    except OSError as error:
+        if not isinstance(error, socket.gaierror) and error.errno not in _LISTENING_ERRORS:
+            raise
+        raise click.ClickException(explain(error, reading.config, request)) from error
+    sys.exit(status)

@@ -1,0 +1,214 @@
+"""What the commands for a broker take: a ``server.properties``, or options, or both."""
+
+from __future__ import annotations
+
+import functools
+import os
+import socket
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import click
+
+from corral.cli.servers.file_kinds import is_server_file
+from corral.kafka.server.config import ConfigError, Reading, read
+from corral.kafka.server.config.addresses import parse_protocols
+from corral.system.settings.providers import has_reference
+from corral.system.settings.redaction import redact_assignment, redact_value
+from corral.system.settings.sources import Entry, Layer, entries_of_file
+
+DATA_DIR: Final = "corral-data"
+PORT: Final = 9092
+ZOOKEEPER_PORT: Final = 2181
+_ONE_BROKER: Final = {
+    "offsets.topic.replication.factor": "1",
+    "transaction.state.log.replication.factor": "1",
+    "transaction.state.log.min.isr": "1",
+    "share.coordinator.state.topic.replication.factor": "1",
+    "share.coordinator.state.topic.min.isr": "1",
+    "group.initial.rebalance.delay.ms": "0",
+    "group.streams.initial.rebalance.delay.ms": "0",
+}
+"""Settings of a broker that has the coordination service in its process, and hence is the only one."""
+
+
+class BrokerRequest(NamedTuple):
+    """What a command was given. Without a file, the broker brings a coordination service with it."""
+
+    properties: Path | None = None
+    port: int | None = None
+    host: str | None = None
+    data_dir: str | None = None
+    zookeeper: str | None = None
+    zookeeper_port: int | None = None
+    overrides: tuple[str, ...] = ()
+    console_port: int | None = None
+    overrides_from_environment: tuple[str, ...] = ()
+    """``KEY=VARIABLE``. Unlike arguments, the environment of a process is hidden from other users."""
+
+    @property
+    def data_directory(self) -> Path:
+        """Where the data of a broker without a file is."""
+        return Path(self.data_dir or DATA_DIR)
+
+    @property
+    def own_zookeeper_port(self) -> int:
+        """Port of the coordination service beside the broker."""
+        return ZOOKEEPER_PORT if self.zookeeper_port is None else self.zookeeper_port
+
+    def with_free_ports(self) -> BrokerRequest:
+        """The same with other ports for the default ones that another process uses. Says so."""
+        request = self
+        if self.port is None and is_port_taken(PORT):
+            click.echo(f"Port {PORT} is in use: Kafka clients are taken on another one.")
+            request = request._replace(port=0)
+        if self.zookeeper_port is None and is_port_taken(ZOOKEEPER_PORT):
+            click.echo(f"Port {ZOOKEEPER_PORT} is in use: ZooKeeper clients are taken on another one.")
+            request = request._replace(zookeeper_port=0)
+        if self.console_port and is_port_taken(self.console_port):
+            request = request._replace(console_port=0)
+        return request
+
+    @property
+    def has_own_zookeeper(self) -> bool:
+        """Whether a coordination service runs beside the broker, in the same process."""
+        keys = {text.partition("=")[0].strip() for text in (*self.overrides, *self.overrides_from_environment)}
+        return self.properties is None and self.zookeeper is None and "zookeeper.connect" not in keys
+
+    def as_arguments(self) -> list[str]:
+        """The same as arguments of ``corral broker``."""
+        options = (
+            ("--port", self.port),
+            ("--host", self.host),
+            ("--data-dir", self.data_dir),
+            ("--zookeeper", self.zookeeper),
+            ("--zookeeper-port", self.zookeeper_port),
+            ("--console-port", self.console_port),
+            *(("--override", text) for text in self.overrides),
+            *(("--override-env", text) for text in self.overrides_from_environment),
+        )
+        given = [word for name, value in options if value is not None for word in (name, str(value))]
+        return [*given, *([] if self.properties is None else ["--", str(self.properties)])]
+
+    def entries(self, environment: Mapping[str, str] = os.environ) -> list[Entry]:
+        """The settings among the options."""
+        settings: dict[str, str] = {}
+        if self.properties is None:
+            settings |= {"broker.id": "0", "log.dirs": str(self.data_directory / "kafka")}
+        elif self.data_dir is not None:
+            settings["log.dirs"] = self.data_dir
+        if self.has_own_zookeeper:
+            settings |= {**_ONE_BROKER, "zookeeper.connect": f"127.0.0.1:{self.own_zookeeper_port}"}
+        if self.zookeeper is not None:
+            settings["zookeeper.connect"] = self.zookeeper
+        if self.properties is None or self.host is not None or self.port is not None:
+            host = self.host or "127.0.0.1"
+            port = PORT if self.port is None else self.port
+            settings["listeners"] = f"PLAINTEXT://{f'[{host}]' if ':' in host else host}:{port}"
+        if self.console_port is not None:
+            settings["console.port"] = str(self.console_port)
+        entries = [Entry(name, text, "the command line", Layer.ARGUMENT) for name, text in settings.items()]
+        for argument in self.overrides_from_environment:
+            key, variable = _split_override(argument, "--override-env")
+            if variable not in environment:
+                # The name is not shown, because the user may have given the secret in its place.
+                raise click.BadParameter(f"the variable for {key} is not set", param_hint="--override-env")
+            entries.append(Entry(key, environment[variable].strip(), f"variable {variable}", Layer.ARGUMENT))
+        for key, text in map(_split_override, self.overrides):
+            entries.append(Entry(key, text, "--override", Layer.ARGUMENT))
+        return entries
+
+    def read(self) -> Reading:
+        """The configuration. Raises click.ClickException if it is wrong."""
+        try:
+            self._check_listeners()
+            reading = read(self.properties, self.entries(), os.environ)
+        except ConfigError as error:
+            path = self.properties
+            if path is not None and is_server_file(path):
+                raise click.ClickException(
+                    f"{path} is the configuration of a coordination server: corral server {path}"
+                ) from error
+            raise click.ClickException(str(error)) from error
+        visible = (
+            f"--override {key}: other users of this machine see the value in the list of processes; use --override-env"
+            for key, text in map(_split_override, self.overrides)
+            if redact_value(key, text) != text and not has_reference(text)
+        )
+        return reading._replace(warnings=(*reading.warnings, *visible))
+
+    def _check_listeners(self) -> None:
+        """``--host`` and ``--port`` replace ``listeners``. Raise ConfigError if that would drop TLS or SASL."""
+        if self.properties is None or (self.host is None and self.port is None):
+            return
+        texts = {entry.name: entry.text for entry in entries_of_file(self.properties)}
+        protocols = parse_protocols(texts.get("listener.security.protocol.map", ""))
+        for item in texts.get("listeners", "").split(","):
+            name = item.partition(":")[0].strip().upper()
+            if protocols.get(name, name) in ("SSL", "SASL_PLAINTEXT", "SASL_SSL"):
+                raise ConfigError(
+                    f"--host and --port would replace the secured listener {name} of {self.properties} by a PLAINTEXT"
+                    " one; use --override listeners=… instead"
+                )
+
+
+def _split_override(argument: str, option: str = "--override") -> tuple[str, str]:
+    key, equals, text = argument.partition("=")
+    if not equals:
+        raise click.BadParameter(f"{redact_assignment(argument)} is not KEY=VALUE", param_hint=option)
+    return key.strip(), text.strip()
+
+
+def is_port_taken(port: int, host: str = "127.0.0.1") -> bool:
+    """Whether another process listens on a port of this machine."""
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((host, port))
+            probe.listen()
+        except OSError:
+            return True
+    return False
+
+
+def broker_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a command the arguments and options that a :class:`BrokerRequest` holds, and hand it the request."""
+
+    @click.argument("properties", required=False, type=click.Path(dir_okay=False, path_type=Path))
+    @click.option("--port", type=click.IntRange(0, 65535), help=f"Listen on this port.  [default: {PORT}]")
+    @click.option("--host", metavar="ADDRESS", help="Listen on this address.  [default: 127.0.0.1]")
+    @click.option("--data-dir", metavar="DIR", help=f"Keep the data in this directory.  [default: ./{DATA_DIR}]")
+    @click.option("--zookeeper", metavar="HOST:PORT,…", help="Use this coordination service (zookeeper.connect).")
+    @click.option(
+        "--zookeeper-port",
+        type=click.IntRange(0, 65535),
+        help=f"Port of the coordination service that runs beside the broker.  [default: {ZOOKEEPER_PORT}]",
+    )
+    @click.option("--console-port", type=click.IntRange(0, 65535), help="Serve the console, a web page, on this port.")
+    @click.option("--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties.")
+    @click.option(
+        "--override-env",
+        metavar="KEY=VARIABLE",
+        multiple=True,
+        help="A setting whose value is in an environment variable. Use it for secrets.",
+    )
+    @functools.wraps(command)
+    def with_request(
+        properties: Path | None,
+        port: int | None,
+        host: str | None,
+        data_dir: str | None,
+        zookeeper: str | None,
+        zookeeper_port: int | None,
+        overrides: tuple[str, ...],
+        console_port: int | None,
+        override_env: tuple[str, ...],
+        **others: object,
+    ) -> None:
+        request = BrokerRequest(
+            properties, port, host, data_dir, zookeeper, zookeeper_port, overrides, console_port, override_env
+        )
+        command(request, **others)
+
+    return with_request

@@ -1,0 +1,120 @@
+"""The messages of the controller on their way to other brokers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.replication.links import Address, Link
+
+if TYPE_CHECKING:
+    from corral.kafka.controller.request_batch import LiveBroker
+    from corral.kafka.protocol.schema import Message
+    from corral.kafka.replication.broker_connection import Done, OwnLogin
+    from corral.system.tls.contexts import Contexts
+
+log = logging.getLogger(__name__)
+
+_RETRY_S: Final = 0.1
+_DRAIN_MAX_S: Final = 1.0
+_DRAIN_POLL_S: Final = 0.005
+
+
+class Deliveries:
+    """Each broker gets its messages in order, one after the other, and again until it has answered or is gone."""
+
+    def __init__(
+        self,
+        find: Callable[[int], LiveBroker | None],
+        listener: str,
+        client_id: str,
+        timeout_s: float,
+        login: OwnLogin | None = None,
+        tls: Contexts | None = None,
+    ) -> None:
+        """``find`` tells what the controller knows of a broker. ``listener`` is the name of the one between brokers."""
+        self._find = find
+        self._listener = listener
+        self._client_id = client_id
+        self._timeout_s = timeout_s
+        self._login = login
+        self._tls = tls
+        self._queues: dict[int, _Queue] = {}
+
+    def send(self, broker_id: int, message: Message, done: Done) -> None:
+        """Deliver a message. ``done`` gets the answer, or None if the broker has ended or was started again."""
+        queue = self._queues.get(broker_id)
+        if queue is None:
+            link = Link(lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls)
+            queue = self._queues[broker_id] = _Queue(link, lambda: self._epoch(broker_id))
+        queue.send(message, done)
+
+    def _address(self, broker_id: int) -> Address | None:
+        live = self._find(broker_id)
+        endpoints = live.registration.endpoints if live is not None else ()
+        return next(((each.host, each.port) for each in endpoints if each.listener == self._listener), None)
+
+    def _epoch(self, broker_id: int) -> int | None:
+        live = self._find(broker_id)
+        return None if live is None else live.epoch
+
+    async def drained(self) -> None:
+        """Wait until the brokers have answered everything, but not for long: the next controller says it again."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_DRAIN_MAX_S):
+                while any(queue.is_busy for queue in self._queues.values()):
+                    await asyncio.sleep(_DRAIN_POLL_S)
+
+    def close(self) -> None:
+        """Deliver nothing any more."""
+        for queue in self._queues.values():
+            queue.close()
+        self._queues.clear()
+
+
+class _Queue:
+    """The messages for one broker."""
+
+    def __init__(self, link: Link, epoch: Callable[[], int | None]) -> None:
+        self._link = link
+        self._epoch = epoch
+        self._messages: deque[tuple[Message, Done]] = deque()
+        self._is_closed = False
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether there are messages that the broker has not answered."""
+        return bool(self._messages)
+
+    def send(self, message: Message, done: Done) -> None:
+        self._messages.append((message, done))
+        if len(self._messages) == 1:
+            self._send_next()
+
+    def _send_next(self) -> None:
+        while self._messages and not self._is_closed:
+            message, done = self._messages[0]
+            if getattr(message, "broker_epoch", None) == self._epoch():
+                self._link.send(message, self._answered)
+                return
+            # It was meant for the broker before its last start.
+            self._messages.popleft()
+            done(None)
+
+    def _answered(self, answer: Message | None) -> None:
+        if self._is_closed:
+            return
+        if answer is None:
+            asyncio.get_running_loop().call_later(_RETRY_S, self._send_next)
+            return
+        _, done = self._messages.popleft()
+        done(answer)
+        self._send_next()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._link.close()

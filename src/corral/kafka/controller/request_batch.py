@@ -1,0 +1,260 @@
+"""What the controller has to tell each broker: collected while it decides, then sent as few messages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from copy import copy
+from itertools import zip_longest
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.metadata.cache import COMPLETE, LEADER_DURING_DELETE
+from corral.kafka.metadata.znodes import NO_LEADER, PartitionState, Registration
+from corral.kafka.protocol.messages.brokers import (
+    LeaderAndIsrLiveLeader,
+    LeaderAndIsrPartitionState,
+    LeaderAndIsrRequest,
+    LeaderAndIsrTopicState,
+    StopReplicaPartitionState,
+    StopReplicaRequest,
+    StopReplicaTopicState,
+    UpdateMetadataBroker,
+    UpdateMetadataEndpoint,
+    UpdateMetadataPartitionState,
+    UpdateMetadataRequest,
+    UpdateMetadataTopicState,
+)
+from corral.kafka.protocol.schema import Message, SharedList
+from corral.system.turns import slices
+
+if TYPE_CHECKING:
+    from corral.kafka.controller.cluster import Partition, Topic
+
+SECURITY_PROTOCOLS: Final = {"PLAINTEXT": 0, "SSL": 1, "SASL_PLAINTEXT": 2, "SASL_SSL": 3}
+_PARTITIONS_MAX: Final = 32
+"""Partitions in one LeaderAndIsr or StopReplica: a broker creates or deletes their logs before it serves a client."""
+_NO_STATE: Final = PartitionState(NO_LEADER, 0, (), 0)
+
+TopicPartition = tuple[str, int]
+
+
+class LiveBroker(NamedTuple):
+    """A broker that runs."""
+
+    registration: Registration
+    epoch: int
+    """czxid of its registration, which grows with each start."""
+
+
+class Delivery(NamedTuple):
+    """A message for a broker."""
+
+    broker: int
+    message: Message
+
+
+class Announcements:
+    """Collects the news for each broker. Later news about a partition replace earlier ones."""
+
+    def __init__(
+        self,
+        controller_id: int,
+        controller_epoch: int,
+        inter_broker_listener: str,
+        is_online: Callable[[str, int, int], bool],
+    ) -> None:
+        self._controller_id = controller_id
+        self._controller_epoch = controller_epoch
+        self._listener = inter_broker_listener
+        self._is_online = is_online
+        self._brokers: Mapping[int, LiveBroker] = {}
+        self._live_brokers: list[UpdateMetadataBroker] = []
+        self._topic_ids: dict[str, bytes] = {}
+        self._are_brokers_new = False
+        self._newcomers: set[int] = set()
+        """Brokers that get the news of all partitions."""
+        self._roles: dict[int, dict[TopicPartition, LeaderAndIsrPartitionState]] = {}
+        self._metadata: dict[TopicPartition, UpdateMetadataPartitionState] = {}
+        """News for all brokers."""
+        self._metadata_of: dict[int, dict[TopicPartition, UpdateMetadataPartitionState]] = {}
+        """News for one broker."""
+        self._stops: dict[int, dict[TopicPartition, StopReplicaPartitionState]] = {}
+
+    def replace_brokers(self, brokers: Mapping[int, LiveBroker]) -> None:
+        """Tell every broker which brokers run now."""
+        self._brokers = brokers
+        self._live_brokers = SharedList(_metadata_broker(each.registration) for each in brokers.values())
+        self._are_brokers_new = True
+
+    def tell_everything(self, broker: int) -> None:
+        """A broker has come: by the next :meth:`take` it will have been told about all partitions that exist."""
+        self._newcomers.add(broker)
+
+    def lead_or_follow(self, brokers: Iterable[int], topic: Topic, index: int, partition: Partition) -> None:
+        """Tell brokers the state of a partition of which they have replicas."""
+        known = self._role(topic, index, partition, is_new=partition.is_new)
+        for broker in brokers:
+            is_known = partition.is_new or broker not in partition.assignment.adding
+            role = known if is_known else self._role(topic, index, partition, is_new=True)
+            self._roles.setdefault(broker, {})[topic.name, index] = role
+
+    def _role(self, topic: Topic, index: int, partition: Partition, *, is_new: bool) -> LeaderAndIsrPartitionState:
+        state, assignment = partition.state or _NO_STATE, partition.assignment
+        self._topic_ids[topic.name] = topic.topic_id
+        return LeaderAndIsrPartitionState(
+            topic_name=topic.name,
+            partition_index=index,
+            controller_epoch=self._controller_epoch,
+            leader=state.leader,
+            leader_epoch=state.leader_epoch,
+            isr=list(state.isr),
+            partition_epoch=partition.version or 0,
+            replicas=list(assignment.replicas),
+            adding_replicas=list(assignment.adding),
+            removing_replicas=list(assignment.removing),
+            is_new=is_new,
+            leader_recovery_state=int(state.is_recovering),
+        )
+
+    def tell(self, broker: int, topic: Topic, index: int, partition: Partition) -> None:
+        """Tell one broker about a partition of other brokers."""
+        self._metadata_of.setdefault(broker, {})[topic.name, index] = self._metadata_state(topic, index, partition)
+
+    def tell_all(self, topic: Topic, index: int, partition: Partition) -> None:
+        """Tell all brokers about a partition."""
+        self._metadata[topic.name, index] = self._metadata_state(topic, index, partition)
+
+    def delete_partition(self, topic: Topic, index: int, partition: Partition) -> None:
+        """Tell all brokers that the topic of a partition is being deleted."""
+        state = self._metadata[topic.name, index] = self._metadata_state(topic, index, partition)
+        state.leader = LEADER_DURING_DELETE
+        for roles in self._roles.values():
+            roles.pop((topic.name, index), None)
+
+    def stop(self, broker: int, topic: str, index: int, *, is_deletion: bool) -> None:
+        """Tell a broker to stop its replica, and perhaps to delete it."""
+        if broker in self._brokers:
+            self._roles.get(broker, {}).pop((topic, index), None)
+            # Epoch -2 is newer than any: nothing that the broker has heard before can keep the replica.
+            self._stops.setdefault(broker, {})[topic, index] = StopReplicaPartitionState(
+                partition_index=index, leader_epoch=-2, delete_partition=is_deletion
+            )
+
+    def _metadata_state(self, topic: Topic, index: int, partition: Partition) -> UpdateMetadataPartitionState:
+        self._topic_ids[topic.name] = topic.topic_id
+        state, replicas = partition.state or _NO_STATE, partition.assignment.replicas
+        return UpdateMetadataPartitionState(
+            topic_name=topic.name,
+            partition_index=index,
+            controller_epoch=self._controller_epoch,
+            leader=state.leader,
+            leader_epoch=state.leader_epoch,
+            isr=list(state.isr),
+            zk_version=partition.version or 0,
+            replicas=list(replicas),
+            offline_replicas=[each for each in replicas if not self._is_online(topic.name, index, each)],
+        )
+
+    def take(self) -> Iterator[Delivery]:
+        """The messages, in the order in which each broker must get them. News from now on wait for the next call.
+
+        The brokers take turns, so that the leader of a partition hears of it at about the same time as its followers.
+        """
+        taken = copy(self)
+        self._roles, self._metadata, self._metadata_of, self._stops = {}, {}, {}, {}
+        self._topic_ids, self._are_brokers_new, self._newcomers = {}, False, set()
+        return taken._deliveries()
+
+    def _deliveries(self) -> Iterator[Delivery]:
+        for_all = SharedList(self._topic_states(self._metadata))
+        deliveries = [self._deliveries_for(broker, live, for_all) for broker, live in self._brokers.items()]
+        return (each for turn in zip_longest(*deliveries) for each in turn if each is not None)
+
+    def _deliveries_for(
+        self, broker: int, live: LiveBroker, for_all: list[UpdateMetadataTopicState]
+    ) -> Iterator[Delivery]:
+        """``for_all`` is the news that every broker gets."""
+        roles = self._roles.get(broker, {})
+        own = self._metadata_of.get(broker)
+        news = for_all if own is None else SharedList(self._topic_states(own | self._metadata))
+        metadata = self._update_metadata(live.epoch, news)
+        is_newcomer = broker in self._newcomers
+        if is_newcomer:
+            # With its roles it gets transactions to end, and partitions that it does not know count as deleted.
+            metadata.type = COMPLETE
+            yield Delivery(broker, metadata)
+        elif roles and self._are_brokers_new:
+            # Apache's broker does not follow a leader that it does not know.
+            yield Delivery(broker, self._update_metadata(live.epoch, []))
+        for some in slices(roles.items(), _PARTITIONS_MAX):
+            yield Delivery(broker, self._leader_and_isr(live.epoch, dict(some)))
+        if not is_newcomer and (news or (self._are_brokers_new and not roles)):
+            yield Delivery(broker, metadata)
+        for stops in slices(self._stops.get(broker, {}).items(), _PARTITIONS_MAX):
+            yield Delivery(broker, self._stop_replica(live.epoch, dict(stops)))
+
+    def _leader_and_isr(
+        self, broker_epoch: int, roles: Mapping[TopicPartition, LeaderAndIsrPartitionState]
+    ) -> LeaderAndIsrRequest:
+        topics: dict[str, LeaderAndIsrTopicState] = {}
+        for (name, _), state in roles.items():
+            if name not in topics:
+                topics[name] = LeaderAndIsrTopicState(topic_name=name, topic_id=self._topic_ids[name])
+            topics[name].partition_states.append(state)
+        leaders = {state.leader for state in roles.values()} & self._brokers.keys()
+        return LeaderAndIsrRequest(
+            controller_id=self._controller_id,
+            controller_epoch=self._controller_epoch,
+            broker_epoch=broker_epoch,
+            topic_states=list(topics.values()),
+            live_leaders=[self._live_leader(leader) for leader in sorted(leaders)],
+        )
+
+    def _live_leader(self, broker: int) -> LeaderAndIsrLiveLeader:
+        endpoints = self._brokers[broker].registration.endpoints
+        endpoint = next((each for each in endpoints if each.listener == self._listener), endpoints[0])
+        return LeaderAndIsrLiveLeader(broker_id=broker, host_name=endpoint.host, port=endpoint.port)
+
+    def _topic_states(
+        self, news: Mapping[TopicPartition, UpdateMetadataPartitionState]
+    ) -> list[UpdateMetadataTopicState]:
+        topics: dict[str, UpdateMetadataTopicState] = {}
+        for (name, _), state in news.items():
+            if name not in topics:
+                topics[name] = UpdateMetadataTopicState(topic_name=name, topic_id=self._topic_ids[name])
+            topics[name].partition_states.append(state)
+        return list(topics.values())
+
+    def _update_metadata(self, broker_epoch: int, news: list[UpdateMetadataTopicState]) -> UpdateMetadataRequest:
+        return UpdateMetadataRequest(
+            controller_id=self._controller_id,
+            controller_epoch=self._controller_epoch,
+            broker_epoch=broker_epoch,
+            topic_states=news,
+            live_brokers=self._live_brokers,
+        )
+
+    def _stop_replica(
+        self, broker_epoch: int, stops: Mapping[TopicPartition, StopReplicaPartitionState]
+    ) -> StopReplicaRequest:
+        topics: dict[str, StopReplicaTopicState] = {}
+        for (name, _), state in stops.items():
+            topics.setdefault(name, StopReplicaTopicState(topic_name=name)).partition_states.append(state)
+        return StopReplicaRequest(
+            controller_id=self._controller_id,
+            controller_epoch=self._controller_epoch,
+            broker_epoch=broker_epoch,
+            topic_states=list(topics.values()),
+        )
+
+
+def _metadata_broker(registration: Registration) -> UpdateMetadataBroker:
+    endpoints = [
+        UpdateMetadataEndpoint(
+            port=each.port,
+            host=each.host,
+            listener=each.listener,
+            security_protocol=SECURITY_PROTOCOLS.get(each.security_protocol, 0),
+        )
+        for each in registration.endpoints
+    ]
+    return UpdateMetadataBroker(id=registration.broker_id, endpoints=endpoints, rack=registration.rack)

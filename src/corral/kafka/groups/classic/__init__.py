@@ -1,0 +1,1 @@
+"""Classic groups: one member computes the assignment."""

@@ -1,0 +1,336 @@
+"""Consumer groups of the new protocol (KIP-848), whose members share the partitions of topics."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
+
+from corral.kafka.groups.classic.subscriptions import CONSUMER_PROTOCOL
+from corral.kafka.groups.consumer.assignors import ASSIGNORS, NOTHING, Assignment, Subscriber, TopicPartition
+from corral.kafka.groups.consumer.member import (
+    ConsumerMember,
+    as_topic_partitions,
+    read_topic_partitions,
+)
+from corral.kafka.groups.group import GroupContext, deletion
+from corral.kafka.groups.offsets.committed import CommittedOffsets
+from corral.kafka.groups.ports import TopicFilter
+from corral.kafka.groups.reconciling_group import ReconcilingGroup
+from corral.kafka.groups.records import StoredRecord
+from corral.kafka.groups.stored import (
+    ConsumerGroupCurrentMemberAssignmentKey,
+    ConsumerGroupCurrentMemberAssignmentValue,
+    ConsumerGroupMemberMetadataKey,
+    ConsumerGroupMemberMetadataValue,
+    ConsumerGroupMetadataKey,
+    ConsumerGroupMetadataValue,
+    ConsumerGroupTargetAssignmentMemberKey,
+    ConsumerGroupTargetAssignmentMemberValue,
+    ConsumerGroupTargetAssignmentMemberValueTopicPartition,
+    ConsumerGroupTargetAssignmentMetadataKey,
+    ConsumerGroupTargetAssignmentMetadataValue,
+)
+from corral.kafka.groups.subscribed_topics import SubscribedTopics, Subscription
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.consumer_groups import (
+    ConsumerGroupDescribeAssignment,
+    ConsumerGroupDescribeMember,
+    ConsumerGroupDescribeTopicPartitions,
+    DescribedConsumerGroup,
+)
+
+
+class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
+    """The members of a group, their subscriptions, and the owner of each partition."""
+
+    TYPE = "consumer"
+    SETTINGS = "consumer."
+
+    def __init__(self, group_id: str, context: GroupContext, offsets: CommittedOffsets) -> None:
+        super().__init__(group_id, context, offsets)
+        self._owners: dict[TopicPartition, str] = {}
+        """The member that reads each partition, or has yet to give it up."""
+        self._topics = SubscribedTopics(context.topics)
+        self._assignors: Counter[str] = Counter()
+
+    # What the group looks like from outside
+
+    @property
+    def protocol_type(self) -> str:
+        return CONSUMER_PROTOCOL
+
+    def is_subscribed_to(self, topic: str) -> bool:
+        return topic in self._topics
+
+    def describe(self) -> DescribedConsumerGroup:
+        """For ConsumerGroupDescribe."""
+        return DescribedConsumerGroup(
+            group_id=self.group_id,
+            group_state=self.state_name,
+            group_epoch=self.epoch,
+            assignment_epoch=self.assignment_epoch,
+            assignor_name=self.assignor_name,
+            members=[
+                ConsumerGroupDescribeMember(
+                    member_id=member.member_id,
+                    instance_id=member.instance_id,
+                    rack_id=member.rack_id,
+                    member_epoch=member.epoch,
+                    client_id=member.client_id,
+                    client_host="/" + member.client_host,
+                    subscribed_topic_names=sorted(member.topics),
+                    subscribed_topic_regex=member.pattern or None,
+                    assignment=self._describe_assignment(member.assigned),
+                    target_assignment=self._describe_assignment(self.target.get(member.member_id, NOTHING)),
+                    member_type=0 if member.classic else 1,
+                )
+                for member in self.members.values()
+            ],
+        )
+
+    def _describe_assignment(self, partitions: Iterable[TopicPartition]) -> ConsumerGroupDescribeAssignment:
+        described = as_topic_partitions(ConsumerGroupDescribeTopicPartitions, partitions)
+        for topic in described:
+            topic.topic_name = self._context.topics.topic_name(topic.topic_id) or ""
+        return ConsumerGroupDescribeAssignment(topic_partitions=[topic for topic in described if topic.topic_name])
+
+    # Members
+
+    @property
+    def assignor_name(self) -> str:
+        """The assignor that most members ask for, or the broker's first one."""
+        wanted = max(self._assignors, key=self._assignors.__getitem__, default=None)
+        return wanted or self._context.config.group_consumer_assignors[0]
+
+    def put_member(self, member: ConsumerMember) -> None:
+        """Add a member. Its id must not be in use."""
+        super().put_member(member)
+        self._topics.add(member.subscription)
+        self._count_assignor(member.assignor, 1)
+
+    def update_member(
+        self,
+        member: ConsumerMember,
+        topics: frozenset[str],
+        pattern: str,
+        assignor: str | None,
+        may_describe: TopicFilter | None = None,
+    ) -> bool:
+        """Take over what decides about the target assignment. Whether it has changed. Raises InvalidPatternError."""
+        old, new = member.subscription, Subscription(topics, pattern, may_describe if pattern else None)
+        if (old, member.assignor) == (new, assignor):
+            return False
+        self._topics.add(new)
+        # Most changes of ACLs give the member a new filter but the same topics, and need no rebalance.
+        targeted = {topic_id for topic_id, _ in self.target.get(member.member_id, NOTHING)}
+        is_changed = (
+            (old.names, old.pattern, member.assignor) != (topics, pattern, assignor)
+            or self._topics.names(old) != self._topics.names(new)
+            or not targeted <= self._topics.ids(new)
+        )
+        self._topics.remove(old)
+        self._count_assignor(member.assignor, -1)
+        self._count_assignor(assignor, 1)
+        member.topics, member.pattern, member.may_describe = new
+        member.assignor = assignor
+        return is_changed
+
+    def _count_assignor(self, name: str | None, change: int) -> None:
+        if name:
+            self._assignors[name] += change
+            if not self._assignors[name]:
+                del self._assignors[name]
+
+    def remove_member(self, member: ConsumerMember) -> list[StoredRecord]:
+        """Forget a member. Returns the records that delete it, without those of the new epoch."""
+        super().remove_member(member)
+        self._topics.remove(member.subscription)
+        self._count_assignor(member.assignor, -1)
+        return deletion(self._member_keys(member.member_id))
+
+    def _take(self, member: ConsumerMember, items: Iterable[TopicPartition]) -> None:
+        for partition in items:
+            self._owners[partition] = member.member_id
+
+    def _release(self, member: ConsumerMember, items: Iterable[TopicPartition]) -> None:
+        for partition in items:
+            if self._owners.get(partition) == member.member_id:
+                del self._owners[partition]
+
+    def _is_free(self, item: TopicPartition, member: ConsumerMember) -> bool:
+        return self._owners.get(item, member.member_id) == member.member_id
+
+    def _item_of(self, topic: str, partition: int) -> TopicPartition:
+        return self._context.topics.topic_id(topic), partition
+
+    # Epochs and assignments
+
+    def raise_epoch(self) -> StoredRecord:
+        """Members, subscriptions or topics have changed. Returns the record of the group."""
+        self.epoch += 1
+        self._topics.remember()
+        return self._group_record()
+
+    def topics_have_changed(self) -> bool:
+        """Whether topics that the group reads were created, deleted, or got partitions since the last epoch."""
+        return self._topics.have_changed(self._context.topics_version)
+
+    def assign(self, now_ms: int) -> list[StoredRecord]:
+        """Compute the target assignment if it is out of date, but not too often: many members may join at once."""
+        if self.epoch <= self.assignment_epoch:
+            return []
+        interval_ms = self._context.settings.number(self.group_id, "consumer.assignment.interval.ms")
+        if self.target and self._assigned_at_ms is not None and now_ms < self._assigned_at_ms + interval_ms:
+            return []
+        topic_ids: dict[Subscription, frozenset[bytes]] = {}
+        subscribers = []
+        for member in self.members.values():
+            subscription = member.subscription
+            if subscription not in topic_ids:
+                topic_ids[subscription] = self._topics.ids(subscription)
+            previous = self.target.get(member.member_id, NOTHING)
+            subscribers.append(Subscriber(member.member_id, member.instance_id, topic_ids[subscription], previous))
+        target = ASSIGNORS[self.assignor_name](subscribers, self._topics.partition_counts())
+        changed = [member_id for member_id, assignment in target.items() if self.target.get(member_id) != assignment]
+        self.target = target
+        self.assignment_epoch = self.epoch
+        self._assigned_at_ms = now_ms
+        self._assignment_timestamp = self._context.wall_ms()
+        return [*(self._target_record(member_id) for member_id in changed), self._target_epoch_record()]
+
+    def _reachable_target(self, member: ConsumerMember) -> Assignment:
+        target = super()._reachable_target(member)
+        if self.epoch > self.assignment_epoch:
+            topic_ids = self._topics.ids(member.subscription)
+            target = frozenset(partition for partition in target if partition[0] in topic_ids)
+        return target
+
+    def waits_for_others(self, member: ConsumerMember) -> bool:
+        """Whether no partition that a member still has to get is free."""
+        target = self.target.get(member.member_id, NOTHING)
+        return all(partition in member.assigned or not self._is_free(partition, member) for partition in target)
+
+    # Time
+
+    def _session_timeout_ms(self, member: ConsumerMember) -> int:
+        return super()._session_timeout_ms(member) if member.classic is None else member.classic.session_timeout_ms
+
+    def expect_classic(self, member: ConsumerMember, now_ms: int) -> None:
+        """A classic member has to join or sync within its rebalance timeout."""
+        timer = (self.group_id, member.member_id, _CLASSIC_STEP)
+        if not self._context.timers.is_running(timer):
+            deadline_ms = now_ms + max(member.rebalance_timeout_ms, 0)
+            self._context.timers.start(timer, deadline_ms, self._expiry_of(member))
+
+    def forget_classic_timer(self, member: ConsumerMember) -> None:
+        """A classic member has done its step in time."""
+        self._context.timers.cancel((self.group_id, member.member_id, _CLASSIC_STEP))
+
+    def _cancel_timers(self, member_id: str) -> None:
+        super()._cancel_timers(member_id)
+        self._context.timers.cancel((self.group_id, member_id, _CLASSIC_STEP))
+
+    # Committed offsets
+
+    def check_commit(
+        self, member_id: str, instance_id: str | None, epoch: int, now_ms: int, *, version: int, is_transactional: bool
+    ) -> ErrorCode:
+        member = self.members.get(member_id)
+        if member is not None and member.classic is not None:
+            return ErrorCode.NONE if epoch == member.epoch else ErrorCode.ILLEGAL_GENERATION
+        return super().check_commit(
+            member_id, instance_id, epoch, now_ms, version=version, is_transactional=is_transactional
+        )
+
+    def check_fetch(self, member_id: str | None, epoch: int) -> ErrorCode:
+        error = super().check_fetch(member_id, epoch)
+        if error == ErrorCode.STALE_MEMBER_EPOCH and self.members[member_id or ""].classic:
+            return ErrorCode.ILLEGAL_GENERATION
+        return error
+
+    # Storage
+
+    def all_records(self) -> list[StoredRecord]:
+        """The whole group, without its offsets."""
+        records = [member.metadata_record(self.group_id) for member in self.members.values()]
+        records.append(self._group_record())
+        records += [self._target_record(member_id) for member_id in self.target]
+        records.append(self._target_epoch_record())
+        records += [member.assignment_record(self.group_id) for member in self.members.values()]
+        return records
+
+    def _group_record(self) -> StoredRecord:
+        key = ConsumerGroupMetadataKey(group_id=self.group_id)
+        return key, ConsumerGroupMetadataValue(epoch=self.epoch, metadata_hash=self._topics.hash)
+
+    def _target_epoch_record(self) -> StoredRecord:
+        key = ConsumerGroupTargetAssignmentMetadataKey(group_id=self.group_id)
+        return key, ConsumerGroupTargetAssignmentMetadataValue(
+            assignment_epoch=self.assignment_epoch, assignment_timestamp=self._assignment_timestamp
+        )
+
+    def _target_record(self, member_id: str) -> StoredRecord:
+        key = ConsumerGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id)
+        return key, ConsumerGroupTargetAssignmentMemberValue(
+            topic_partitions=as_topic_partitions(
+                ConsumerGroupTargetAssignmentMemberValueTopicPartition, self.target[member_id]
+            )
+        )
+
+    def _member_keys(
+        self, member_id: str
+    ) -> tuple[
+        ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupMemberMetadataKey
+    ]:
+        return (
+            ConsumerGroupCurrentMemberAssignmentKey(group_id=self.group_id, member_id=member_id),
+            ConsumerGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id),
+            ConsumerGroupMemberMetadataKey(group_id=self.group_id, member_id=member_id),
+        )
+
+    def deletions(self) -> list[StoredRecord]:
+        keys = [key for member_id in self.members for key in self._member_keys(member_id)]
+        return deletion(
+            [
+                *keys,
+                ConsumerGroupTargetAssignmentMetadataKey(group_id=self.group_id),
+                ConsumerGroupMetadataKey(group_id=self.group_id),
+            ]
+        )
+
+    def restore(self, records: Iterable[StoredRecord]) -> None:
+        """Take over what was stored."""
+        members: dict[str, ConsumerMember] = {}
+        for key, value in records:
+            if isinstance(value, ConsumerGroupMetadataValue):
+                self.epoch = value.epoch
+                self._topics.hash = value.metadata_hash
+            elif isinstance(value, ConsumerGroupTargetAssignmentMetadataValue):
+                self.assignment_epoch = value.assignment_epoch
+                self._assignment_timestamp = value.assignment_timestamp
+            elif isinstance(key, ConsumerGroupMemberMetadataKey) and isinstance(
+                value, ConsumerGroupMemberMetadataValue
+            ):
+                members.setdefault(key.member_id, ConsumerMember(key.member_id)).restore_metadata(value)
+            elif isinstance(key, ConsumerGroupCurrentMemberAssignmentKey) and isinstance(
+                value, ConsumerGroupCurrentMemberAssignmentValue
+            ):
+                members.setdefault(key.member_id, ConsumerMember(key.member_id)).restore_assignment(value)
+            elif isinstance(key, ConsumerGroupTargetAssignmentMemberKey) and isinstance(
+                value, ConsumerGroupTargetAssignmentMemberValue
+            ):
+                self.target[key.member_id] = read_topic_partitions(value.topic_partitions)
+        # Principals are not stored. Until a member's next heartbeat, its pattern matches only what the group had.
+        assigned = {topic_id for partitions in self.target.values() for topic_id, _ in partitions}
+
+        def was_assigned(topic: str) -> bool:
+            return self._context.topics.topic_id(topic) in assigned
+
+        for member in members.values():
+            member.may_describe = was_assigned if member.pattern else None
+            self.put_member(member)
+
+
+_CLASSIC_STEP: Final = 1
+"""Timer of a classic member that has to join or sync."""

@@ -1,0 +1,140 @@
+"""A member of a consumer group, and how it is stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+from corral.kafka.groups.consumer.assignors import Assignment, TopicPartition
+from corral.kafka.groups.ports import TopicFilter
+from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
+from corral.kafka.groups.records import StoredRecord
+from corral.kafka.groups.stored import (
+    ClassicMemberMetadata,
+    ConsumerGroupCurrentMemberAssignmentKey,
+    ConsumerGroupCurrentMemberAssignmentValue,
+    ConsumerGroupCurrentMemberAssignmentValueTopicPartitions,
+    ConsumerGroupMemberMetadataKey,
+    ConsumerGroupMemberMetadataValue,
+)
+from corral.kafka.groups.subscribed_topics import Subscription
+
+
+@dataclass(slots=True)
+class ConsumerMember(ReconcilingMember[TopicPartition]):
+    """What a member subscribes to, and its partitions."""
+
+    topics: frozenset[str] = frozenset()
+    pattern: str = ""
+    """Regular expression for further topics; empty if there is none."""
+    assignor: str | None = None
+    classic: ClassicMemberMetadata | None = None
+    """Set for a member that uses the classic protocol."""
+    may_describe: TopicFilter | None = None
+    """Limits what the pattern matches. It is not stored: each heartbeat brings it."""
+
+    @property
+    def subscription(self) -> Subscription:
+        """Names and pattern together."""
+        return Subscription(self.topics, self.pattern, self.may_describe)
+
+    def metadata_record(self, group_id: str) -> StoredRecord:
+        """What the member said about itself."""
+        return ConsumerGroupMemberMetadataKey(
+            group_id=group_id, member_id=self.member_id
+        ), ConsumerGroupMemberMetadataValue(
+            instance_id=self.instance_id,
+            rack_id=self.rack_id,
+            client_id=self.client_id,
+            client_host="/" + self.client_host,
+            subscribed_topic_names=sorted(self.topics),
+            subscribed_topic_regex=self.pattern or None,
+            rebalance_timeout_ms=self.rebalance_timeout_ms,
+            server_assignor=self.assignor,
+            classic_member_metadata=self.classic,
+        )
+
+    def assignment_record(self, group_id: str) -> StoredRecord:
+        """Its partitions and epochs."""
+        return ConsumerGroupCurrentMemberAssignmentKey(
+            group_id=group_id, member_id=self.member_id
+        ), ConsumerGroupCurrentMemberAssignmentValue(
+            member_epoch=self.epoch,
+            previous_member_epoch=self.previous_epoch,
+            state=self.state,
+            assigned_partitions=_with_epochs(self.assigned),
+            partitions_pending_revocation=_with_epochs(self.revoking),
+        )
+
+    def restore_metadata(self, value: ConsumerGroupMemberMetadataValue) -> None:
+        """Take over what was stored."""
+        self.instance_id = value.instance_id
+        self.rack_id = value.rack_id
+        self.client_id = value.client_id
+        self.client_host = value.client_host.removeprefix("/")
+        self.topics = frozenset(value.subscribed_topic_names)
+        self.pattern = value.subscribed_topic_regex or ""
+        self.rebalance_timeout_ms = value.rebalance_timeout_ms
+        self.assignor = value.server_assignor
+        self.classic = value.classic_member_metadata
+
+    def restore_assignment(self, value: ConsumerGroupCurrentMemberAssignmentValue) -> None:
+        """Take over what was stored."""
+        self.epoch = value.member_epoch
+        self.previous_epoch = value.previous_member_epoch
+        self.state = MemberState(value.state)
+        self.assigned = _restore(value.assigned_partitions, value.member_epoch)
+        self.revoking = _restore(value.partitions_pending_revocation, value.member_epoch)
+
+
+class TopicPartitions(Protocol):
+    """What the messages and records have in common that name partitions of topics by id."""
+
+    topic_id: bytes
+    partitions: list[int]
+
+
+_T = TypeVar("_T", bound=TopicPartitions)
+
+
+def by_topic(partitions: Iterable[TopicPartition]) -> dict[bytes, list[int]]:
+    """The numbers of the partitions of each topic, in order."""
+    topics: dict[bytes, list[int]] = {}
+    for topic_id, partition in sorted(partitions):
+        topics.setdefault(topic_id, []).append(partition)
+    return topics
+
+
+def as_topic_partitions(kind: Callable[..., _T], partitions: Iterable[TopicPartition]) -> list[_T]:
+    """Partitions as structures of a message."""
+    return [kind(topic_id=topic_id, partitions=numbers) for topic_id, numbers in by_topic(partitions).items()]
+
+
+def read_topic_partitions(topics: Iterable[TopicPartitions]) -> Assignment:
+    """Partitions from structures of a message."""
+    return frozenset((topic.topic_id, partition) for topic in topics for partition in topic.partitions)
+
+
+def _with_epochs(
+    partitions: Mapping[TopicPartition, int],
+) -> list[ConsumerGroupCurrentMemberAssignmentValueTopicPartitions]:
+    return [
+        ConsumerGroupCurrentMemberAssignmentValueTopicPartitions(
+            topic_id=topic_id,
+            partitions=numbers,
+            assignment_epochs=[partitions[(topic_id, number)] for number in numbers],
+        )
+        for topic_id, numbers in by_topic(partitions).items()
+    ]
+
+
+def _restore(
+    topics: list[ConsumerGroupCurrentMemberAssignmentValueTopicPartitions], epoch: int
+) -> dict[TopicPartition, int]:
+    """Brokers before 4.2 store no epochs of partitions: then the member's own epoch is the best guess."""
+    return {
+        (topic.topic_id, partition): topic.assignment_epochs[index] if topic.assignment_epochs else epoch
+        for topic in topics
+        for index, partition in enumerate(topic.partitions)
+    }

@@ -1,0 +1,342 @@
+"""The records of a partition, as a share group sees them: each goes to one member at a time until it is finished.
+
+                     acquire                 accept
+    AVAILABLE  ------------------>  ACQUIRED  ------->  ACKNOWLEDGED
+        ^                              |  |
+        |  release, end of the lock    |  |  reject, or the last delivery has failed
+        +------------------------------+  +---------->  ARCHIVED
+
+Everything below the start offset is finished, and everything from the end offset on was never delivered. Between them
+each offset has its own state.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from corral.kafka.groups.share.offset_ranges import OffsetRanges
+from corral.kafka.protocol.errors import ErrorCode
+
+
+class RecordState(enum.IntEnum):
+    """Values as they are stored."""
+
+    AVAILABLE = 0
+    ACQUIRED = 1
+    ACKNOWLEDGED = 2
+    ARCHIVED = 4
+
+
+_FINISHED: Final = (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
+
+
+class AcknowledgeType(enum.IntEnum):
+    """Values as in requests."""
+
+    GAP = 0
+    """The offset has no record."""
+    ACCEPT = 1
+    RELEASE = 2
+    REJECT = 3
+    RENEW = 4
+
+
+class Limits(NamedTuple):
+    """Settings of the group."""
+
+    lock_ms: int = 30_000
+    deliveries: int = 5
+    """A record is given up after this many deliveries without success."""
+    window: int = 2000
+    """No records are delivered for the first time while this many offsets lie between start and end."""
+
+
+class StateBatch(NamedTuple):
+    """A state that must survive: acquired records count as available after a restart."""
+
+    first: int
+    last: int
+    state: RecordState
+    deliveries: int
+
+    @property
+    def is_finished(self) -> bool:
+        return self.state in _FINISHED
+
+
+class LogBatch(NamedTuple):
+    """Offsets of a record batch in the log."""
+
+    first: int
+    last: int
+    is_visible: bool = True
+    """False for control batches, and for aborted ones if the group reads committed records only."""
+
+
+class AcquiredRecords(NamedTuple):
+    """Records that a member has been given."""
+
+    first: int
+    last: int
+    deliveries: int
+
+
+class Acknowledgement(NamedTuple):
+    """What became of acquired records: one type for all, or one for each."""
+
+    first: int
+    last: int
+    types: Sequence[int]
+
+
+class AcknowledgeError(Exception):
+    """Acknowledgements do not fit the state of the records. None of them has had an effect."""
+
+    def __init__(self, code: ErrorCode, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class _Delivery(NamedTuple):
+    state: RecordState
+    deliveries: int
+    member_id: str = ""
+    locked_until_ms: int = 0
+
+
+class SharePartition:
+    """The records of a partition, as one share group sees them."""
+
+    def __init__(self, start_offset: int, limits: Limits, batches: Iterable[StateBatch] = ()) -> None:
+        self.start_offset = start_offset
+        self.end_offset = start_offset
+        self.limits = limits
+        self._states: OffsetRanges[_Delivery] = OffsetRanges()
+        """Offsets between start and end without a state are available and were never delivered."""
+        for batch in batches:
+            if batch.last >= start_offset:
+                self._states.put(max(batch.first, start_offset), batch.last, _Delivery(batch.state, batch.deliveries))
+                self.end_offset = max(self.end_offset, batch.last + 1)
+        self._move_start()
+
+    @property
+    def finished_count(self) -> int:
+        """Number of finished records from the start offset on."""
+        return sum(last - first + 1 for first, last, delivery in self._states if delivery.state in _FINISHED)
+
+    # Acquiring
+
+    def next_offset(self) -> int | None:
+        """The first offset that a member can acquire, if the log has it; None if too many records are in flight."""
+        if self.start_offset < self.end_offset:
+            for first, _, delivery in self._states.between(self.start_offset, self.end_offset - 1):
+                if delivery is None or delivery.state is RecordState.AVAILABLE:
+                    return first
+        return self.end_offset if self.end_offset - self.start_offset < self.limits.window else None
+
+    def acquire(
+        self,
+        member_id: str,
+        batches: Sequence[LogBatch],
+        count_max: int,
+        now_ms: int,
+        *,
+        is_strict: bool = False,
+        piece_max: int = 500,
+    ) -> list[AcquiredRecords]:
+        """Give available records to a member. ``batches`` are those of the log from :meth:`next_offset` on.
+
+        Whole record batches are acquired until there are ``count_max`` records, which may be exceeded so, unless
+        ``is_strict``. The result is in pieces of about ``piece_max`` records.
+        """
+        position = self.next_offset()
+        acquired: list[AcquiredRecords] = []
+        count = 0
+        is_full = False
+        for batch in batches:
+            if position is None or is_full or count >= count_max:
+                break
+            first = max(batch.first, position)
+            if first > position:
+                # The log has no records there any more.
+                self._archive_available(position, first - 1)
+            upper = batch.last
+            if self.end_offset - self.start_offset >= self.limits.window:
+                upper = min(upper, self.end_offset - 1)
+                is_full = upper < batch.last
+                if first > upper:
+                    break
+            position = upper + 1
+            if not batch.is_visible:
+                self._archive_available(first, upper)
+                continue
+            for start, end, deliveries in self._available(first, upper):
+                size = self._delivery_size(end - start + 1, deliveries)
+                is_suspicious = deliveries >= self._suspicious_from
+                if is_suspicious and acquired:
+                    count = count_max
+                    break
+                if is_strict:
+                    size = min(size, count_max - count)
+                last = start + size - 1
+                delivery = _Delivery(RecordState.ACQUIRED, deliveries + 1, member_id, now_ms + self.limits.lock_ms)
+                self._put(start, last, delivery)
+                self._add_piece(acquired, AcquiredRecords(start, last, deliveries + 1), piece_max)
+                count = count_max if is_suspicious else count + size
+                if count >= count_max and (is_strict or is_suspicious):
+                    break
+        self._move_start()
+        return acquired
+
+    def _available(self, first: int, last: int) -> list[tuple[int, int, int]]:
+        """The available ranges between two offsets, and how often each was delivered."""
+        return [
+            (start, end, delivery.deliveries if delivery else 0)
+            for start, end, delivery in self._states.between(first, last)
+            if delivery is None or delivery.state is RecordState.AVAILABLE
+        ]
+
+    @property
+    def _suspicious_from(self) -> int:
+        """After this many failed deliveries, records are delivered with fewer neighbours."""
+        return max(self.limits.deliveries // 2, 2)
+
+    def _delivery_size(self, size: int, deliveries: int) -> int:
+        """One bad record makes its neighbours fail, too: halve their number each time, and end with single records."""
+        if deliveries < self._suspicious_from:
+            return size
+        return 1 if deliveries >= self.limits.deliveries - 1 else max(size // 2, 1)
+
+    @staticmethod
+    def _add_piece(acquired: list[AcquiredRecords], piece: AcquiredRecords, piece_max: int) -> None:
+        if acquired:
+            before = acquired[-1]
+            is_next = before.last + 1 == piece.first and before.deliveries == piece.deliveries
+            if is_next and piece.last - before.first < piece_max:
+                acquired[-1] = before._replace(last=piece.last)
+                return
+        acquired.append(piece)
+
+    def _archive_available(self, first: int, last: int) -> None:
+        for start, end, deliveries in self._available(first, last):
+            self._put(start, end, _Delivery(RecordState.ARCHIVED, deliveries))
+
+    def _put(self, first: int, last: int, delivery: _Delivery) -> None:
+        self._states.put(first, last, delivery)
+        self.end_offset = max(self.end_offset, last + 1)
+
+    # Acknowledging
+
+    def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement], now_ms: int) -> list[StateBatch]:
+        """Take over what a member says about its records. Returns what must be stored. Raises AcknowledgeError."""
+        end = -1
+        for acknowledgement in acknowledgements:
+            self._check(member_id, acknowledgement, end)
+            end = acknowledgement.last
+        changes: list[StateBatch] = []
+        for acknowledgement in acknowledgements:
+            for first, last, kind in _by_type(acknowledgement):
+                if last >= self.start_offset:
+                    changes += self._finish(max(first, self.start_offset), last, kind, now_ms)
+        self._move_start()
+        return changes
+
+    def _check(self, member_id: str, acknowledgement: Acknowledgement, end: int) -> None:
+        first, last, types = acknowledgement
+        problem = ""
+        if first > last or first <= end:
+            problem = "the batches are not in order"
+        elif len(types) not in (1, last - first + 1):
+            problem = f"{len(types)} types do not fit {last - first + 1} records"
+        elif any(kind not in _TYPES for kind in types):
+            problem = "there is an unknown type"
+        if problem:
+            raise AcknowledgeError(ErrorCode.INVALID_REQUEST, f"cannot acknowledge {first} to {last}: {problem}")
+        if last < self.start_offset:
+            return
+        for _, _, delivery in self._states.between(max(first, self.start_offset), last):
+            if delivery is None or delivery.state is not RecordState.ACQUIRED or delivery.member_id != member_id:
+                text = f"cannot acknowledge {first} to {last}: the member has not acquired all of these records"
+                raise AcknowledgeError(ErrorCode.INVALID_RECORD_STATE, text)
+
+    def _finish(self, first: int, last: int, kind: int, now_ms: int) -> list[StateBatch]:
+        changes = []
+        for start, end, delivery in list(self._states.between(first, last)):
+            assert delivery is not None
+            if kind == AcknowledgeType.RENEW:
+                self._put(start, end, delivery._replace(locked_until_ms=now_ms + self.limits.lock_ms))
+                continue
+            if kind == AcknowledgeType.ACCEPT:
+                state = RecordState.ACKNOWLEDGED
+            elif kind == AcknowledgeType.RELEASE and delivery.deliveries < self.limits.deliveries:
+                state = RecordState.AVAILABLE
+            else:
+                state = RecordState.ARCHIVED
+            self._put(start, end, _Delivery(state, delivery.deliveries))
+            changes.append(StateBatch(start, end, state, delivery.deliveries))
+        return changes
+
+    def release(self, member_id: str) -> list[StateBatch]:
+        """A member is gone: others may have its records. Returns what must be stored."""
+        return self._release(
+            [(first, last) for first, last, delivery in self._acquired() if delivery.member_id == member_id]
+        )
+
+    def end_locks(self, now_ms: int) -> list[StateBatch]:
+        """Release the records that were acquired too long ago. Returns what must be stored."""
+        return self._release(
+            [(first, last) for first, last, delivery in self._acquired() if delivery.locked_until_ms <= now_ms]
+        )
+
+    def _release(self, ranges: list[tuple[int, int]]) -> list[StateBatch]:
+        changes = [change for first, last in ranges for change in self._finish(first, last, AcknowledgeType.RELEASE, 0)]
+        self._move_start()
+        return changes
+
+    def next_lock_end_ms(self) -> int | None:
+        """When :meth:`end_locks` has to be called next; None if nothing is acquired."""
+        return min((delivery.locked_until_ms for _, _, delivery in self._acquired()), default=None)
+
+    def _acquired(self) -> Iterator[tuple[int, int, _Delivery]]:
+        return (one for one in self._states if one[2].state is RecordState.ACQUIRED)
+
+    # The window
+
+    def log_starts_at(self, offset: int) -> None:
+        """The log has lost its records below ``offset``. Members may still acknowledge those that they have."""
+        if offset <= self.start_offset:
+            return
+        if self.end_offset < offset:
+            self.end_offset = offset
+        self._archive_available(self.start_offset, offset - 1)
+        self._move_start()
+
+    def _move_start(self) -> None:
+        """Everything that is finished at the start leaves the window."""
+        start = self.start_offset
+        for first, last, delivery in self._states:
+            if first != start or delivery.state not in _FINISHED:
+                break
+            start = last + 1
+        if start != self.start_offset:
+            self.start_offset = start
+            self.end_offset = max(self.end_offset, start)
+            self._states.drop_before(start)
+
+
+_TYPES: Final = frozenset(AcknowledgeType)
+
+
+def _by_type(acknowledgement: Acknowledgement) -> Iterator[tuple[int, int, int]]:
+    """Ranges of offsets that have the same type."""
+    first, last, types = acknowledgement
+    if len(types) == 1:
+        yield first, last, types[0]
+        return
+    start = 0
+    for index in range(1, len(types) + 1):
+        if index == len(types) or types[index] != types[start]:
+            yield first + start, first + index - 1, types[start]
+            start = index

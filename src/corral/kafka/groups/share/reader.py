@@ -1,0 +1,418 @@
+"""Reads a partition for the members of a share group, and remembers which member has which record."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+from corral.kafka.groups.settings import BY_DURATION, EARLIEST, GroupSettings, parse_duration
+from corral.kafka.groups.share.partition import (
+    AcknowledgeError,
+    Acknowledgement,
+    AcquiredRecords,
+    Limits,
+    LogBatch,
+    SharePartition,
+    StateBatch,
+)
+from corral.kafka.groups.share.state import ShareKey, ShareState
+from corral.kafka.log.errors import OffsetOutOfRangeError
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.records.batch import BatchHeader
+from corral.kafka.replication.partition import Partition, Watcher
+from corral.system.errors import StorageError
+from corral.system.timers import Timers
+
+_PIECE_BYTES: Final = 1 << 20
+"""At most this much of a partition is read at once, so that other clients are not kept waiting."""
+_READS_MAX: Final = 4
+"""How often a request reads on when it found only batches without visible records."""
+_READ_COMMITTED: Final = 1
+
+
+class Fetched(NamedTuple):
+    """Whole record batches, and which of their records the member has acquired."""
+
+    records: bytes = b""
+    acquired: Sequence[AcquiredRecords] = ()
+    error: ErrorCode = ErrorCode.NONE
+
+
+class FetchLimits(NamedTuple):
+    """What a member wants to have at most."""
+
+    bytes_max: int
+    records_max: int
+    is_strict: bool = False
+    """Whether ``records_max`` counts even if it cuts a record batch."""
+    piece_max: int = 500
+
+
+class StateStore(Protocol):
+    """Where the states of share groups are kept. See :class:`~corral.kafka.groups.share.state.ShareStates`."""
+
+    def initialize(
+        self, key: ShareKey, state_epoch: int, start_offset: int, done: Callable[[ErrorCode], None]
+    ) -> None: ...
+
+    def read(self, key: ShareKey, leader_epoch: int, done: Callable[[ErrorCode, ShareState | None], None]) -> None: ...
+
+    def write(
+        self,
+        key: ShareKey,
+        epochs: tuple[int, int],
+        start_offset: int,
+        changes: Sequence[StateBatch],
+        done: Callable[[ErrorCode], None],
+    ) -> None: ...
+
+
+class ShareReader:
+    """One partition for one share group, on the broker that leads the partition."""
+
+    def __init__(
+        self,
+        key: ShareKey,
+        partition: Partition,
+        limits: Limits,
+        states: StateStore,
+        timers: Timers,
+    ) -> None:
+        self.key = key
+        self.partition = partition
+        self.records = SharePartition(0, limits)
+        self.leader_epoch = partition.leader_epoch
+        self.error = ErrorCode.NONE
+        """Why this reader is of no use any more."""
+        self._state_epoch = -1
+        self._states = states
+        self._timers = timers
+        self._isolation_level = 0
+        self._watchers: dict[Watcher, None] = {}
+        self._unstored: list[StateBatch] = []
+        self._waiting: list[Callable[[ErrorCode], None]] = []
+        """Called when what is unstored now has been stored."""
+        self._is_storing = False
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the state is known. Before that nothing may be delivered."""
+        return self._state_epoch >= 0 and not self.error
+
+    def begin(self, state: ShareState, limits: Limits, isolation_level: int) -> None:
+        """Go on where the group has stopped."""
+        self.records = SharePartition(state.start_offset, limits, state.batches)
+        self._isolation_level = isolation_level
+        self._state_epoch = state.state_epoch
+        self.notify()
+
+    def fail(self, error: ErrorCode) -> None:
+        """The state cannot be read or written. Members that wait are told to ask again."""
+        self.error = error
+        self.close()
+
+    def watch(self, watcher: Watcher) -> None:
+        """Call the watcher when records may be available, until :meth:`unwatch`."""
+        self._watchers[watcher] = None
+        self.partition.watch(watcher)
+
+    def unwatch(self, watcher: Watcher) -> None:
+        """Stop calling the watcher."""
+        self._watchers.pop(watcher, None)
+        self.partition.unwatch(watcher)
+
+    def notify(self) -> None:
+        """Records have become available again."""
+        for watcher in tuple(self._watchers):
+            watcher.partition_changed()
+
+    def close(self) -> None:
+        """This broker no longer serves the group here."""
+        self._timers.cancel(self.key)
+        self.notify()
+
+    # Fetching
+
+    def fetch(self, member_id: str, limits: FetchLimits, now_ms: int) -> Fetched:
+        """Acquire available records for a member."""
+        if not self.is_ready:
+            return Fetched()
+        try:
+            for _ in range(_READS_MAX):
+                fetched = self._read(member_id, limits, now_ms)
+                if fetched is not None:
+                    return fetched
+        except (StorageError, OSError):
+            return Fetched(error=ErrorCode.KAFKA_STORAGE_ERROR)
+        return Fetched()
+
+    def _read(self, member_id: str, limits: FetchLimits, now_ms: int) -> Fetched | None:
+        """One piece of the log. None if it had batches, but no record for the member."""
+        self.records.log_starts_at(self.partition.start_offset)
+        offset = self.records.next_offset()
+        upper = self.partition.visible_end(self._isolation_level)
+        if offset is None or offset >= upper:
+            return Fetched()
+        try:
+            found = self.partition.read(offset, min(limits.bytes_max, _PIECE_BYTES), upper, at_least_one=True)
+        except OffsetOutOfRangeError:
+            return Fetched()
+        if not found.size:
+            return Fetched()
+        data = os.pread(found.descriptor, found.size, found.position)
+        headers = _headers(data)
+        batches = self._visible(headers)
+        acquired = self.records.acquire(
+            member_id, batches, limits.records_max, now_ms, is_strict=limits.is_strict, piece_max=limits.piece_max
+        )
+        if not acquired:
+            return None
+        self._watch_locks()
+        first, last = acquired[0].first, acquired[-1].last
+        needed = [
+            position for position, header in headers if header.last_offset >= first and header.base_offset <= last
+        ]
+        end = needed[-1] + BatchHeader.at(data, needed[-1]).size
+        return Fetched(data[needed[0] : end], acquired)
+
+    def _visible(self, headers: list[tuple[int, BatchHeader]]) -> list[LogBatch]:
+        """The offsets of the batches, and whether members may see their records."""
+        aborted: list[tuple[int, int]] = []
+        if self._isolation_level == _READ_COMMITTED and any(header.is_transactional for _, header in headers):
+            aborted = self.partition.aborted_transactions(headers[0][1].base_offset, headers[-1][1].last_offset)
+            aborted.sort(key=lambda transaction: transaction[1], reverse=True)
+        aborting: set[int] = set()
+        batches = []
+        for _, header in headers:
+            while aborted and aborted[-1][1] <= header.last_offset:
+                aborting.add(aborted.pop()[0])
+            is_aborted = header.is_transactional and header.producer_id in aborting
+            batches.append(LogBatch(header.base_offset, header.last_offset, not header.is_control and not is_aborted))
+            if header.is_control:
+                aborting.discard(header.producer_id)
+        return batches
+
+    # Acknowledging
+
+    def acknowledge(
+        self,
+        member_id: str,
+        acknowledgements: Sequence[Acknowledgement],
+        now_ms: int,
+        done: Callable[[ErrorCode, str | None], None],
+    ) -> None:
+        """Take over what a member says about its records. ``done`` is called when that is stored."""
+        try:
+            changes = self.records.acknowledge(member_id, acknowledgements, now_ms)
+        except AcknowledgeError as error:
+            done(error.code, str(error))
+            return
+        self._store(changes, lambda error: done(error, None))
+
+    def release(self, member_id: str) -> None:
+        """A member is gone: other members may have its records."""
+        self._store(self.records.release(member_id), _ignore)
+
+    def _store(self, changes: list[StateBatch], done: Callable[[ErrorCode], None]) -> None:
+        if not changes:
+            done(ErrorCode.NONE)
+            return
+        self._unstored += changes
+        self._waiting.append(done)
+        if not self._is_storing:
+            self._write()
+        # Records are available again, or the window has room for new ones.
+        self.notify()
+
+    def _write(self) -> None:
+        """Write what has changed. One write follows the other, so that a repeated one cannot undo the next."""
+        changes, self._unstored = self._unstored, []
+        waiting, self._waiting = self._waiting, []
+        self._is_storing = True
+
+        def stored(error: ErrorCode) -> None:
+            self._is_storing = False
+            if error:
+                waiting.extend(self._waiting)
+                self._waiting.clear()
+                self.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            for done in waiting:
+                done(_for_member(error))
+            if self._unstored and not self._is_storing:
+                self._write()
+            elif not self._is_storing:
+                waiting_only, self._waiting = self._waiting, []
+                for done in waiting_only:
+                    done(ErrorCode.NONE)
+
+        epochs = self._state_epoch, self.leader_epoch
+        self._states.write(self.key, epochs, self.records.start_offset, changes, stored)
+
+    def when_stored(self, done: Callable[[], None]) -> None:
+        """Call ``done`` when no write is under way."""
+        if self._is_storing:
+            self._waiting.append(lambda _: done())
+        else:
+            done()
+
+    def _watch_locks(self) -> None:
+        if not self._timers.is_running(self.key):
+            deadline_ms = self.records.next_lock_end_ms()
+            if deadline_ms is not None:
+                self._timers.start(self.key, deadline_ms, self._end_locks)
+
+    def _end_locks(self, now_ms: int) -> None:
+        self._store(self.records.end_locks(now_ms), _ignore)
+        self._watch_locks()
+
+
+class ShareReaders:
+    """All partitions that this broker leads, for all share groups that read them."""
+
+    def __init__(
+        self,
+        states: StateStore,
+        settings: GroupSettings,
+        timers: Timers,
+        find_partition: Callable[[ShareKey], Partition | None],
+        wall_ms: Callable[[], int],
+        refresh_settings: Callable[[str, Callable[[ErrorCode], None]], None],
+    ) -> None:
+        """``refresh_settings`` reads the settings of a group again, and then calls the function."""
+        self._states = states
+        self._settings = settings
+        self._timers = timers
+        self._find_partition = find_partition
+        self._wall_ms = wall_ms
+        self._refresh_settings = refresh_settings
+        self._readers: dict[ShareKey, ShareReader] = {}
+
+    def find(self, key: ShareKey) -> ShareReader | None:
+        """A reader that is in use."""
+        return self._readers.get(key)
+
+    def open(self, key: ShareKey) -> ShareReader | ErrorCode:
+        """The reader of a partition, or why there is none. A new one has no records before it knows its state."""
+        partition = self._find_partition(key)
+        if partition is None:
+            return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        error = partition.leader_error()
+        if error:
+            return error
+        reader = self._readers.get(key)
+        if reader is not None and reader.partition is partition:
+            if not reader.error:
+                return reader
+            self.close(key)
+            return reader.error
+        reader = self._readers[key] = ShareReader(
+            key,
+            partition,
+            self._settings.share_limits(key.group_id),
+            self._states,
+            self._timers,
+        )
+        self._load(reader)
+        return reader
+
+    def _load(self, reader: ShareReader) -> None:
+        """Read the state of a partition. A group that has not read it before gets one.
+
+        Such a group is often created by setting where it begins, at another broker and a moment ago.
+        """
+        group_id = reader.key.group_id
+
+        def found(error: ErrorCode, state: ShareState | None) -> None:
+            if error:
+                reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            elif state is not None:
+                is_committed = self._settings.text(group_id, "share.isolation.level") == "read_committed"
+                reader.begin(state, self._settings.share_limits(group_id), _READ_COMMITTED if is_committed else 0)
+            else:
+                self._refresh_settings(group_id, refreshed)
+
+        def refreshed(error: ErrorCode) -> None:
+            if error:
+                reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            elif self._settings.text(group_id, "share.auto.offset.reset").startswith(BY_DURATION):
+                # Otherwise the look-up by time would read all unchecked segments on the event loop.
+                reader.partition.log.check_timestamps(initialize)
+            else:
+                initialize()
+
+        def initialize() -> None:
+            if reader.partition.is_closed:
+                reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            else:
+                start_offset = self._first_offset(reader.key, reader.partition)
+                self._states.initialize(reader.key, 0, start_offset, initialized)
+
+        def initialized(error: ErrorCode) -> None:
+            if error:
+                reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            else:
+                self._load(reader)
+
+        self._states.read(reader.key, reader.leader_epoch, found)
+
+    def _first_offset(self, key: ShareKey, partition: Partition) -> int:
+        """Where a group begins that has not read the partition before."""
+        reset = self._settings.text(key.group_id, "share.auto.offset.reset")
+        if reset == EARLIEST:
+            return partition.start_offset
+        if reset.startswith(BY_DURATION):
+            since_ms = self._wall_ms() - parse_duration(reset.removeprefix(BY_DURATION))
+            found = partition.log.offset_for_time(since_ms, partition.high_watermark)
+            if found is not None:
+                return found.offset
+        return partition.high_watermark
+
+    def close(self, key: ShareKey) -> None:
+        """Stop serving a group in a partition, because its state is changed or another broker leads."""
+        reader = self._readers.pop(key, None)
+        if reader is not None:
+            reader.close()
+
+    def close_unused(self, group_id: str, is_used: Callable[[], bool]) -> None:
+        """No member of a group fetches here any more: read its state again next time, because it may be changed."""
+        for key, reader in tuple(self._readers.items()):
+            if key.group_id == group_id:
+                reader.when_stored(partial(self._close_unused, reader, is_used))
+
+    def _close_unused(self, reader: ShareReader, is_used: Callable[[], bool]) -> None:
+        if not is_used() and self._readers.get(reader.key) is reader:
+            self.close(reader.key)
+
+    def leadership_changed(self, partition: Partition) -> None:
+        """Another leader epoch has begun. If another broker leads, clients that wait here have to ask there."""
+        for key, reader in tuple(self._readers.items()):
+            if reader.partition is partition:
+                if partition.is_leader:
+                    reader.leader_epoch = partition.leader_epoch
+                else:
+                    self.close(key)
+
+
+def _for_member(error: ErrorCode) -> ErrorCode:
+    """Why an acknowledgement could not be stored, as members know it."""
+    is_fenced = error in (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH)
+    if is_fenced:
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER
+    return ErrorCode.COORDINATOR_NOT_AVAILABLE if error else ErrorCode.NONE
+
+
+def _headers(data: bytes) -> list[tuple[int, BatchHeader]]:
+    """Position and header of each batch."""
+    headers = []
+    position = 0
+    while position < len(data):
+        header = BatchHeader.at(data, position)
+        headers.append((position, header))
+        position += header.size
+    return headers
+
+
+def _ignore(error: ErrorCode) -> None:
+    """No client waits for this write. If it failed, the record is delivered once more after a restart."""

@@ -1,0 +1,293 @@
+"""Choosing which log to compact next, and putting the result in its place."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+from weakref import WeakSet
+
+from corral.kafka.log.cleaner.compaction import Compaction, CompactionCancelledError, LastWritten, Source
+from corral.kafka.log.config import LONG_MAX
+from corral.kafka.log.dirs.schedule import Steps
+from corral.kafka.log.retention import newest_ms
+from corral.kafka.log.segment import Segment
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.system.disk.filesystem import remove_if_present
+from corral.system.errors import DiskError, StorageError, as_storage_error
+
+if TYPE_CHECKING:
+    from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.log.partition_log import PartitionLog
+    from corral.system.clock import Clock
+    from corral.system.workers import Worker
+
+log = logging.getLogger(__name__)
+
+RunInThread = Callable[["PartitionLog", Callable[[], None], Callable[[bool], None]], None]
+"""Runs a job that uses the disk of a log, then calls a function with whether it went well."""
+
+
+class Candidate(NamedTuple):
+    """A log with enough to compact."""
+
+    log: PartitionLog
+    segments: list[Segment]
+    end_offset: int
+    """Where the first segment begins that is left alone."""
+    first_dirty: int
+    dirty_ratio: float
+
+
+def find_candidate(partition_log: PartitionLog, now_ms: int) -> Candidate | None:
+    """What can be compacted in a log; None if it is not worth it yet.
+
+    The active segment, open transactions and records younger than ``min.compaction.lag.ms`` are left alone. So is what
+    is not synced: a power failure could take the last record of a key whose earlier ones are gone.
+    """
+    config = partition_log.config
+    partition_log.check_timestamps()
+    limit = min(partition_log.last_stable_offset, partition_log.synced.recovery_point)
+    first_dirty = max(partition_log.compacted_end, partition_log.first_stored_offset)
+    segments: list[Segment] = []
+    clean_bytes = dirty_bytes = 0
+    oldest_ms: int | None = None
+    end_offset = 0
+    for segment, following in itertools.pairwise(partition_log.segments):
+        if following.base_offset > limit or _is_too_young(segment, config.min_compaction_lag_ms, now_ms):
+            break
+        segments.append(segment)
+        end_offset = following.base_offset
+        if following.base_offset <= first_dirty:
+            clean_bytes += segment.size
+        else:
+            dirty_bytes += segment.size
+            if oldest_ms is None:
+                oldest_ms = segment.first_timestamp
+    if not dirty_bytes:
+        return None
+    ratio = dirty_bytes / (clean_bytes + dirty_bytes)
+    lag = config.max_compaction_lag_ms
+    is_late = lag != LONG_MAX and oldest_ms is not None and 0 <= oldest_ms < now_ms - lag
+    if ratio <= config.min_cleanable_dirty_ratio and not is_late:
+        return None
+    return Candidate(partition_log, segments, end_offset, first_dirty, ratio)
+
+
+def _is_too_young(segment: Segment, lag_ms: int, now_ms: int) -> bool:
+    if not lag_ms:
+        return False
+    timestamp = newest_ms(segment)
+    return timestamp is None or timestamp > now_ms - lag_ms
+
+
+class Cleaning:
+    """One compaction on its way: steps in a thread, and between them a moment on the event loop for each result."""
+
+    def __init__(
+        self,
+        candidate: Candidate,
+        run: RunInThread,
+        ended: Callable[[bool], None],
+        now_ms: int,
+        memory_bytes: int,
+    ) -> None:
+        """``ended`` is called at the end, with whether everything was compacted."""
+        self._log = candidate.log
+        self._run = run
+        self._ended = ended
+        self._truncations = candidate.log.truncations
+        self._bytes_before = sum(segment.size for segment in candidate.segments)
+        self._bytes_after = 0
+        producers = {
+            producer_id: LastWritten(each.batches[-1].last_offset if each.batches else None, each.epoch)
+            for producer_id, each in candidate.log.producers
+        }
+        self._compaction = Compaction(
+            candidate.log.directory,
+            candidate.segments,
+            candidate.end_offset,
+            candidate.first_dirty,
+            candidate.log.config,
+            producers,
+            candidate.log.filesystem,
+            now_ms,
+            memory_bytes,
+        )
+        self._is_cancelled = False
+        self._groups: list[list[Source]] = []
+        self._cleaned: Segment | None = None
+
+    def start(self) -> None:
+        """Begin with the first step."""
+        self._run(self._log, self._compaction.read_keys, self._keys_read)
+
+    def cancel(self) -> None:
+        """Touch the log no more, because the broker stops."""
+        self._is_cancelled = True
+        self._compaction.cancel()
+
+    def _keys_read(self, is_well: bool) -> None:
+        self._groups = self._compaction.groups()
+        self._next(is_well)
+
+    def _next(self, is_well: bool) -> None:
+        if not is_well or self._is_cancelled:
+            self._ended(False)
+        elif not self._groups:
+            log.info(
+                "%s: compacted up to offset %d, %d to %d KB",
+                self._log.directory.name,
+                self._compaction.end_offset,
+                self._bytes_before // 1000,
+                self._bytes_after // 1000,
+            )
+            self._log.compacted_end = self._compaction.end_offset
+            self._ended(True)
+        else:
+            self._run(self._log, self._clean, self._written)
+
+    def _clean(self) -> None:
+        self._cleaned = self._compaction.clean(self._groups[0])
+
+    def _written(self, is_well: bool) -> None:
+        """The new segment is complete. Its names have to be on the disk before the old segments go."""
+        if not is_well or self._is_cancelled or self._cleaned is None:
+            self._ended(False)
+            return
+        if not self._is_unchanged():
+            self._give_up()
+            return
+        try:
+            self._cleaned.mark_complete()
+        except OSError:
+            self._give_up()
+            return
+        directory = self._cleaned.directory
+        self._run(self._log, lambda: self._log.filesystem.sync_directory(directory), self._replace)
+
+    def _replace(self, is_well: bool) -> None:
+        if self._is_cancelled or self._cleaned is None:
+            self._ended(False)
+            return
+        if not is_well or not self._is_unchanged():
+            self._give_up()
+            return
+        group = self._groups.pop(0)
+        self._bytes_after += self._cleaned.size
+        if self._cleaned.size != (size := sum(source.size for source in group)):
+            log.info(
+                "%s: cleanup.policy=compact has removed outdated records at offsets %d to %d: %d bytes became %d",
+                self._log.directory,
+                group[0].segment.base_offset,
+                group[-1].end_offset - 1,
+                size,
+                self._cleaned.size,
+            )
+        try:
+            self._log.replace_segments([source.segment for source in group], self._cleaned)
+        except (StorageError, OSError):
+            self._ended(False)
+            return
+        self._next(True)
+
+    def _is_unchanged(self) -> bool:
+        """Whether the log still has the segments that were read."""
+        segments = self._log.segments
+        return self._truncations == self._log.truncations and all(each.segment in segments for each in self._groups[0])
+
+    def _give_up(self) -> None:
+        """Retention or a truncation has changed the log meanwhile. The next compaction begins again."""
+        assert self._cleaned is not None
+        for path in self._cleaned.paths:
+            remove_if_present(path, self._log.filesystem)
+        self._ended(False)
+
+
+class Cleaner:
+    """Compacts one log at a time, in a thread of its own, so that syncs need not wait for it."""
+
+    def __init__(self, logs: LogManager, worker: Worker, clock: Clock) -> None:
+        self._logs = logs
+        self._clock = clock
+        self._worker = worker
+        self._cleaning: Cleaning | None = None
+        self._damaged: WeakSet[PartitionLog] = WeakSet()
+        """Logs with records that cannot be read. The next start of the broker may find them repaired."""
+
+    @property
+    def is_busy(self) -> bool:
+        return self._cleaning is not None
+
+    def choose(self) -> Steps:
+        """Begin with the log that has the most new records in proportion."""
+        now_ms = self._clock.wall_ms()
+        if not self._logs.settings.log_cleaner_enable or self._cleaning is not None:
+            return
+        best: Candidate | None = None
+        for _, each in self._logs.managed():
+            if each.config.is_compacted and each not in self._damaged:
+                found = self._find_candidate(each, now_ms)
+                if found is not None and (best is None or found.dirty_ratio > best.dirty_ratio):
+                    best = found
+                yield
+        if best is None or all(each is not best.log for _, each in self._logs):
+            return
+        # Retention may have removed segments while others were looked at.
+        best = self._find_candidate(best.log, now_ms)
+        if best is not None:
+            memory = self._logs.settings.log_cleaner_dedupe_buffer_size
+            self._cleaning = Cleaning(best, self._run, partial(self._ended, best.log), now_ms, memory)
+            self._cleaning.start()
+
+    def _find_candidate(self, opened: PartitionLog, now_ms: int) -> Candidate | None:
+        try:
+            return find_candidate(opened, now_ms)
+        except (StorageError, OSError) as error:
+            self._logs.log_failed(opened.directory, as_storage_error(error, opened.directory))
+            return None
+
+    def _run(self, opened: PartitionLog, job: Callable[[], None], done: Callable[[bool], None]) -> None:
+        failure: list[StorageError | CompactionCancelledError] = []
+
+        def run() -> None:
+            try:
+                job()
+            except CompactionCancelledError as error:
+                failure.append(error)
+            except (StorageError, OSError) as error:
+                failure.append(as_storage_error(error, opened.directory))
+            except ProtocolError as error:
+                failure.append(StorageError(str(error), opened.directory))
+            except MemoryError:
+                failure.append(StorageError("there is not enough memory for compaction", opened.directory))
+
+        def finish() -> None:
+            # Errors do not count if the partition was deleted meanwhile.
+            if failure and any(each is opened for _, each in self._logs):
+                if isinstance(failure[0], DiskError):
+                    self._logs.disk_failed(opened.directory, failure[0])
+                elif isinstance(failure[0], StorageError):
+                    log.error("%s; the log is not compacted until the broker is started again", failure[0])
+                    self._damaged.add(opened)
+            done(not failure)
+
+        self._worker.submit(run, finish)
+
+    def _ended(self, opened: PartitionLog, is_done: bool) -> None:
+        self._cleaning = None
+        directory = self._logs.directory_of(opened)
+        if is_done and directory.failure is None:
+            self._logs.run_in_thread(directory, directory.write_checkpoints, _nothing)
+
+    def stop(self) -> None:
+        """Stop after the batch that is being copied."""
+        if self._cleaning is not None:
+            self._cleaning.cancel()
+        self._worker.stop()
+
+
+def _nothing() -> None:
+    """The offsets are written down."""

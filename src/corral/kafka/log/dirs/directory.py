@@ -1,0 +1,189 @@
+"""One of the directories that a broker keeps its logs in (``log.dirs``)."""
+
+from __future__ import annotations
+
+import logging
+import re
+import threading
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from corral.kafka.log.checkpoints import (
+    CLEAN_SHUTDOWN,
+    CLEANED_OFFSETS,
+    HIGH_WATERMARKS,
+    META_PROPERTIES,
+    RECOVERY_POINTS,
+    START_OFFSETS,
+    MetaProperties,
+    TopicPartition,
+    encode_clean_shutdown,
+    encode_offsets,
+    read_offsets,
+)
+from corral.kafka.log.loading import LastStop
+from corral.kafka.log.partition_log import PartitionLog
+from corral.system.disk.filesystem import FileSystem, remove_if_present, replace_file, sync_path
+from corral.system.disk.lock import DirectoryLock
+from corral.system.errors import DiskError, StorageError
+
+log = logging.getLogger(__name__)
+
+LOCK_FILE: Final = ".lock"
+DELETE: Final = "-delete"
+FUTURE: Final = "-future"
+STRAY: Final = "-stray"
+"""Marks a log that is set aside. The broker neither opens nor deletes it."""
+_LOG_DIRECTORY: Final = re.compile(r"(.+)-([0-9]+)", re.ASCII)
+_MARKED_DIRECTORY: Final = re.compile(r"(.+)-([0-9]+)\.[0-9a-f]{32}(-delete|-future|-stray)", re.ASCII)
+_LONGEST_NAME: Final = 255
+KRAFT_METADATA: Final = "__cluster_metadata-0"
+"""The metadata log of a KRaft node. It is named like a partition, but it is not one."""
+
+
+def partition_of(name: str) -> TopicPartition | None:
+    """The partition whose log a directory has; None for any other directory."""
+    found = None if name == KRAFT_METADATA else _LOG_DIRECTORY.fullmatch(name)
+    return (found[1], int(found[2])) if found else None
+
+
+def marked_partition(name: str, mark: str) -> TopicPartition | None:
+    """The partition of a directory that :func:`marked_name` has named with ``mark``; None for any other directory."""
+    found = _MARKED_DIRECTORY.fullmatch(name)
+    return (found[1], int(found[2])) if found and found[3] == mark else None
+
+
+def marked_name(partition: TopicPartition, mark: str) -> str:
+    """A name for the log of a partition that is being deleted or moved, or is set aside."""
+    # Imported here because the start of a broker does not need it.
+    import uuid
+
+    ending = f"-{partition[1]}.{uuid.uuid4().hex}{mark}"
+    return partition[0][: _LONGEST_NAME - len(ending)] + ending
+
+
+class LogDirectory:
+    """Locked from :meth:`open` until :meth:`close`. What the last broker has left there is read once."""
+
+    def __init__(self, path: Path, filesystem: FileSystem) -> None:
+        self.path = path
+        self.failure: StorageError | None = None
+        """Why it cannot be used any more."""
+        self.logs: dict[TopicPartition, PartitionLog] = {}
+        self._filesystem = filesystem
+        self._lock: DirectoryLock | None = None
+        self._was_clean = False
+        self._recovery_points: dict[TopicPartition, int] = {}
+        self._start_offsets: dict[TopicPartition, int] = {}
+        self._high_watermarks: dict[TopicPartition, int] = {}
+        self._cleaned_offsets: dict[TopicPartition, int] = {}
+        self._recorded: dict[TopicPartition, int] = {}
+        """The logs that the checkpoint files name, with their recovery points there."""
+        self._writing = threading.Lock()
+        """Held while a checkpoint is written: by the thread of the directory, or by the event loop."""
+
+    def __repr__(self) -> str:
+        return f"<LogDirectory {self.path}>"
+
+    def open(self, broker_id: int, cluster_id: str) -> None:
+        """Lock the directory and read its checkpoints. Raises StorageError, also if it belongs to another broker."""
+        try:
+            if not self.path.exists():
+                self._filesystem.make_directory(self.path)
+                sync_path(self.path, self._filesystem)
+        except OSError as error:
+            raise DiskError("create the directory", error, self.path) from error
+        self._lock = DirectoryLock(self.path, LOCK_FILE, keeps_out_java=True)
+        self._check_identity(broker_id, cluster_id)
+        marker = self.path / CLEAN_SHUTDOWN
+        self._was_clean = marker.exists()
+        self._recovery_points = self._read(RECOVERY_POINTS)
+        self._start_offsets = self._read(START_OFFSETS)
+        self._high_watermarks = self._read(HIGH_WATERMARKS)
+        self._cleaned_offsets = self._read(CLEANED_OFFSETS)
+        self._recorded = self._start_offsets | self._high_watermarks | self._cleaned_offsets | self._recovery_points
+        try:
+            # From the first write on, the next start has to check the logs.
+            remove_if_present(marker, self._filesystem)
+            self._filesystem.sync_directory(self.path)
+        except OSError as error:
+            raise DiskError("remove the mark of the last stop", error, marker) from error
+
+    def _check_identity(self, broker_id: int, cluster_id: str) -> None:
+        path = self.path / META_PROPERTIES
+        found = MetaProperties.read(path)
+        if found is None:
+            content = MetaProperties(broker_id, cluster_id, {}).encode()
+            replace_file(path, content, self._filesystem)
+            return
+        if found.broker_id not in (None, broker_id):
+            raise StorageError(f"the logs belong to broker {found.broker_id}, this is broker {broker_id}", path)
+        if found.cluster_id not in (None, cluster_id):
+            raise StorageError(f"the logs belong to cluster {found.cluster_id}, this is cluster {cluster_id}", path)
+
+    def _read(self, name: str) -> dict[TopicPartition, int]:
+        try:
+            return read_offsets(self.path / name)
+        except StorageError as error:
+            # Without it more is checked, or read again, than necessary.
+            log.warning("%s; going on without it", error)
+            return {}
+
+    def last_stop(self, partition: TopicPartition) -> LastStop:
+        """What is known of a partition's log before it is opened."""
+        return LastStop(
+            self._was_clean,
+            self._recovery_points.get(partition, 0),
+            self._start_offsets.get(partition, 0),
+            has_recovery_points=bool(self._recovery_points),
+        )
+
+    def restore(self, partition: TopicPartition, opened: PartitionLog) -> None:
+        """Tell a log that was opened how far it was replicated and compacted."""
+        opened.advance_high_watermark(self._high_watermarks.get(partition, 0))
+        opened.compacted_end = min(self._cleaned_offsets.get(partition, 0), opened.end_offset)
+
+    def forget(self, partition: TopicPartition) -> None:
+        """Remove a log that was deleted from the checkpoints, before another one gets its name. Raises StorageError.
+
+        Otherwise a start after a crash would take the offsets of the old log for those of the new one.
+        """
+        for offsets in (self._recovery_points, self._start_offsets, self._high_watermarks, self._cleaned_offsets):
+            offsets.pop(partition, None)
+        if partition in self._recorded:
+            self.write_checkpoints()
+
+    def write_checkpoints(self) -> None:
+        """Write down what the next start needs to know. It may run in a thread. Raises StorageError."""
+        with self._writing:
+            logs = tuple(self.logs.items())
+            self._recorded = {key: each.synced.recovery_start for key, each in logs}
+            starts = [(*key, each.start_offset) for key, each in logs if each.start_offset > each.first_stored_offset]
+            self._write(RECOVERY_POINTS, [(*key, point) for key, point in self._recorded.items()])
+            self._write(START_OFFSETS, starts)
+            self._write(HIGH_WATERMARKS, [(*key, each.high_watermark) for key, each in logs])
+            self._write(CLEANED_OFFSETS, [(*key, each.compacted_end) for key, each in logs if each.compacted_end])
+
+    def write_high_watermarks(self) -> None:
+        """Write down how far each log is replicated. It may run in a thread. Raises StorageError."""
+        logs = tuple(self.logs.items())
+        if any(each.synced.recovery_start < self._recorded.get(key, 0) for key, each in logs):
+            # Records at the end were removed. The next start has to check those that were written in their place.
+            self.write_checkpoints()
+            return
+        with self._writing:
+            self._write(HIGH_WATERMARKS, [(*key, each.high_watermark) for key, each in logs])
+
+    def _write(self, name: str, offsets: Iterable[tuple[str, int, int]]) -> None:
+        replace_file(self.path / name, encode_offsets(offsets), self._filesystem)
+
+    def mark_clean(self, broker_epoch: int) -> None:
+        """Note that all logs are closed and synced, so that the next start need not check them."""
+        replace_file(self.path / CLEAN_SHUTDOWN, encode_clean_shutdown(broker_epoch), self._filesystem)
+
+    def close(self) -> None:
+        """Let another broker use the directory."""
+        if self._lock is not None:
+            self._lock.close()
+            self._lock = None

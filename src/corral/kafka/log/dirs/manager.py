@@ -1,0 +1,735 @@
+"""All logs of a broker, in one or more directories."""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.log.checkpoints import (
+    PARTITION_METADATA,
+    TopicPartition,
+    encode_topic_id,
+    read_topic_id,
+)
+from corral.kafka.log.cleaner.cleaner import Cleaner
+from corral.kafka.log.config import LONG_MAX, LogConfig
+from corral.kafka.log.context import LogContext
+from corral.kafka.log.dirs.directory import (
+    DELETE,
+    FUTURE,
+    KRAFT_METADATA,
+    STRAY,
+    LogDirectory,
+    marked_name,
+    marked_partition,
+    partition_of,
+)
+from corral.kafka.log.dirs.moves import Moves
+from corral.kafka.log.dirs.reloading import Reload
+from corral.kafka.log.dirs.schedule import Schedule, Steps
+from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
+from corral.kafka.log.files import OpenFiles
+from corral.kafka.log.loading import LastStop
+from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.retention import retain
+from corral.kafka.log.settings import ManagerSettings
+from corral.kafka.log.trash import Trash
+from corral.system.disk.filesystem import replace_file
+from corral.system.disk.open_files import ADVICE
+from corral.system.errors import DiskError, StorageError, as_storage_error, is_shortage
+from corral.system.host import Machine
+from corral.system.repeated_warnings import Complaints
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from corral.system.workers import Worker
+
+log = logging.getLogger(__name__)
+
+_PROGRESS_MS: Final = 5_000
+"""Between two messages about a long recovery."""
+_CHECK_MS: Final = 1_000
+"""How exactly ``flush.ms``, ``file.delete.delay.ms`` and the rate of moves are kept."""
+_RETRY_S: Final = 0.5
+"""Pause before a job is repeated that lacked file descriptors or memory."""
+_KEPT: Final = "The broker never deletes it. `corral recover` makes a topic of it again"
+
+
+class CordonedError(StorageError):
+    """A log cannot move to a directory, because ``cordoned.log.dirs`` names it."""
+
+
+class LogManager:
+    """Call :meth:`open` first, which may run in a thread, then :meth:`start` on the event loop.
+
+    ``config_of`` gives the settings of a topic. ``on_failure`` is called once for a directory whose disk has failed,
+    with the partitions that were in it; the other directories are still served.
+    """
+
+    def __init__(
+        self,
+        paths: Sequence[Path],
+        *,
+        config_of: Callable[[str], LogConfig] | None = None,
+        on_failure: Callable[[Path, list[TopicPartition]], None] | None = None,
+        settings: ManagerSettings | None = None,
+        machine: Machine | None = None,
+    ) -> None:
+        self.settings = settings or ManagerSettings()
+        self._machine = machine or Machine()
+        self._filesystem = self._machine.filesystem
+        self._complaints = Complaints(self._machine.clock, log, logging.ERROR)
+        self.directories = [LogDirectory(path, self._filesystem) for path in paths]
+        self.cordoned: frozenset[Path] = frozenset()
+        """Directories that get no new logs (``cordoned.log.dirs``, KIP-1066). The logs that they have stay."""
+        self._config_of = config_of
+        self._on_failure = on_failure
+        self._context = LogContext(
+            filesystem=self._filesystem,
+            files=OpenFiles(self.settings.max_open_files),
+            random=self._machine.chance,
+            failed=self.log_failed,
+        )
+        self._logs: dict[TopicPartition, PartitionLog] = {}
+        self._trash = Trash(self._filesystem, self._machine.clock)
+        self._flushing: dict[PartitionLog, bool] = {}
+        """Logs that are being synced. True: more was written meanwhile that has to be synced, too."""
+        self.on_flushed: Callable[[PartitionLog], None] | None = None
+        """Called when more of a log may be acknowledged because it is on the disk now."""
+        self.on_shortened: Callable[[PartitionLog], None] | None = None
+        """Called when retention has removed records from the beginning of a log."""
+        self.is_known: Callable[[str, int], bool] = lambda _topic, _partition: True
+        """Whether the cluster has assigned a partition to this broker, and the settings of its topic are known."""
+        self.on_closed: Callable[[PartitionLog], None] | None = None
+        """Called when a log must not be used any more because it will be reloaded."""
+        self.on_available: Callable[[], None] | None = None
+        """Called when :meth:`get_or_create` should be repeated for logs that lacked file descriptors or memory."""
+        self._reloads: dict[TopicPartition, Reload] = {}
+        self._is_retry_due = False
+        self.moves = Moves(self, self._trash, self._machine)
+        self._unfinished_moves: list[tuple[TopicPartition, LogDirectory, Path]] = []
+        self._wanted_directories: dict[TopicPartition, LogDirectory] = {}
+        """For partitions that this broker does not have yet."""
+        self._schedule = Schedule()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._workers: dict[LogDirectory, Worker] = {}
+        self._cleaner: Cleaner | None = None
+        self._checker: TimestampChecker | None = None
+
+    # Start and stop
+
+    def open(self, broker_id: int, cluster_id: str) -> None:
+        """Open all directories and their logs. It takes long after a crash.
+
+        A directory that cannot be used is left out, as long as there is another one. Raises StorageError.
+        """
+        usable = 0
+        error: StorageError | None = None
+        for directory in self.directories:
+            try:
+                directory.open(broker_id, cluster_id)
+                self._load_logs(directory)
+                usable += 1
+            except (DiskError, OSError) as failed:
+                if is_shortage(failed):
+                    self._close_directories()
+                    raise StorageError(f"cannot open the logs ({failed}); {ADVICE}", directory.path) from failed
+                directory.failure = error = as_storage_error(failed, directory.path)
+                log.error("%s; the log directory %s is not used", error, directory.path)  # noqa: TRY400
+                self._forget_logs(directory)
+            except StorageError:
+                self._close_directories()
+                raise
+        if not usable:
+            self._close_directories()
+            raise error or StorageError("there is no log directory", Path())
+
+    def _load_logs(self, directory: LogDirectory) -> None:
+        clock = self._machine.clock
+        names = []
+        for path in directory.path.iterdir():
+            if marked_partition(path.name, DELETE) is not None:
+                log.info("Deleting %s, which was marked for deletion before this start", path)
+                self._trash.add([path])
+            elif (moving := marked_partition(path.name, FUTURE)) is not None:
+                self._unfinished_moves.append((moving, directory, path))
+            elif marked_partition(path.name, STRAY) is not None:
+                log.warning("%s is a log that was set aside. %s", path, _KEPT)
+            elif path.name == KRAFT_METADATA:
+                log.warning("%s is the metadata log of a KRaft node. Corral neither reads nor changes it", path)
+            elif (partition := partition_of(path.name)) is not None and path.is_dir():
+                names.append((partition, path))
+        checked = opened_count = 0
+        told_ms = clock.monotonic_ms()
+
+        def progress(size: int) -> None:
+            nonlocal checked, told_ms
+            checked += size
+            if clock.monotonic_ms() - told_ms >= _PROGRESS_MS:
+                told_ms = clock.monotonic_ms()
+                log.info(
+                    "Recovering %s: %d of %d logs opened, %d MB checked",
+                    directory.path,
+                    opened_count,
+                    len(names),
+                    checked // 1_000_000,
+                )
+
+        for partition, path in names:
+            other = self._logs.get(partition)
+            last_stop = directory.last_stop(partition)
+            try:
+                opened = self._open_log(directory, partition, path, last_stop, progress)
+            except DiskError:
+                raise
+            except StorageError as error:
+                # One damaged log must not stop the others. Requests for its partition get an error.
+                log.error("Cannot open the log of %s-%d: %s", *partition, error)  # noqa: TRY400 - the message says it
+                continue
+            directory.restore(partition, opened)
+            if other is not None:
+                self._choose(partition, other, opened)
+            opened_count += 1
+            progress(0)
+        if names:
+            log.info("%s: %d logs are open", directory.path, len(names))
+
+    def _choose(self, key: TopicPartition, first: PartitionLog, second: PartitionLog) -> None:
+        """Keep one of two logs: the broker has ended while the log was moved from one directory to another."""
+        older, newer = sorted((first, second), key=lambda each: (each.leader_epochs.latest or 0, each.end_offset))
+        aside = self._set_aside(key, older, STRAY)
+        self._logs[key] = newer
+        log.warning(
+            "%s-%d: there were two logs, because the broker has ended while one was moved. The one up to offset %d in "
+            "%s is used. The other one, up to offset %d, is kept as %s. %s",
+            *key,
+            newer.end_offset,
+            newer.directory,
+            older.end_offset,
+            aside,
+            _KEPT,
+        )
+
+    def _open_log(
+        self,
+        directory: LogDirectory,
+        partition: TopicPartition,
+        path: Path,
+        last_stop: LastStop,
+        progress: Callable[[int], None] | None = None,
+    ) -> PartitionLog:
+        opened = PartitionLog.open(
+            path,
+            self._config_of(partition[0]) if self._config_of is not None else None,
+            now_ms=self._machine.clock.wall_ms(),
+            context=self._context,
+            last_stop=last_stop,
+            progress=progress,
+        )
+        self._logs[partition] = directory.logs[partition] = opened
+        return opened
+
+    def start(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Begin with the work in the background."""
+        self._loop = self.moves.loop = loop
+        for directory in self.directories:
+            if directory.failure is None:
+                self._workers[directory] = self._machine.worker(f"logs in {directory.path.name}", loop)
+        self._cleaner = Cleaner(self, self._machine.worker("compaction", loop), self._machine.clock)
+        self._checker = TimestampChecker(self._context, self._machine.worker("timestamp checks", loop))
+        self._context.check_timestamps = self._checker.submit
+        self._context.flush_soon = self._flush_soon
+        self._context.discard = self._trash.add
+        settings = self.settings
+        now_ms = self._machine.clock.monotonic_ms()
+        later_ms = now_ms + settings.log_initial_task_delay_ms
+        high_watermarks_ms = settings.replica_high_watermark_checkpoint_interval_ms
+        for begin, period_ms, first_ms in (
+            (self._retain, settings.log_retention_check_interval_ms, later_ms),
+            (self._checkpoint, self._checkpoint_period_ms(), later_ms),
+            (self._checkpoint_high_watermarks, high_watermarks_ms, now_ms + high_watermarks_ms),
+            (self._flush_old, min(settings.log_flush_scheduler_interval_ms, _CHECK_MS), now_ms),
+            (self._expire_producers, settings.producer_id_expiration_check_interval_ms, later_ms),
+            (self._empty_trash, _CHECK_MS, now_ms),
+            (self._reload, _CHECK_MS, now_ms),
+        ):
+            self._schedule.add(begin, period_ms, first_ms)
+        self._schedule.add(
+            self._cleaner.choose, lambda: self.settings.log_cleaner_backoff_ms, now_ms + settings.log_cleaner_backoff_ms
+        )
+        for key, directory, path in self._unfinished_moves:
+            try:
+                self._restart_move(key, directory, path)
+            except (StorageError, OSError) as error:
+                log.warning("The move of %s-%d to %s is not continued: %s", *key, directory.path, error)
+        for _, each in self:
+            if each.acknowledged_end < each.end_offset:
+                # The last program has ended before a sync. These records would stay unreadable until the next append.
+                self._flush_soon(each)
+        self.advance()
+
+    def _restart_move(self, key: TopicPartition, directory: LogDirectory, copy: Path) -> None:
+        """Begin an interrupted move again, because its copy was not synced. Without the original, the copy stays."""
+        original = self._logs.get(key)
+        if original is None or read_topic_id(copy / PARTITION_METADATA) not in (None, topic_id_of(original)):
+            aside = copy.with_name(marked_name(key, STRAY))
+            self._filesystem.rename(copy, aside)
+            log.warning("%s-%d: only the copy of an interrupted move is left. It is kept as %s. %s", *key, aside, _KEPT)
+            return
+        log.info("Deleting %s, the copy of an interrupted move of %s", copy, original.directory)
+        self._trash.add([copy])
+        self.move(*key, directory)
+
+    def _checkpoint_period_ms(self) -> int:
+        settings = self.settings
+        return min(
+            settings.log_flush_offset_checkpoint_interval_ms, settings.log_flush_start_offset_checkpoint_interval_ms
+        )
+
+    def advance(self) -> None:
+        """Do some of the work that is due. A timer calls this; it need not be called."""
+        if self._loop is None:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        now_ms = self._machine.clock.monotonic_ms()
+        try:
+            self._schedule.advance(now_ms)
+        except Exception:
+            # The task that has failed ends; it comes again when it is due.
+            log.exception("Work on the logs in the background has failed")
+        due_ms = self._schedule.next_deadline_ms() or now_ms
+        self._timer = self._loop.call_later(max(due_ms - now_ms, 0) / 1000, self.advance)
+
+    def close(self, broker_epoch: int = -1) -> None:
+        """Close all logs, so that the next start need not check them. Nothing may use the logs any more.
+
+        It takes long if there are many logs. It may run in a thread after :meth:`end_work`.
+        """
+        self.end_work()
+        for directory in self.directories:
+            if directory.failure is not None:
+                continue
+            try:
+                in_use = [opened for key, opened in directory.logs.items() if key not in self._reloads]
+                flushes = [(opened, opened.begin_close()) for opened in in_use]
+                self._machine.run_all(flush.run for _, flush in flushes if flush is not None)
+                for opened, flush in flushes:
+                    if flush is not None:
+                        opened.end_flush(flush)
+                directory.write_checkpoints()
+                if len(in_use) == len(directory.logs):
+                    directory.mark_clean(broker_epoch)
+            except StorageError as error:
+                log.error("%s; the next start will check the logs", error)  # noqa: TRY400 - the message says it
+        self._close_directories()
+
+    def abandon(self) -> None:
+        """Close all files as the end of a killed process does: nothing more is written."""
+        self.end_work()
+        for _, opened in self:
+            opened.release()
+        self._close_directories()
+
+    def end_work(self) -> None:
+        """Stop the work in the background."""
+        if self._loop is None:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        self._loop = None
+        if self._cleaner is not None:
+            self._cleaner.stop()
+        if self._checker is not None:
+            self._checker.stop()
+        self.moves.stop()
+        for worker in self._workers.values():
+            worker.stop()
+        self._context.flush_soon = self._context.discard = None
+
+    def _close_directories(self) -> None:
+        for directory in self.directories:
+            directory.close()
+
+    # Logs
+
+    def __iter__(self) -> Iterator[tuple[TopicPartition, PartitionLog]]:
+        return iter(tuple(self._logs.items()))
+
+    def managed(self) -> Iterator[tuple[TopicPartition, PartitionLog]]:
+        """The logs that retention and compaction may change: see :attr:`is_known`. All others stay as they are."""
+        return ((key, opened) for key, opened in self if self._logs.get(key) is opened and self.is_known(*key))
+
+    def find(self, topic: str, partition: int) -> PartitionLog | None:
+        """The log of a partition, if there is one in a directory that works."""
+        return self._logs.get((topic, partition))
+
+    def get_or_create(
+        self, topic: str, partition: int, topic_id: bytes, *, is_new: bool = False, is_in_sync: bool = True
+    ) -> PartitionLog:
+        """The log of a partition. Raises StorageError.
+
+        ``is_new``: the topic was created just now. ``is_in_sync``: this replica may lead, so what it has counts.
+        """
+        key = topic, partition
+        if key in self._reloads:
+            raise DiskError(
+                "use the log yet", OSError(errno.EMFILE, "it is being reloaded"), Path("{}-{}".format(*key))
+            )
+        try:
+            opened = self._logs.get(key) or self._reopen(key, is_new=is_new)
+            if opened is not None and any(topic_id):
+                known_id = topic_id_of(opened)
+                if known_id is None and not (is_new and opened.end_offset):
+                    self._write_topic_id(opened, topic_id)
+                elif known_id != topic_id and is_in_sync and not is_new:
+                    raise StorageError(
+                        "the log belongs to an earlier topic with this name, and stays as it is. Delete the present "
+                        "topic, or move this directory away; `corral recover` makes a topic of the log again",
+                        opened.directory,
+                    )
+                elif known_id != topic_id:
+                    self.keep_aside(topic, partition)
+                    opened = None
+            return opened or self._create(key, topic_id, is_new=is_new)
+        except DiskError as error:
+            self._is_retry_due |= is_shortage(error)
+            raise
+
+    def _write_topic_id(self, opened: PartitionLog, topic_id: bytes) -> None:
+        replace_file(opened.directory / PARTITION_METADATA, encode_topic_id(topic_id), self._filesystem, sync=False)
+
+    def _reopen(self, key: TopicPartition, *, is_new: bool) -> PartitionLog | None:
+        """Open a log that could not be opened before, if there is one. Raises StorageError."""
+        name = "{}-{}".format(*key)
+        for directory in self.directories:
+            path = directory.path / name
+            if directory.failure is not None or not path.exists():
+                continue
+            with self._using(directory, path):
+                if is_new:
+                    aside = path.with_name(marked_name(key, STRAY))
+                    self._filesystem.rename(path, aside)
+                    log.warning(
+                        "%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, _KEPT
+                    )
+                    continue
+                last_stop = LastStop(start_offset=directory.last_stop(key).start_offset)
+                opened = self._open_log(directory, key, path, last_stop)
+                directory.restore(key, opened)
+                return opened
+        return None
+
+    def _create(self, key: TopicPartition, topic_id: bytes, *, is_new: bool) -> PartitionLog:
+        """Create an empty log. Raises StorageError."""
+        usable = [directory for directory in self.directories if directory.failure is None]
+        if not is_new and len(usable) < len(self.directories):
+            failed = next(directory for directory in self.directories if directory.failure is not None)
+            raise StorageError("the log may be in this directory, whose disk has failed", failed.path)
+        if not usable:
+            raise StorageError("no log directory is left", self.directories[0].path)
+        # If all are cordoned, one has to take the log anyway: the controller has assigned the partition already.
+        allowed = [directory for directory in usable if directory.path not in self.cordoned] or usable
+        directory = self._wanted_directories.pop(key, None)
+        if directory is None or directory not in allowed:
+            directory = min(allowed, key=lambda candidate: len(candidate.logs))
+        path = directory.path / "{}-{}".format(*key)
+        with self._using(directory, path):
+            directory.forget(key)
+            created = self._open_log(directory, key, path, LastStop(is_clean=True))
+            created.was_missing = not is_new
+            if any(topic_id):
+                self._write_topic_id(created, topic_id)
+        return created
+
+    @contextmanager
+    def _using(self, directory: LogDirectory, path: Path) -> Iterator[None]:
+        """Take a directory offline if its disk fails while a log is opened."""
+        try:
+            yield
+        except (DiskError, OSError) as error:
+            failure = as_storage_error(error, path)
+            if not is_shortage(failure):
+                # The controller names a partition once, so only the next start would try again.
+                self._fail(directory, failure)
+            raise failure from error
+
+    def configure(self, topic: str, config: LogConfig) -> None:
+        """Use other settings for the logs of a topic from now on."""
+        for (name, _), each in self._logs.items():
+            if name == topic:
+                each.config = config
+
+    def delete(self, topic: str, partition: int) -> None:
+        """Delete the log of a partition. Its files go after ``file.delete.delay.ms``. Raises StorageError."""
+        key = topic, partition
+        if key in self._reloads:
+            self._reloads[key].is_deleted = True
+        deleted = self._logs.get(key)
+        if deleted is not None:
+            log.info(
+                "Deleting the log %s, offsets %d to %d: the controller has removed this replica",
+                *(deleted.directory, deleted.start_offset, deleted.end_offset),
+            )
+            self._trash.add([self._set_aside(key, deleted, DELETE)], deleted.config.file_delete_delay_ms)
+
+    def keep_aside(self, topic: str, partition: int) -> Path:
+        """Close a log of an earlier topic with the same name. Returns where its files stay. Raises StorageError."""
+        key = topic, partition
+        aside = self._set_aside(key, self._logs[key], STRAY)
+        log.warning(
+            "%s-%d: the log belongs to an earlier topic with this name. It is kept as %s. %s", *key, aside, _KEPT
+        )
+        return aside
+
+    def take_back(self, aside: Path, topic: str, partition: int) -> PartitionLog:
+        """Open a log that was set aside, as the log of a partition that has none. Raises StorageError."""
+        key = topic, partition
+        directory = next(candidate for candidate in self.directories if candidate.path == aside.parent)
+        path = aside.with_name(f"{topic}-{partition}")
+        with self._using(directory, path):
+            directory.forget(key)
+            self._filesystem.rename(aside, path)
+            self._filesystem.sync_directory(directory.path)
+            return self._open_log(directory, key, path, LastStop())
+
+    def _set_aside(self, key: TopicPartition, unused: PartitionLog, mark: str) -> Path:
+        """Close a log, and give its directory a name that another one does not need."""
+        del self._logs[key]
+        self.moves.cancel(key)
+        self.moves.remove_replaced(key)
+        del self.directory_of(unused).logs[key]
+        unused.release()
+        path = unused.directory.with_name(marked_name(key, mark))
+        unused.move_to(path)
+        return path
+
+    def move(self, topic: str, partition: int, directory: LogDirectory) -> bool:
+        """Move the log of a partition to another directory.
+
+        False if there is no such log: a later one will be created there. Raises StorageError.
+        """
+        key = topic, partition
+        opened = self._logs.get(key)
+        if directory.path in self.cordoned and key not in directory.logs:
+            raise CordonedError("the directory is in cordoned.log.dirs", directory.path)
+        if opened is None:
+            self._wanted_directories[key] = directory
+            return False
+        self.moves.begin(key, opened, directory)
+        return True
+
+    def directory_of(self, opened: PartitionLog) -> LogDirectory:
+        """The directory that a log is in."""
+        return next(each for each in self.directories if each.path == opened.directory.parent)
+
+    # Failures
+
+    def log_failed(self, path: Path, error: StorageError) -> None:
+        """A log has met an error. If it is not the disk's, but a damaged file, it concerns only this partition."""
+        if isinstance(error, DiskError):
+            self.disk_failed(path, error)
+        else:
+            self._complaints.warn(str(path), "%s; the other partitions are served", error)
+
+    def disk_failed(self, path: Path, error: StorageError) -> None:
+        """Take the log directory offline that contains ``path``. After a mere shortage, reload only that log."""
+        if is_shortage(error):
+            self._close_for_reload(path, error)
+            return
+        for directory in self.directories:
+            if directory.path == path.parent:
+                self._fail(directory, error)
+
+    def _close_for_reload(self, path: Path, error: StorageError) -> None:
+        self._complaints.warn("shortage", "%s; the log is opened again when that ends: %s", error, ADVICE)
+        key = partition_of(path.name)
+        if key is None or key not in self._logs or self._logs[key].directory != path:
+            return
+        self.moves.cancel(key)
+        # The log stays in its directory's table, so that the checkpoints keep its offsets.
+        reload = self._reloads[key] = Reload(self._logs.pop(key))
+        if self.on_closed is not None:
+            self.on_closed(reload.closed)
+
+    def _reload(self) -> Steps:
+        # Recovery and a compaction must not both handle the compaction's files.
+        if self._cleaner is not None and not self._cleaner.is_busy:
+            for key, reload in tuple(self._reloads.items()):
+                if not reload.has_begun:
+                    reload.has_begun = True
+                    job = partial(reload.run, self._context, self._machine.clock.wall_ms())
+                    self.run_in_thread(self.directory_of(reload.closed), job, partial(self._reloaded, key, reload))
+        if self._is_retry_due and self.on_available is not None:
+            self._is_retry_due = False
+            self.on_available()
+        yield
+
+    def _reloaded(self, key: TopicPartition, reload: Reload) -> None:
+        if self._loop is None or self._reloads.pop(key, None) is None:
+            return
+        self._is_retry_due = True
+        directory = self.directory_of(reload.closed)
+        if reload.opened is None:
+            del directory.logs[key]
+            return
+        self._logs[key] = directory.logs[key] = reload.opened
+        if self._config_of is not None:
+            reload.opened.config = self._config_of(key[0])
+        if reload.is_deleted:
+            try:
+                self.delete(*key)
+            except StorageError as error:
+                log.warning("cannot delete partition %s-%d: %s", *key, error)
+        elif reload.opened.acknowledged_end < reload.opened.end_offset:
+            self._flush_soon(reload.opened)
+
+    def _fail(self, directory: LogDirectory, error: StorageError) -> None:
+        """Use a directory no more. What it may have lost is not known before the next start."""
+        if directory.failure is not None:
+            return
+        log.error("%s; the logs in %s are offline until the broker is started again", error, directory.path)
+        directory.failure = error
+        lost = self._forget_logs(directory)
+        if self._on_failure is not None:
+            self._on_failure(directory.path, lost)
+
+    def _forget_logs(self, directory: LogDirectory) -> list[TopicPartition]:
+        for key, move in tuple(self.moves.running.items()):
+            if move.target is directory or key in directory.logs:
+                self.moves.cancel(key)
+        lost = list(directory.logs)
+        for key in lost:
+            self._logs.pop(key, None)
+            self._reloads.pop(key, None)
+            directory.logs[key].release()
+        directory.logs.clear()
+        return lost
+
+    def run_in_thread(self, directory: LogDirectory, job: Callable[[], None], done: Callable[[], None]) -> None:
+        """Run a job that uses a directory's disk, then ``done``. If the disk fails, the directory does.
+
+        A job that lacks file descriptors or memory is repeated.
+        """
+        failure: list[StorageError] = []
+
+        def run() -> None:
+            try:
+                job()
+            except StorageError as error:
+                failure.append(error)
+            except OSError as error:
+                failure.append(DiskError("use the directory", error, directory.path))
+
+        def finish() -> None:
+            if not failure:
+                done()
+            elif not is_shortage(failure[0]):
+                self._fail(directory, failure[0])
+            elif self._loop is not None:
+                self._complaints.warn("retry", "%s; trying again: %s", failure[0], ADVICE)
+                self._loop.call_later(_RETRY_S, retry)
+
+        def retry() -> None:
+            if self._loop is not None and directory.failure is None:
+                self.run_in_thread(directory, job, done)
+
+        self._workers[directory].submit(run, finish)
+
+    # Syncing
+
+    def _flush_soon(self, opened: PartitionLog) -> None:
+        """Sync a log in a thread. What is written meanwhile shares the next sync."""
+        if opened in self._flushing:
+            self._flushing[opened] = True
+            return
+        self._flushing[opened] = False
+        try:
+            # Without flush.messages and flush.ms, only closed segments are synced. Recovery reads the active one again.
+            only_closed = not opened.waits_for_disk and opened.config.flush_ms == LONG_MAX
+            flush = opened.begin_flush(only_closed=only_closed)
+        except StorageError as error:
+            del self._flushing[opened]
+            self.disk_failed(opened.directory, error)
+            return
+
+        def done() -> None:
+            opened.end_flush(flush)
+            if self._flushing.pop(opened) and self._loop is not None and self._is_open(opened):
+                self._flush_soon(opened)
+            if self.on_flushed is not None:
+                self.on_flushed(opened)
+
+        self.run_in_thread(self.directory_of(opened), flush.run, done)
+
+    def _is_open(self, opened: PartitionLog) -> bool:
+        key = partition_of(opened.directory.name)
+        return key is not None and self._logs.get(key) is opened
+
+    def _flush_old(self) -> Steps:
+        """Keep ``flush.ms``."""
+        for _, each in self:
+            if (
+                each.config.flush_ms != LONG_MAX
+                and each.synced.recovery_point < each.end_offset
+                and self._is_open(each)
+            ):
+                self._flush_soon(each)
+            yield
+
+    # Other work in the background
+
+    def _empty_trash(self) -> Steps:
+        for path in self._trash.due():
+            directory = next(each for each in self.directories if each.path in path.parents)
+            if directory.failure is None:
+                self.run_in_thread(directory, partial(self._trash.remove, path), _nothing)
+            yield
+
+    def _retain(self) -> Steps:
+        now_ms = self._machine.clock.wall_ms()
+        for _, each in self.managed():
+            if each.end_offset > each.start_offset:
+                try:
+                    if retain(each, now_ms) and self.on_shortened is not None:
+                        self.on_shortened(each)
+                except (StorageError, OSError) as error:
+                    self.log_failed(each.directory, as_storage_error(error, each.directory))
+            yield
+
+    def _expire_producers(self) -> Steps:
+        now_ms = self._machine.clock.wall_ms()
+        for _, each in self:
+            each.producers.expire(now_ms, self.settings.producer_id_expiration_ms)
+            yield
+
+    def _checkpoint(self) -> Steps:
+        return self._write(LogDirectory.write_checkpoints)
+
+    def _checkpoint_high_watermarks(self) -> Steps:
+        return self._write(LogDirectory.write_high_watermarks)
+
+    def _write(self, write: Callable[[LogDirectory], None]) -> Steps:
+        for directory in self.directories:
+            if directory.failure is None:
+                self.run_in_thread(directory, partial(write, directory), _nothing)
+            yield
+
+
+def topic_id_of(opened: PartitionLog) -> bytes | None:
+    """The id of the topic that a log belongs to; None for a log from before Kafka 2.8. Raises StorageError."""
+    return read_topic_id(opened.directory / PARTITION_METADATA)
+
+
+def _nothing() -> None:
+    """The job has done all that there was to do."""
+
+
+__all__ = ["CordonedError", "LogManager", "ManagerSettings", "topic_id_of"]

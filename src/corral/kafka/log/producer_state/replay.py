@@ -1,0 +1,147 @@
+"""Finding out what a log knows of its producers: from the newest snapshot and the batches after it.
+
+A snapshot names only the last batch of each producer. So a producer that sends several at once may send one again that
+only the log still knows.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from corral.kafka.log.files import PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
+from corral.kafka.log.producer_state import snapshot as producer_snapshot
+from corral.kafka.log.producer_state import transaction_index
+from corral.kafka.log.producer_state.producers import (
+    KEPT_BATCHES,
+    SEQUENCES,
+    Producer,
+    Producers,
+    WrittenBatch,
+    read_marker,
+)
+from corral.kafka.log.segment import Segment
+from corral.kafka.records.batch import BatchHeader
+from corral.system.disk.filesystem import FileSystem, remove_if_present
+from corral.system.errors import DiskError, StorageError
+
+log = logging.getLogger(__name__)
+
+_WINDOW_BYTES: Final = 64 << 10
+"""How much of a log is searched at a time, from its end to its beginning."""
+_SEARCHED_BATCHES: Final = 10_000
+"""How many of the newest batches are searched for one that a producer has sent again. It takes about 20 ms."""
+
+
+def find_snapshots(directory: Path) -> list[int]:
+    """The offsets at which snapshots were taken."""
+    return [int(path.stem) for path in directory.glob(f"*{PRODUCER_SNAPSHOT}") if path.stem.isdecimal()]
+
+
+def load_producers(
+    directory: Path,
+    segments: Sequence[Segment],
+    snapshots: Sequence[int],
+    end: int,
+    filesystem: FileSystem,
+    checked: Sequence[Segment] = (),
+) -> Producers:
+    """The producers at the end of the log. Snapshots that are damaged or not needed any more are removed.
+
+    The transaction indexes of the ``checked`` segments are made again. Raises StorageError.
+    """
+    offset = segments[0].base_offset
+    producers = Producers()
+    limit = checked[0].base_offset if checked else end
+    # Needed are the newest one, and those at the start of a segment, should the log be cut there. After a crash, one in
+    # the part that was checked may be older than the records before it.
+    needed = {segment.base_offset for segment in segments if segment.base_offset <= limit} | {
+        max((each for each in snapshots if each <= limit), default=limit)
+    }
+    for taken_at in sorted(snapshots, reverse=True):
+        path = directory / file_name(taken_at, PRODUCER_SNAPSHOT)
+        if taken_at not in needed:
+            remove_if_present(path, filesystem)
+        elif taken_at <= limit:
+            try:
+                producers = producer_snapshot.read(path)
+            except DiskError:
+                raise
+            except StorageError as error:
+                log.warning("%s; using an older one", error)
+                remove_if_present(path, filesystem)
+            else:
+                offset = taken_at
+                limit = -1
+    for segment in checked:
+        if segment.has_aborted:
+            remove_if_present(segment.path(TRANSACTION_INDEX), filesystem)
+            segment.has_aborted = False
+    for segment in from_offset(segments, offset):
+        _replay(segment, producers, offset, filesystem, is_checked=segment in checked)
+    return producers
+
+
+def _replay(segment: Segment, producers: Producers, offset: int, filesystem: FileSystem, *, is_checked: bool) -> None:
+    found = segment.find(offset)
+    for position, header in segment.headers(found[0]) if found else ():
+        if header.producer_id < 0:
+            continue
+        if not header.is_control:
+            producers.written(header, header.base_offset, header.last_offset)
+            continue
+        marker = read_marker(segment.read(position, header.size))
+        ended = producers.ended(header, marker, header.base_offset) if marker else None
+        if ended is not None and ended.is_aborted and is_checked:
+            transaction_index.append(segment.path(TRANSACTION_INDEX), producers.aborted(ended), filesystem)
+            segment.has_aborted = True
+
+
+def from_offset(segments: Sequence[Segment], offset: int) -> Sequence[Segment]:
+    """The segment that an offset belongs to, and all later ones."""
+    first = 0
+    for index, segment in enumerate(segments):
+        if segment.base_offset <= offset:
+            first = index
+    return segments[first:]
+
+
+def find_written(segments: Sequence[Segment], producer: Producer, header: BatchHeader) -> WrittenBatch | None:
+    """The batch that another one repeats, if it is older than those that are remembered of its producer.
+
+    Raises StorageError.
+    """
+    batches = producer.batches
+    if header.producer_epoch != producer.epoch or not 0 < len(batches) < KEPT_BATCHES:
+        return None
+    oldest = batches[0]
+    if not 0 < (oldest.first_sequence - header.base_sequence) % SEQUENCES < SEQUENCES // 2:
+        return None
+    searched = 0
+    for segment in reversed(segments):
+        found = segment.find(oldest.first_offset) if segment.base_offset <= oldest.first_offset else (0, 0, 0)
+        end = found[0] if found else segment.size
+        while end > 0:
+            indexed = segment.offset_index.count_until(end - _WINDOW_BYTES, column=1)
+            start = segment.offset_index.get(indexed - 1)[1] if indexed else 0
+            for position, each in segment.headers(start):
+                if position >= end:
+                    break
+                searched += 1
+                if (
+                    each.producer_id == header.producer_id
+                    and each.base_sequence == header.base_sequence
+                    and each.last_offset_delta == header.last_offset_delta
+                    and each.producer_epoch == header.producer_epoch
+                    and not each.is_control
+                ):
+                    last_sequence = (each.base_sequence + each.last_offset_delta) % SEQUENCES
+                    return WrittenBatch(
+                        each.base_sequence, last_sequence, each.base_offset, each.last_offset, each.max_timestamp
+                    )
+            if searched > _SEARCHED_BATCHES:
+                return None
+            end = start
+    return None

@@ -1,0 +1,74 @@
+"""The transactions of a segment that were aborted: ``read_committed`` consumers skip their records.
+
+Entries lie in the segment that has the abort marker. There are few, so a file is read as a whole.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from corral.system.disk.filesystem import FileSystem, remove_if_present, write_fully
+from corral.system.errors import DiskError, StorageError
+
+_ENTRY: Final = struct.Struct(">hqqqq")
+
+
+class AbortedTransaction(NamedTuple):
+    producer_id: int
+    first_offset: int
+    last_offset: int
+    """The offset of the abort marker."""
+    last_stable_offset: int
+    """Up to where the log was stable after the abort."""
+
+
+def read(path: Path) -> list[AbortedTransaction]:
+    """All entries; none if there is no file. Raises StorageError if the file is damaged."""
+    try:
+        data = path.read_bytes()
+    except FileNotFoundError:
+        return []
+    except OSError as error:
+        raise DiskError("read the transaction index", error, path) from error
+    if len(data) % _ENTRY.size:
+        raise StorageError("the transaction index ends within an entry", path)
+    entries = list(_ENTRY.iter_unpack(data))
+    if any(entry[0] for entry in entries):
+        raise StorageError("the transaction index has entries of an unknown version", path)
+    return [AbortedTransaction._make(entry[1:]) for entry in entries]
+
+
+def append(path: Path, aborted: AbortedTransaction, filesystem: FileSystem) -> None:
+    """Add an entry. The file is created for the first one."""
+    try:
+        try:
+            descriptor = filesystem.open(path)
+        except FileNotFoundError:
+            descriptor = filesystem.create(path)
+        try:
+            write_fully(filesystem, descriptor, _ENTRY.pack(0, *aborted), os.fstat(descriptor).st_size)
+        finally:
+            filesystem.close(descriptor)
+    except OSError as error:
+        raise DiskError("write the transaction index", error, path) from error
+
+
+def cut(path: Path, offset: int, filesystem: FileSystem) -> bool:
+    """Remove the transactions whose abort markers are at this offset or later. Returns whether others are left."""
+    entries = read(path)
+    kept = sum(each.last_offset < offset for each in entries)
+    if not kept:
+        remove_if_present(path, filesystem)
+    elif kept < len(entries):
+        try:
+            descriptor = filesystem.open(path)
+            try:
+                filesystem.truncate(descriptor, kept * _ENTRY.size)
+            finally:
+                filesystem.close(descriptor)
+        except OSError as error:
+            raise DiskError("shorten the transaction index", error, path) from error
+    return kept > 0

@@ -1,0 +1,204 @@
+"""What the controller has told this broker about brokers, topics and leaders. Answers to Metadata come from it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable
+from copy import copy
+from typing import Any, Final
+
+from corral.kafka.metadata.znodes import NO_LEADER
+from corral.kafka.protocol.messages.brokers import (
+    UpdateMetadataBroker,
+    UpdateMetadataEndpoint,
+    UpdateMetadataPartitionState,
+    UpdateMetadataRequest,
+)
+from corral.kafka.protocol.primitives import NO_UUID
+
+LEADER_DURING_DELETE: Final = -2
+"""Leader of a partition whose topic is being deleted."""
+COMPLETE: Final = 2
+"""Type of a message that has all partitions. Brokers of Apache Kafka heed it only from a KRaft controller."""
+
+_DELETED_KEPT: Final = 1000
+
+
+class TopicMetadata:
+    """A topic and its partitions."""
+
+    __slots__ = ("answers", "name", "partitions", "topic_id")
+
+    def __init__(self, name: str, topic_id: bytes) -> None:
+        self.name = name
+        self.topic_id = topic_id
+        self.partitions: dict[int, UpdateMetadataPartitionState] = {}
+        self.answers: dict[Hashable, Any] = {}
+        """Answers to clients that describe the topic, kept until the topic or a broker changes."""
+
+    def __repr__(self) -> str:
+        return f"<TopicMetadata {self.name}, {len(self.partitions)} partitions>"
+
+
+def deleted_topics(request: UpdateMetadataRequest) -> set[str]:
+    """The topics that are being deleted. Others may be missing because the coordination service has lost them."""
+    return {
+        topic.topic_name
+        for topic in request.topic_states
+        if any(state.leader == LEADER_DURING_DELETE for state in topic.partition_states)
+    }
+
+
+def _metric_name(topic: str) -> str:
+    """Kafka's metrics write a dot as an underscore."""
+    return topic.replace(".", "_")
+
+
+class MetadataCache:
+    """Live brokers, and every topic that has been announced by UpdateMetadata."""
+
+    def __init__(self) -> None:
+        self.controller_id = -1
+        self.controller_epoch = 0
+        self.brokers: dict[int, UpdateMetadataBroker] = {}
+        self.topics: dict[str, TopicMetadata] = {}
+        self.deleted: dict[str, None] = {}
+        """The last topics that were deleted and have not come back, the newest at the end."""
+        self.partition_total = self.replica_total = 0
+        """Partitions and replicas of all topics."""
+        self._names: dict[bytes, str] = {}
+        self._by_metric_name: dict[str, list[str]] = {}
+        self._listeners: list[Callable[[], object]] = []
+
+    def update(self, request: UpdateMetadataRequest) -> list[tuple[str, int]]:
+        """Replace the live brokers and merge the partitions. Returns the partitions that are gone."""
+        self.controller_id = request.controller_id
+        self.controller_epoch = request.controller_epoch
+        brokers = {broker.id: broker for broker in request.live_brokers}
+        if brokers != self.brokers:
+            self.brokers = brokers
+            for known in self.topics.values():
+                known.answers.clear()
+        deleted = self._forget_others(request) if request.type == COMPLETE else []
+        for topic in request.topic_states:
+            for state in topic.partition_states:
+                if state.leader == LEADER_DURING_DELETE:
+                    self._forget(topic.topic_name, state.partition_index)
+                    deleted.append((topic.topic_name, state.partition_index))
+                else:
+                    changed = self._topic(topic.topic_name, topic.topic_id)
+                    self._count(changed.partitions.get(state.partition_index), -1)
+                    self._count(state, 1)
+                    changed.partitions[state.partition_index] = state
+                    changed.answers.clear()
+        for listener in tuple(self._listeners):
+            listener()
+        return deleted
+
+    def _forget_others(self, request: UpdateMetadataRequest) -> list[tuple[str, int]]:
+        """Forget topics that were deleted while this broker was cut off."""
+        existing = {topic.topic_name for topic in request.topic_states}
+        gone = [
+            (name, index) for name, topic in self.topics.items() if name not in existing for index in topic.partitions
+        ]
+        for name, index in gone:
+            self._forget(name, index)
+        return gone
+
+    def on_update(self, listener: Callable[[], object]) -> None:
+        """Call ``listener`` after every update."""
+        self._listeners.append(listener)
+
+    def off_update(self, listener: Callable[[], object]) -> None:
+        """Stop calling ``listener``."""
+        if listener in self._listeners:
+            self._listeners.remove(listener)
+
+    def _topic(self, name: str, topic_id: bytes) -> TopicMetadata:
+        topic = self.topics.get(name)
+        if topic is None or topic.topic_id != topic_id:
+            if topic is None:
+                self._by_metric_name.setdefault(_metric_name(name), []).append(name)
+            else:
+                self._names.pop(topic.topic_id, None)
+                for state in topic.partitions.values():
+                    self._count(state, -1)
+            topic = self.topics[name] = TopicMetadata(name, topic_id)
+            self.deleted.pop(name, None)
+            if topic_id != NO_UUID:
+                self._names[topic_id] = name
+        return topic
+
+    def _forget(self, name: str, partition: int) -> None:
+        topic = self.topics.get(name)
+        if topic is None:
+            return
+        self._count(topic.partitions.pop(partition, None), -1)
+        topic.answers.clear()
+        if not topic.partitions:
+            del self.topics[name]
+            if others := self.colliding_topics(name):
+                self._by_metric_name[_metric_name(name)] = others
+            else:
+                del self._by_metric_name[_metric_name(name)]
+            self._names.pop(topic.topic_id, None)
+            self.deleted[name] = None
+            if len(self.deleted) > _DELETED_KEPT:
+                del self.deleted[next(iter(self.deleted))]
+
+    def _count(self, state: UpdateMetadataPartitionState | None, change: int) -> None:
+        if state is not None:
+            self.partition_total += change
+            self.replica_total += change * len(state.replicas)
+
+    def colliding_topics(self, name: str) -> list[str]:
+        """The other topics whose names differ from ``name`` only in dots and underscores."""
+        return [other for other in self._by_metric_name.get(_metric_name(name), ()) if other != name]
+
+    def topic_id(self, name: str) -> bytes:
+        """The id of a topic; NO_UUID if the topic is unknown."""
+        topic = self.topics.get(name)
+        return topic.topic_id if topic else NO_UUID
+
+    def topic_name(self, topic_id: bytes) -> str | None:
+        """The name of the topic that has an id."""
+        return self._names.get(topic_id)
+
+    def partition(self, topic: str, partition: int) -> UpdateMetadataPartitionState | None:
+        """The state of a partition; None if it is unknown."""
+        known = self.topics.get(topic)
+        return known.partitions.get(partition) if known else None
+
+    def partition_count(self, topic: str) -> int:
+        """Number of partitions of a topic; 0 if the topic is unknown."""
+        known = self.topics.get(topic)
+        return len(known.partitions) if known else 0
+
+    def leader(self, topic: str, partition: int) -> int:
+        """The broker that leads a partition; NO_LEADER if there is none or the partition is unknown."""
+        state = self.partition(topic, partition)
+        return state.leader if state else NO_LEADER
+
+    def set_leader(self, topic: str, partition: int, leader: int) -> None:
+        """Tell clients of another leader than the controller has announced, until it announces one again."""
+        state = self.partition(topic, partition)
+        if state is not None and state.leader != leader:
+            changed = copy(state)
+            changed.leader = leader
+            known = self.topics[topic]
+            known.partitions[partition] = changed
+            known.answers.clear()
+
+    def endpoint(self, broker_id: int, listener: str) -> UpdateMetadataEndpoint | None:
+        """The address of a live broker at a listener; None if the broker is down or lacks that listener."""
+        broker = self.brokers.get(broker_id)
+        if broker is None:
+            return None
+        return next((each for each in broker.endpoints if each.listener == listener), None)
+
+    def is_alive(self, broker_id: int) -> bool:
+        """Whether a broker is registered."""
+        return broker_id in self.brokers
+
+    def has_leaders(self, topic: str, partitions: Iterable[int]) -> bool:
+        """Whether each of the partitions is known and has a leader."""
+        return all(self.leader(topic, partition) >= 0 for partition in partitions)

@@ -1,0 +1,1 @@
+"""Client quotas: where they are stored, and how they throttle."""

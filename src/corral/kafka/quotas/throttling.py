@@ -1,0 +1,94 @@
+"""Quotas of clients: how long a client that uses more than its share has to wait.
+
+As in Kafka, a quota belongs to a user, a client id or both, and the narrowest one counts. The rate of a client is that
+of the last ten seconds or so. Its answer is sent at once; then the broker does not read from it for a time that brings
+the rate back to the quota.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.quotas.entities import CLIENT, USER, parse_entity, read_quotas
+from corral.kafka.quotas.token_bucket import TokenBucket
+from corral.system.metrics.rates import Rate
+
+if TYPE_CHECKING:
+    from corral.system.clock import Clock
+
+PRODUCED_BYTES: Final = "producer_byte_rate"
+FETCHED_BYTES: Final = "consumer_byte_rate"
+HANDLING_TIME: Final = "request_percentage"
+"""Share of the event loop's time, in percent."""
+MUTATIONS: Final = "controller_mutation_rate"
+"""Partitions that are created and deleted."""
+
+_Group = tuple[str | None, str | None]
+
+
+class Throttling:
+    """The quotas in force and the rates of clients that have one."""
+
+    def __init__(self, clock: Clock, windows: int, window_s: int) -> None:
+        self.is_active = False
+        """Whether there is any quota. Without one, requests need not be counted."""
+        self._clock = clock
+        self._windows = windows
+        self._window_ms = window_s * 1000
+        self._quotas: dict[_Group, dict[str, float]] = {}
+        """By user and client id. The empty text stands for the default, None for any."""
+        self._rates: dict[tuple[str, str, str], tuple[float, Rate | TokenBucket] | None] = {}
+        """Limit and rate by key, user and client id; None if the client has no quota. Clients of one group share it."""
+        self._shared: dict[tuple[str, _Group], Rate | TokenBucket] = {}
+
+    def configure(self, entity: str, config: Mapping[str, str]) -> None:
+        """The settings of a user or client in ``/config`` have changed."""
+        if not entity.startswith(("users/", "clients/")):
+            return
+        names = parse_entity(entity)
+        group = tuple((names[kind] or "") if kind in names else None for kind in (USER, CLIENT))
+        quotas = read_quotas(config)
+        if quotas:
+            self._quotas[group[0], group[1]] = quotas
+        else:
+            self._quotas.pop((group[0], group[1]), None)
+        self._rates.clear()
+        self.is_active = bool(self._quotas)
+
+    def charge(self, key: str, principal: str, client_id: str, amount: float) -> int:
+        """Count what a client has used. Returns for how many milliseconds it has to wait."""
+        user = principal.partition(":")[2]
+        place = key, user, client_id
+        if place not in self._rates:
+            self._rates[place] = self._find(key, user, client_id)
+        found = self._rates[place]
+        if found is None:
+            return 0
+        limit, rate = found
+        wait_ms = rate.add(amount, limit, self._clock.monotonic_ms())
+        # One request can take a long time for reasons that are not the client's.
+        return min(wait_ms, self._window_ms) if key == HANDLING_TIME else wait_ms
+
+    def _find(self, key: str, user: str, client_id: str) -> tuple[float, Rate | TokenBucket] | None:
+        for group in (
+            (user, client_id),
+            (user, ""),
+            (user, None),
+            ("", client_id),
+            ("", ""),
+            ("", None),
+            (None, client_id),
+            (None, ""),
+        ):
+            limit = self._quotas.get(group, {}).get(key)
+            if limit is not None:
+                # A default is a quota for each user or client, not for all of them together.
+                owner = (user if group[0] is not None else None, client_id if group[1] is not None else None)
+                return limit, self._shared.setdefault((key, owner), self._new_rate(key))
+        return None
+
+    def _new_rate(self, key: str) -> Rate | TokenBucket:
+        if key == MUTATIONS:
+            return TokenBucket(self._windows * self._window_ms / 1000)
+        return Rate(self._windows, self._window_ms)

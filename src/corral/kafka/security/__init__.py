@@ -1,0 +1,1 @@
+"""Authentication and authorization of clients: ACLs, SCRAM credentials, delegation tokens, OAuth tokens."""

@@ -1,0 +1,107 @@
+"""What followers fetch: they get all that the leader has, and with it they say how far they are."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from corral.kafka.log.errors import OffsetOutOfRangeError
+from corral.kafka.log.results import NOTHING
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.server.fetch.codec import FetchedPartition
+from corral.kafka.server.fetch.consumers import find_divergence, find_partition, refuse
+from corral.system.errors import StorageError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from corral.kafka.replication.partition import Partition
+    from corral.kafka.replication.quotas import ReplicationQuota
+    from corral.kafka.server.broker import Broker
+    from corral.kafka.server.fetch.codec import FetchData
+    from corral.kafka.server.fetch.sessions import Position
+
+
+def read_for_follower(
+    broker: Broker, request: FetchData, position: Position, left: int, *, is_first: bool
+) -> FetchedPartition:
+    """The records for a follower, up to the end of the log. It has all records before those that it asks for."""
+    position.is_idle = False
+    wanted = position.wanted
+    partition, code = find_partition(broker, position)
+    if partition is None:
+        return refuse(wanted, code)
+    if partition.has_resigned:
+        broker.replicas.follower_asks_again(partition, request.replica_id, wanted.leader_epoch)
+    code = partition.leader_error(wanted.leader_epoch)
+    if code:
+        return refuse(wanted, code)
+    if partition.followers is None or request.replica_id not in partition.followers:
+        # The controller may have told the follower first that it has a replica.
+        return refuse(
+            wanted, ErrorCode.UNKNOWN_LEADER_EPOCH if wanted.leader_epoch >= 0 else ErrorCode.NOT_LEADER_OR_FOLLOWER
+        )
+    log = partition.log
+    offset = wanted.offset
+    try:
+        diverging = find_divergence(log, wanted)
+        if diverging is not None:
+            return FetchedPartition(
+                wanted.topic,
+                wanted.topic_id,
+                wanted.partition,
+                0,
+                log.high_watermark,
+                log.last_stable_offset,
+                log.start_offset,
+                diverging_epoch=diverging,
+            )
+        is_in_sync = request.replica_id in partition.isr
+        if position.has_moved or not is_in_sync:
+            position.has_moved = False
+            if partition.follower_fetched(
+                request.replica_id, offset, broker.clock.monotonic_ms(), request.replica_epoch, wanted.start_offset
+            ):
+                broker.isr_requests.submit(partition)
+        end = log.end_offset
+        records = NOTHING
+        if offset < end and (left > 0 or is_first) and (is_in_sync or not _is_held_back(broker, partition)):
+            records = log.read(offset, min(left, wanted.bytes_max), end, at_least_one=is_first)
+    except OffsetOutOfRangeError:
+        return refuse(wanted, ErrorCode.OFFSET_OUT_OF_RANGE)
+    except StorageError:
+        return refuse(wanted, ErrorCode.KAFKA_STORAGE_ERROR)
+    # Otherwise the follower has to hear of a higher high watermark, or still wants to join the ISR.
+    position.is_idle = is_in_sync and offset >= end == log.high_watermark
+    return FetchedPartition(
+        wanted.topic,
+        wanted.topic_id,
+        wanted.partition,
+        0,
+        log.high_watermark,
+        log.last_stable_offset,
+        log.start_offset,
+        None,
+        None,
+        records,
+    )
+
+
+def _is_held_back(broker: Broker, partition: Partition) -> bool:
+    quota = broker.replication_quotas.leader
+    return (
+        quota.is_limited
+        and partition.is_listed(partition.log.config.leader_replication_throttled_replicas)
+        and quota.wait_ms() > 0
+    )
+
+
+def charge_quota(quota: ReplicationQuota, results: Iterable[tuple[Position, FetchedPartition]]) -> None:
+    """Count the records of throttled replicas that are sent to a follower."""
+    for position, result in results:
+        partition = position.partition
+        if (
+            result.records.size
+            and partition is not None
+            and partition.is_listed(partition.log.config.leader_replication_throttled_replicas)
+        ):
+            quota.count(result.records.size)

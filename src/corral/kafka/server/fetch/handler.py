@@ -1,0 +1,274 @@
+"""Fetch requests: answered when enough records are there, or the client's time is over."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.log.files import may_keep_open
+from corral.kafka.log.results import NOTHING
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.quotas.throttling import FETCHED_BYTES
+from corral.kafka.security.acls import Operation, ResourceType
+from corral.kafka.server.fetch import codec as fetch_codec
+from corral.kafka.server.fetch.consumers import read_for_consumer, refuse
+from corral.kafka.server.fetch.followers import charge_quota, read_for_follower
+from corral.kafka.server.metrics.requests import CONSUMER, FOLLOWER
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Iterable
+
+    from corral.kafka.security.authorizer import Authorizer
+    from corral.kafka.server.broker import Broker
+    from corral.kafka.server.fetch.codec import FetchData, FetchedPartition
+    from corral.kafka.server.fetch.sessions import FetchSession, Position
+    from corral.kafka.server.network.connection import Answer
+
+_TURN_PARTITIONS: Final = 500
+"""Partitions that one request reads in a turn of the event loop. Each takes 10 to 30 µs."""
+
+
+def fetch(broker: Broker, answer: Answer, data: memoryview, position: int, version: int, head: bytes) -> None:
+    """Handle one request, whose body begins at ``position``. ``head`` is the header of its response."""
+    request = fetch_codec.read_request(data, position, version)
+    is_follower = request.replica_id >= 0
+    is_refused = is_follower and broker.authorizer is not None and not _may_follow(broker.authorizer, answer)
+    answer.times = times = broker.request_times[FOLLOWER if is_follower and not is_refused else CONSUMER]
+    times.count(version)
+    if is_refused:
+        # Before a session is opened: a follower's session evicts others, and tells the broker who is alive.
+        code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        refused = [refuse(wanted, code, aborted=()) for wanted in request.partitions]
+        answer.send(fetch_codec.build_response(head, refused, version, error_code=0 if refused else code))
+        return
+    code, session = broker.fetch_sessions.open(request)
+    if session is None:
+        answer.send(fetch_codec.build_response(head, (), version, error_code=code))
+        return
+    if session.request is not None:
+        session.request.give_way()
+    _Fetch(broker, answer, version, head, request, session).start()
+
+
+def _may_follow(authorizer: Authorizer, answer: Answer) -> bool:
+    return authorizer.demand(answer.connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, api="Fetch")
+
+
+class _Fetch:
+    """One request, until it is answered."""
+
+    __slots__ = (
+        "_answer",
+        "_broker",
+        "_head",
+        "_is_complete",
+        "_is_reading",
+        "_is_woken",
+        "_left",
+        "_request",
+        "_results",
+        "_session",
+        "_size",
+        "_timer",
+        "_version",
+    )
+
+    def __init__(
+        self, broker: Broker, answer: Answer, version: int, head: bytes, request: FetchData, session: FetchSession
+    ) -> None:
+        self._broker = broker
+        self._answer = answer
+        self._version = version
+        self._head = head
+        self._request = request
+        self._session = session
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_woken = False
+        self._is_reading = False
+        """Whether the request is between two turns of :meth:`_read_in_turns`."""
+
+    def start(self) -> None:
+        """Answer at once, or wait for records."""
+        self._read_due(self._send_or_wait)
+
+    def _send_or_wait(self) -> None:
+        session = self._session
+        if self._is_complete or self._size >= self._request.bytes_min or self._request.max_wait_ms <= 0:
+            self._send()
+            return
+        session.request = self
+        wait_ms = self._request.max_wait_ms
+        if self._broker.tiers is not None and any(position.reads_store for position, _ in self._results):
+            wait_ms = max(wait_ms, self._broker.tiers.settings.remote_fetch_max_wait_ms)
+        self._timer = self._broker.loop.call_later(wait_ms / 1000, self._finish)
+        self._answer.on_lost = self._stop
+        for position, _ in self._results:
+            position.watch()
+            if session.is_follower and position.is_behind:
+                # What a follower has got may let a coordinator write to partitions that were read before.
+                session.wake(position)
+        if session.woken:
+            self.wake()
+
+    def wake(self) -> None:
+        """Look again, after everything that arrived with the new records is handled."""
+        if not self._is_woken:
+            self._is_woken = True
+            self._broker.loop.call_soon(self._look_again)
+
+    def _look_again(self) -> None:
+        """Look at what has changed, and at everything else only if that is enough for an answer."""
+        self._is_woken = False
+        if self._timer is None or self._is_reading:
+            return
+        session = self._session
+        if len(session.woken) > _TURN_PARTITIONS:
+            self._finish()
+            return
+        woken = session.woken.copy()
+        self._begin()
+        self._read(woken)
+        if self._is_complete or self._size >= self._request.bytes_min:
+            if len(session.due) > _TURN_PARTITIONS:
+                self._finish()
+                return
+            self._stop()
+            if len(session.due) > len(self._results):
+                self._read([each for each in session.due if each not in woken])
+            self._send()
+            return
+        for position in woken:
+            position.watch()
+
+    def _finish(self) -> None:
+        """Stop waiting, and respond with what there is now."""
+        self._stop()
+        self._read_due(self._send)
+
+    def give_way(self) -> None:
+        """See :class:`~corral.kafka.server.fetch.sessions.WaitingRequest`."""
+        self._stop()
+        code = ErrorCode.INVALID_FETCH_SESSION_EPOCH
+        self._answer.send(fetch_codec.build_response(self._head, (), self._version, error_code=code))
+
+    def _stop(self) -> None:
+        """Wait for nothing any more."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self._session.request = None
+            if not self._session.session_id:
+                self._session.close()
+
+    def _send(self) -> None:
+        session = self._session
+        session.woken.clear()
+        if session.session_id:
+            results = session.select(self._results)
+        else:
+            results = [result for _, result in self._results]
+        self._broker.traffic.fetched(self._results, is_follower=session.is_follower)
+        throttle_ms = 0
+        quota = self._broker.replication_quotas.leader
+        if quota.is_limited and session.is_follower:
+            charge_quota(quota, self._results)
+        throttling = self._broker.throttling
+        if throttling.is_active and self._request.replica_id < 0:
+            connection = self._answer.connection
+            throttle_ms = throttling.charge(FETCHED_BYTES, connection.principal, connection.client_id, self._size)
+        response = fetch_codec.build_response(
+            self._head, results, self._version, throttle_ms=throttle_ms, session_id=session.session_id
+        )
+        self._answer.send(response, throttle_ms)
+
+    def _begin(self) -> None:
+        self._results: list[tuple[Position, FetchedPartition]] = []
+        self._left = min(self._request.bytes_max, self._broker.config.fetch.fetch_max_bytes)
+        self._size = 0
+        self._is_complete = not self._session.positions
+        """Whether the client should get the results without more waiting."""
+
+    def _read_due(self, then: Callable[[], None]) -> None:
+        """Read everything that is due. What a follower has got may end a transaction, whose markers make more due."""
+        self._begin()
+        session = self._session
+        due = session.due
+        if len(due) > _TURN_PARTITIONS:
+            session.woken.clear()
+            session.request = self
+            self._answer.on_lost = self._stop
+            self._is_reading = True
+            self._read_in_turns(list(due), then)
+            return
+        looked = 0
+        while looked < len(due):
+            positions = tuple(due)[looked:]
+            looked += len(positions)
+            self._read(positions)
+        then()
+
+    def _read_in_turns(self, positions: list[Position], then: Callable[[], None]) -> None:
+        """Read the next positions. They are watched at once, because they may change before the response."""
+        done = len(self._results)
+        if done < len(positions):
+            self._timer = self._broker.loop.call_later(0, self._read_in_turns, positions, then)
+            for position in positions[done : done + _TURN_PARTITIONS]:
+                self._read((position,))
+                position.watch()
+            return
+        self._is_reading = False
+        for position in self._session.woken:
+            position.is_idle = False
+        self._stop()
+        then()
+
+    def _read(self, positions: Iterable[Position]) -> None:
+        """Add the results for some partitions."""
+        request = self._request
+        is_follower = request.replica_id >= 0
+        for position in positions:
+            is_first = not self._size
+            if self._broker.authorizer is not None and not self._may_read(self._broker.authorizer, position):
+                position.is_idle = False
+                result = refuse(position.wanted, ErrorCode.TOPIC_AUTHORIZATION_FAILED, aborted=())
+            elif is_follower:
+                result = read_for_follower(self._broker, request, position, self._left, is_first=is_first)
+            else:
+                result = read_for_consumer(
+                    self._broker, request, self._version, position, self._left, is_first=is_first
+                )
+            if result.records is not NOTHING:
+                size = result.records.size
+                self._size += size
+                self._left -= size
+                if size and not may_keep_open(result.records.descriptor):
+                    # Each partition holds a file open until the response is sent. The rest comes with the next one.
+                    self._left, self._is_complete = 0, True
+                if position.reads_store:
+                    # The next records may not be here yet, so there is nothing to gather.
+                    self._is_complete = True
+            elif (
+                result.error_code
+                or result.diverging_epoch is not None
+                or result.preferred_replica >= 0
+                or (is_follower and _is_urgent(position, result))
+            ):
+                self._is_complete = True
+            self._results.append((position, result))
+
+    def _may_read(self, authorizer: Authorizer, position: Position) -> bool:
+        """Whether the client has the right to a partition. That of a session may have been taken away meanwhile."""
+        subject = self._answer.connection
+        if self._request.replica_id >= 0:
+            return _may_follow(authorizer, self._answer)
+        topic = position.wanted.topic or self._broker.metadata.topic_name(position.wanted.topic_id)
+        return not topic or authorizer.demand(subject, Operation.READ, ResourceType.TOPIC, topic, api="Fetch")
+
+
+def _is_urgent(position: Position, result: FetchedPartition) -> bool:
+    """Whether others wait until a follower knows the beginning of the log, or the high watermark."""
+    if position.known is None:
+        return False
+    high_watermark, start_offset = position.known
+    is_served = position.partition is not None and position.partition.tells_followers
+    return start_offset != result.log_start_offset or (is_served and high_watermark != result.high_watermark)

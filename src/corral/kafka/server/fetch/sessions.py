@@ -1,0 +1,267 @@
+"""Fetch sessions: a client names its partitions once, and afterwards only what changes.
+
+The broker then answers only for the partitions that have something new. Each request of a session has the next epoch,
+so that a lost request or answer is noticed.
+
+A session may have ten thousand partitions, and most of them are idle. So a request looks only at those that are due:
+the client has named them, or they have changed, or had more records than the last answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.server.fetch.codec import ELEMENTS_MAX, FetchData, FetchedPartition, Wanted
+
+if TYPE_CHECKING:
+    from corral.kafka.replication.partition import Partition
+    from corral.system.clock import Clock
+
+NO_SESSION: Final = 0
+_ALONE: Final = -1
+"""Session epoch of a request without a session, and of the one that ends a session."""
+_FULL: Final = 0
+"""Session epoch of a request that names all its partitions, and may begin a session."""
+_EPOCH_MAX: Final = 0x7FFFFFFF
+_UNUSED_MS: Final = 120_000
+"""After this time without a request, a session gives its place to another one, as in Kafka."""
+
+CACHED_PARTITIONS_MAX: Final = 500_000
+"""Partitions in all sessions together. Each takes about 500 bytes. A client without a session is served, too."""
+_TOPIC_NAME_MAX: Final = 249
+
+_Key: TypeAlias = tuple[str, bytes, int]
+
+
+class WaitingRequest(Protocol):
+    """A request of a session that is not answered yet."""
+
+    def wake(self) -> None:
+        """A partition of the session has changed."""
+
+    def give_way(self) -> None:
+        """The client has sent another request, probably on another connection."""
+
+
+class Position:
+    """One partition of a session: what the client wants of it, and what it knows about it."""
+
+    __slots__ = ("has_moved", "is_idle", "known", "partition", "reads_store", "session", "wanted")
+
+    def __init__(self, session: FetchSession, wanted: Wanted) -> None:
+        self.session = session
+        self.wanted = wanted
+        self.partition: Partition | None = None
+        """The replica of this broker when the session last looked."""
+        self.has_moved = True
+        """Whether nobody has looked at the position since the client named it."""
+        self.is_idle = False
+        """Whether there was nothing for the client at the last look, and will not be before the partition changes."""
+        self.reads_store = False
+        """Whether the records are in tiered storage."""
+        self.known: tuple[int, int] | None = None
+        """High watermark and start offset, as the client knows them."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the log has records that a follower does not have."""
+        return self.partition is not None and self.wanted.offset < self.partition.log.end_offset
+
+    def partition_changed(self) -> None:
+        """See :class:`~corral.kafka.replication.partition.Watcher`."""
+        self.unwatch()
+        self.session.wake(self)
+
+    def watch(self) -> None:
+        """Be due when the partition changes."""
+        if self.partition is not None:
+            self.partition.watch(self, is_follower=self.session.is_follower)
+
+    def unwatch(self) -> None:
+        """Do not care for the partition any more."""
+        if self.partition is not None:
+            self.partition.unwatch(self)
+
+
+class FetchSession:
+    """The partitions of one client, or of one request that stands alone."""
+
+    __slots__ = (
+        "due",
+        "epoch",
+        "is_follower",
+        "positions",
+        "replica_epoch",
+        "request",
+        "session_id",
+        "used_ms",
+        "uses_topic_ids",
+        "woken",
+    )
+
+    def __init__(self, session_id: int, request: FetchData, now_ms: int) -> None:
+        partitions = request.partitions
+        self.session_id = session_id
+        self.epoch = 1
+        """The session epoch of the next request."""
+        self.used_ms = now_ms
+        self.is_follower = request.replica_id >= 0
+        self.replica_epoch = request.replica_epoch
+        """The broker epoch of a follower."""
+        self.uses_topic_ids = bool(partitions) and not partitions[0].topic
+        self.positions: dict[_Key, Position] = {each[:3]: Position(self, each) for each in partitions}
+        self.due: dict[Position, None] = dict.fromkeys(self.positions.values())
+        """What the next answer has to look at, in this order."""
+        self.woken: dict[Position, None] = {}
+        """What has changed while a request waits."""
+        self.request: WaitingRequest | None = None
+
+    def wake(self, position: Position) -> None:
+        """A partition has changed."""
+        self.due[position] = None
+        if self.request is not None:
+            self.woken[position] = None
+            self.request.wake()
+
+    def select(self, results: Sequence[tuple[Position, FetchedPartition]]) -> list[FetchedPartition]:
+        """The results that say something new to the client.
+
+        A partition that had records comes last the next time. Idle ones are not looked at before they change.
+        """
+        selected = []
+        due = self.due
+        for position, result in results:
+            known = (result.high_watermark, result.log_start_offset)
+            has_content = bool(
+                result.records.size
+                or result.error_code
+                or result.diverging_epoch is not None
+                or result.preferred_replica >= 0
+            )
+            if has_content or position.known != known:
+                selected.append(result)
+                # An error is sent again until it is gone.
+                position.known = known if not result.error_code else None
+            if position.is_idle:
+                due.pop(position, None)
+                position.watch()
+            elif has_content and len(due) > 1:
+                due.pop(position, None)
+                due[position] = None
+        return selected
+
+    def update(self, request: FetchData) -> None:
+        """Take over what a request changes."""
+        if request.replica_epoch != self.replica_epoch:
+            # The follower has lost its session in ZooKeeper and registered again: the leader must know the new epoch
+            # of all its replicas, or the controller does not accept them in the ISR.
+            self.replica_epoch = request.replica_epoch
+            for position in self.positions.values():
+                position.has_moved = True
+                self.due[position] = None
+        for each in request.partitions:
+            named = self.positions.get(each[:3])
+            if named is None:
+                named = self.positions[each[:3]] = Position(self, each)
+            else:
+                named.wanted = each
+                named.has_moved = True
+            self.due[named] = None
+        for key in request.forgotten:
+            forgotten = self.positions.pop(key, None)
+            if forgotten is not None:
+                forgotten.unwatch()
+                self.due.pop(forgotten, None)
+
+    def close(self) -> None:
+        """Watch nothing any more."""
+        for each in self.positions.values():
+            each.unwatch()
+
+
+class FetchSessions:
+    """All sessions of a broker: at most ``slots``."""
+
+    def __init__(self, slots: int, clock: Clock, random: Random) -> None:
+        self._slots = slots
+        self._clock = clock
+        self._random = random
+        self._sessions: dict[int, FetchSession] = {}
+        """The session that was not used for the longest time comes first."""
+        self._partitions = 0
+        """The number of partitions in all sessions."""
+        self.followers_ms: dict[int, int] = {}
+        """When each other broker has last asked for records, by its id."""
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def open(self, request: FetchData) -> tuple[ErrorCode, FetchSession | None]:
+        """The session of a request, brought up to date; one without an id if the request stands alone."""
+        if request.replica_id >= 0:
+            self.followers_ms[request.replica_id] = self._clock.monotonic_ms()
+        session_id, epoch = request.session_id, request.session_epoch
+        if epoch in (_FULL, _ALONE):
+            if session_id != NO_SESSION:
+                self._end(session_id)
+            return ErrorCode.NONE, self._begin(request, may_stay=epoch == _FULL)
+        session = self._sessions.get(session_id)
+        if session is None:
+            return ErrorCode.FETCH_SESSION_ID_NOT_FOUND, None
+        if epoch != session.epoch:
+            return ErrorCode.INVALID_FETCH_SESSION_EPOCH, None
+        if request.partitions and session.uses_topic_ids == bool(request.partitions[0].topic):
+            return ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR, None
+        session.epoch = 1 if epoch == _EPOCH_MAX else epoch + 1
+        session.used_ms = self._clock.monotonic_ms()
+        before = len(session.positions)
+        session.update(request)
+        self._sessions[session_id] = self._sessions.pop(session_id)
+        count = len(session.positions)
+        self._partitions += count - before
+        if (count > before or request.forgotten) and (
+            count > ELEMENTS_MAX or self._partitions > CACHED_PARTITIONS_MAX or _has_long_name(request)
+        ):
+            self._end(session_id)
+            return ErrorCode.FETCH_SESSION_ID_NOT_FOUND, None
+        return ErrorCode.NONE, session
+
+    def _end(self, session_id: int) -> None:
+        session = self._sessions.pop(session_id, None)
+        if session is not None:
+            self._partitions -= len(session.positions)
+            session.close()
+
+    def _begin(self, request: FetchData, *, may_stay: bool) -> FetchSession:
+        now_ms = self._clock.monotonic_ms()
+        session_id = NO_SESSION
+        if may_stay and request.partitions and not _has_long_name(request):
+            session_id = self._free_id(now_ms, len(request.partitions), is_follower=request.replica_id >= 0)
+        session = FetchSession(session_id, request, now_ms)
+        if session_id != NO_SESSION:
+            self._sessions[session_id] = session
+            self._partitions += len(session.positions)
+        return session
+
+    def _free_id(self, now_ms: int, partitions: int, *, is_follower: bool) -> int:
+        """An id for a new session; NO_SESSION if there are too many. A follower takes the place of a consumer."""
+        while len(self._sessions) >= self._slots or self._partitions + partitions > CACHED_PARTITIONS_MAX:
+            oldest = next(iter(self._sessions.values()), None)
+            if oldest is not None and now_ms - oldest.used_ms < _UNUSED_MS:
+                consumers = (each for each in self._sessions.values() if not each.is_follower)
+                oldest = next(consumers, None) if is_follower else None
+            if oldest is None:
+                return NO_SESSION
+            self._end(oldest.session_id)
+        session_id = NO_SESSION
+        while session_id == NO_SESSION or session_id in self._sessions:
+            session_id = self._random.randrange(1, _EPOCH_MAX)
+        return session_id
+
+
+def _has_long_name(request: FetchData) -> bool:
+    """No topic has such a name, and a session would keep it in memory."""
+    return any(len(each.topic) > _TOPIC_NAME_MAX for each in request.partitions)

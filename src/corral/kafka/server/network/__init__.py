@@ -1,0 +1,1 @@
+"""Client connections: framing, buffers, TLS and SASL."""

@@ -1,0 +1,319 @@
+"""Logins at listeners with SASL. Until a client has logged in, the broker answers nothing else.
+
+A client chooses a mechanism with SaslHandshake. Its tokens follow in SaslAuthenticate requests, or without any header
+if the version of SaslHandshake was 0.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.metadata.znodes import sanitize
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import ApiVersionsRequest
+from corral.kafka.protocol.messages.security import (
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+    SaslHandshakeRequest,
+    SaslHandshakeResponse,
+)
+from corral.kafka.security.authorizer import note_refused_client
+from corral.kafka.security.bearer_tokens import SignedTokens, UnsecuredTokens
+from corral.kafka.security.scram import decode_credential
+from corral.kafka.security.token_keys import TokenKeys, token_server_context
+from corral.kafka.server.config.bearer_tokens import UnsecuredRules
+from corral.kafka.server.config.kerberos import local_name, parse_rules
+from corral.sasl.exchange import AuthenticationError
+from corral.sasl.kerberos import KerberosError, KerberosServer, Keys, default_realm
+from corral.sasl.oauthbearer import OAuthBearerServer
+from corral.sasl.plain import PlainServer
+from corral.sasl.scram import ScramServer
+from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from corral.kafka.metadata.entity_configs import EntityConfigs
+    from corral.kafka.security.delegation_tokens import DelegationTokens
+    from corral.kafka.server.config.authentication import AuthenticationSettings, Mechanism
+    from corral.kafka.server.network.connection import Answer, Connection, Handle
+    from corral.kafka.server.requests.request import Request
+    from corral.sasl.exchange import ServerExchange
+    from corral.sasl.oauthbearer import BearerToken
+    from corral.sasl.scram import ScramCredential, TokenCredential
+    from corral.system.host import Machine
+    from corral.system.repeated_warnings import Complaints
+
+log: Final = logging.getLogger(__name__)
+
+_CHOOSING: Final = frozenset({ApiVersionsRequest.API_KEY, SaslHandshakeRequest.API_KEY})
+_PROVING: Final = frozenset({SaslAuthenticateRequest.API_KEY})
+_REASON_MAX: Final = 200
+"""Characters of a reason in the log. It may contain names that clients have sent, of any length."""
+
+
+class Logins:
+    """The logins at one listener."""
+
+    def __init__(
+        self,
+        mechanisms: Mapping[str, Mechanism],
+        settings: AuthenticationSettings,
+        configs: EntityConfigs,
+        dispatch: Handle,
+        complaints: Complaints,
+        machine: Machine,
+        tokens: DelegationTokens | None,
+    ) -> None:
+        """``configs`` has the users of SCRAM. ``dispatch`` handles the requests that belong to a login."""
+        self._tokens = tokens
+        self.mechanisms = mechanisms
+        self.settings = settings
+        self.dispatch = dispatch
+        self.complaints = complaints
+        self._configs = configs
+        self._machine = machine
+        self._token_keys: TokenKeys | None = None
+        self._keys: Keys | None = None
+        """For Kerberos."""
+        self._local_name: Callable[[str], str | None] = str
+        self._check_token: Callable[[str], BearerToken] | None = None
+
+    async def start(self) -> None:
+        """Get what tickets and tokens are checked with. Raises ConfigError."""
+        kerberos = self.mechanisms.get("GSSAPI")
+        if kerberos is not None:
+            self._read_keys(kerberos)
+        tokens = self.mechanisms.get("OAUTHBEARER")
+        if tokens is None:
+            return
+        assert tokens.bearer is not None
+        if tokens.bearer.sasl_oauthbearer_jwks_endpoint_url is None:
+            log.warning("OAUTHBEARER takes tokens without a signature, with any name: this is only for development")
+            rules = UnsecuredRules.of(tokens.module.options if tokens.module is not None else {})
+            self._check_token = UnsecuredTokens(rules, self._machine.clock)
+            return
+        context = token_server_context(tokens.module.options if tokens.module is not None else {})
+        self._token_keys = TokenKeys(tokens.bearer, self._machine, context)
+        await self._token_keys.start()
+        self._check_token = SignedTokens(tokens.bearer, self._token_keys, self._machine.clock)
+
+    def _read_keys(self, kerberos: Mechanism) -> None:
+        """Raises ConfigError."""
+        assert kerberos.module is not None
+        assert kerberos.kerberos is not None
+        rules = parse_rules(kerberos.kerberos.sasl_kerberos_principal_to_local_rules)
+        try:
+            self._keys = Keys.of_module(kerberos.module)
+            self._keys.check("accept")
+            realm = default_realm()
+        except KerberosError as error:
+            raise ConfigError(f"GSSAPI cannot be used: {error}", "sasl.enabled.mechanisms") from None
+        self._local_name = lambda principal: local_name(rules, principal, realm)
+
+    async def stop(self) -> None:
+        """Ask nobody for keys any more."""
+        if self._token_keys is not None:
+            await self._token_keys.stop()
+
+    def user_of(self, exchange: ServerExchange) -> str:
+        """The user who has logged in. Raises AuthenticationError if no rule is for its principal."""
+        if not isinstance(exchange, KerberosServer):
+            return exchange.user
+        name = self._local_name(exchange.user)
+        if name is None:
+            raise AuthenticationError(f"no rule of sasl.kerberos.principal.to.local.rules is for {exchange.user}")
+        return name
+
+    def lifetime_ms(self, mechanism: str, exchange: ServerExchange) -> int:
+        """How long a login that has just succeeded counts; 0: as long as the connection lasts."""
+        longest = self.mechanisms[mechanism].session_max_ms
+        if not exchange.expires_ms:
+            return longest
+        left = max(exchange.expires_ms - self._machine.clock.wall_ms(), 1)
+        return min(left, longest or left)
+
+    def begin(self, connection: Connection) -> None:
+        """Let a new client do nothing but log in."""
+        connection.login = Login(connection, self)
+
+    def exchange(self, name: str) -> ServerExchange:
+        """The broker's side of a mechanism."""
+        module = self.mechanisms[name].module
+        if name == "PLAIN":
+            assert module is not None
+            return PlainServer(module.users)
+        if name == "GSSAPI":
+            assert self._keys is not None
+            return KerberosServer(self._keys)
+        if name == "OAUTHBEARER":
+            assert self._check_token is not None
+            return OAuthBearerServer(self._check_token)
+
+        def find(user: str) -> ScramCredential | None:
+            stored = self._configs[f"users/{sanitize(user)}"].get(name)
+            return None if stored is None else _decode(stored, user)
+
+        def find_token(token_id: str) -> TokenCredential | None:
+            return None if self._tokens is None else self._tokens.credential(name, token_id)
+
+        return ScramServer(name, find, self._machine.nonce(), find_token)
+
+
+def _decode(stored: str, user: str) -> ScramCredential:
+    try:
+        return decode_credential(stored)
+    except ValueError:
+        raise AuthenticationError(f"what ZooKeeper has of the password of user {user!r} is damaged") from None
+
+
+class Login:
+    """The login of one connection, and its later ones if they count only for some time."""
+
+    def __init__(self, connection: Connection, place: Logins) -> None:
+        self._connection = connection
+        self._place = place
+        self._mechanism = ""
+        self._exchange: ServerExchange | None = None
+        """What goes on now. Without one the client has not chosen a mechanism, or has logged in."""
+        self._has_headers = True
+        """Whether tokens come in requests."""
+        self._user = ""
+        """Who has logged in."""
+        self.is_by_token = False
+        """Whether that was by a delegation token."""
+        self._lifetime_ms = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._require()
+
+    def _require(self) -> None:
+        self._connection.guard(self._handle, self._place.settings.sasl_server_max_receive_size)
+
+    def end(self) -> None:
+        """The connection is closed."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+        """Handle a request of a client that has to log in."""
+        if self._exchange is not None and not self._has_headers:
+            self._take_bare_token(self._exchange, answer, bytes(data[start:end]))
+            return
+        key = int.from_bytes(data[start : start + 2])
+        if end - start >= 2 and key in (_CHOOSING if self._exchange is None else _PROVING):
+            self._place.dispatch(answer, data, start, end)
+        else:
+            self._complain("it has sent another request before it has logged in")
+            self._connection.close()
+
+    # What the client asks
+
+    def choose(self, request: Request) -> None:
+        """Answer a SaslHandshake."""
+        message = request.message
+        assert isinstance(message, SaslHandshakeRequest)
+        if self._user and self._timer is None:
+            # A login that counts as long as the connection lasts cannot be repeated.
+            request.reply(SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE))
+            return
+        response = SaslHandshakeResponse(mechanisms=list(self._place.mechanisms))
+        if message.mechanism not in self._place.mechanisms:
+            response.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
+            self._refuse(f"there is no mechanism {message.mechanism[:40]!r} here", lambda: request.reply(response))
+            return
+        self._mechanism = message.mechanism
+        self._exchange = self._place.exchange(message.mechanism)
+        self._has_headers = request.version > 0
+        self._require()
+        request.reply(response)
+
+    def prove(self, request: Request) -> None:
+        """Answer a SaslAuthenticate."""
+        message = request.message
+        assert isinstance(message, SaslAuthenticateRequest)
+        exchange = self._exchange
+        if exchange is None:
+            request.reply(already_logged_in())
+            return
+        try:
+            token = self._advance(exchange, message.auth_bytes)
+        except AuthenticationError as error:
+            code, text = ErrorCode.SASL_AUTHENTICATION_FAILED, error.told or _refusal(self._mechanism)
+            response = SaslAuthenticateResponse(error_code=code, error_message=text)
+            self._refuse(str(error), lambda: request.reply(response))
+            return
+        lifetime_ms = self._lifetime_ms if exchange.user else 0
+        request.reply(SaslAuthenticateResponse(error_message="", auth_bytes=token, session_lifetime_ms=lifetime_ms))
+
+    def _take_bare_token(self, exchange: ServerExchange, answer: Answer, token: bytes) -> None:
+        try:
+            reply = self._advance(exchange, token)
+        except AuthenticationError as error:
+            self._refuse(str(error), lambda: None)
+            return
+        answer.send((len(reply).to_bytes(4) + reply,))
+
+    def _advance(self, exchange: ServerExchange, token: bytes) -> bytes:
+        """Take a token, and let the client in if it was the last one. Raises AuthenticationError."""
+        reply = exchange.answer(token)
+        if exchange.user:
+            user = self._place.user_of(exchange)
+            if self._user not in ("", user):
+                raise AuthenticationError(f"user {self._user!r} cannot become {user!r} on one connection")
+            self._let_in(user, exchange)
+        return reply
+
+    def _let_in(self, user: str, exchange: ServerExchange) -> None:
+        self._user = user
+        self.is_by_token = isinstance(exchange, ScramServer) and exchange.is_by_token
+        self._exchange = None
+        self._connection.admit(f"User:{user}")
+        self.end()
+        self._lifetime_ms = self._place.lifetime_ms(self._mechanism, exchange)
+        if self._lifetime_ms:
+            self._timer = asyncio.get_running_loop().call_later(self._lifetime_ms / 1000, self._require)
+
+    # Refusals
+
+    def _refuse(self, reason: str, reply: Callable[[], None]) -> None:
+        """Answer late, so that nobody can try many passwords, and then close the connection."""
+        self._complain(reason)
+        connection = self._connection
+        connection.mute()
+        delay_s = self._place.settings.connection_failed_authentication_delay_ms / 1000
+        loop = asyncio.get_running_loop()
+
+        def finish() -> None:
+            reply()
+            # kafka-python does not read an answer that arrives together with the end of the connection.
+            loop.call_later(delay_s, connection.close)
+
+        loop.call_later(delay_s, finish)
+
+    def _complain(self, reason: str) -> None:
+        connection = self._connection
+        note_refused_client(connection.client_host, connection.listener, reason[:_REASON_MAX])
+        self._place.complaints.warn(
+            f"logins {connection.client_host} {reason[:_REASON_MAX]}",
+            "refused a client at %s, listener %s: %s",
+            connection.client_host,
+            connection.listener,
+            reason[:_REASON_MAX],
+        )
+
+
+def _refusal(mechanism: str) -> str:
+    """What a client learns: not whether the user exists."""
+    if mechanism == "PLAIN":
+        return "Authentication failed: Invalid username or password"
+    return f"Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
+
+
+def already_logged_in() -> SaslAuthenticateResponse:
+    """The answer to a token that no login waits for."""
+    return SaslAuthenticateResponse(
+        error_code=ErrorCode.ILLEGAL_SASL_STATE,
+        error_message="SaslAuthenticate request received after successful authentication",
+    )

@@ -1,0 +1,408 @@
+"""One connection of a client: cuts requests out of what arrives, and sends the answers in the order of the requests.
+
+As in Kafka, a request is handled after the one before it has been answered, so that a client may rely on their order.
+Produce requests that follow each other are the exception: they are handled at once, because their order is that of the
+log anyway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import struct
+from collections import deque
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias, cast
+
+from corral.kafka.server.network.output import Part, make_output
+from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers, is_worth_keeping
+from corral.kafka.server.requests.request import ANONYMOUS
+from corral.system.disk.open_files import admit_client
+from corral.system.net.resetting import reset
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from corral.kafka.server.metrics.requests import RequestTimes
+    from corral.kafka.server.network.authentication import Login
+    from corral.kafka.server.produce.codec import Pattern
+
+log = logging.getLogger(__name__)
+
+_SIZE: Final = struct.Struct(">i")
+_SIZE_BYTES: Final = _SIZE.size
+PATTERN_START: Final = 8
+"""In a request, the position after the correlation id."""
+_PATTERNS_MAX: Final = 256
+_PATTERN_ENDS_MAX: Final = 4
+_SRVR: Final = int.from_bytes(b"srvr")
+"""ZooKeeper's admin command, read as a size. `corral doctor` and the console send it to find out what a port is."""
+
+
+Handle: TypeAlias = "Callable[[Answer, memoryview, int, int], None]"
+ProduceAgain: TypeAlias = "Callable[[Connection, memoryview, int, int], bytes | Answer | None]"
+ProduceRun: TypeAlias = "Callable[[Connection, memoryview, int, int], tuple[int, bytes | None]]"
+
+
+class Answer:
+    """The place of one answer in the order of its connection."""
+
+    __slots__ = ("begun_ns", "connection", "handled_ns", "is_produce", "on_lost", "parts", "throttle_ms", "times")
+
+    def __init__(self, connection: Connection, *, is_produce: bool) -> None:
+        self.connection = connection
+        self.is_produce = is_produce
+        self.parts: Sequence[Part] | None = None
+        self.throttle_ms = 0
+        self.on_lost: Callable[[], None] | None = None
+        """Called if the client is gone before it has the answer."""
+        self.times: RequestTimes | None = None
+        """Where the time that the request takes is noted."""
+        self.begun_ns = self.handled_ns = 0
+        """When the request arrived, and when its handler returned without an answer."""
+
+    def send(self, parts: Sequence[Part], throttle_ms: int = 0) -> None:
+        """Send the answer after those of earlier requests. Without parts the client gets none (acks=0).
+
+        The connection is not read from for ``throttle_ms`` afterwards.
+        """
+        self.parts = parts
+        self.throttle_ms = throttle_ms
+        if self.times is not None:
+            self.times.answered(self.begun_ns, self.handled_ns, throttle_ms)
+        self.connection.answered()
+
+    def hold_others(self) -> None:
+        """Let later Produce requests wait, too, because their order is that of the log and this one is not written."""
+        self.is_produce = False
+
+    def let_others_pass(self) -> None:
+        """This Produce request is written."""
+        self.is_produce = True
+        self.connection.resume()
+
+
+class Service(Protocol):
+    """What connections need from the broker."""
+
+    buffers: ReceiveBuffers
+    request_bytes_max: int
+
+    def connected(self, connection: Connection) -> bool:
+        """Whether the connection is accepted."""
+
+    def disconnected(self, connection: Connection) -> None: ...
+
+    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+        """Handle the request in ``data[start:end]``, which is overwritten after the call returns."""
+
+    @property
+    def produce_again(self) -> ProduceAgain:
+        """Handles a request like an earlier one of its connection. Returns the response, or the answer to wait for.
+
+        Returns None if :meth:`handle` has to be called.
+        """
+
+    @property
+    def produce_run(self) -> ProduceRun:
+        """Handles several such requests in a row, as far as they can be answered at once.
+
+        Returns the position after them, and their responses.
+        """
+
+
+class Connection(asyncio.BufferedProtocol):
+    """See the module."""
+
+    def __init__(self, service: Service, listener: str) -> None:
+        self.listener = listener
+        self.principal = ANONYMOUS
+        self.client_host = ""
+        self.client_id = ""
+        self.raw_client_id = b""
+        """What ``client_id`` was decoded from."""
+        self.is_closed = False
+        self.login: Login | None = None
+        """How the client logs in; None if the listener demands no login."""
+        self.gate: Handle | None = None
+        """Handles requests instead of the broker, as long as the client has to log in."""
+        self.patterns: dict[bytes, Pattern] = {}
+        """Patterns of this client's Produce requests, by what stands between correlation id and batch."""
+        self.pattern_ends: list[int] = []
+        """Where that part ends, counted from the start of a request: it depends on the length of the topic's name."""
+        self.learns_patterns = True
+        self.was_active = True
+        """Whether anything was received or sent since the last search for idle connections."""
+        self._service = service
+        self._buffers = service.buffers
+        self._request_bytes_max = service.request_bytes_max
+        self._own: memoryview | None = None
+        """Buffer of this connection, if it has an incomplete frame or requests that must wait."""
+        self._start = 0
+        self._end = 0
+        """The part of the own buffer that is filled."""
+        self._frame_end = 0
+        """Where the first frame of the own buffer ends. A large one arrives in many pieces."""
+        self._pending: deque[Answer] = deque()
+        self._outgoing: list[Part] = []
+        self._is_handling = False
+        self._is_flush_due = False
+        self._is_muted = False
+        self._unmuting: asyncio.TimerHandle | None = None
+        self._is_paused = False
+
+    # What the event loop calls.
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """See asyncio.BaseProtocol."""
+        self._transport = cast("asyncio.Transport", transport)
+        self._loop = asyncio.get_running_loop()
+        self._output = make_output(self._transport, self._loop, self.resume, self.abort)
+        peer = self._transport.get_extra_info("peername")
+        # On a socket for both families, IPv4 addresses have a prefix, which rules and limits for hosts do not have.
+        self.client_host = peer[0].removeprefix("::ffff:") if peer else ""
+        if not admit_client(transport) or not self._service.connected(self):
+            self.is_closed = True
+            self._transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """See asyncio.BaseProtocol."""
+        self.is_closed = True
+        self._output.close()
+        for answer in self._pending:
+            if answer.on_lost is not None:
+                answer.on_lost()
+        self._pending.clear()
+        self._outgoing.clear()
+        self._release()
+        if self.login is not None:
+            self.login.end()
+        self._service.disconnected(self)
+
+    def pause_writing(self) -> None:
+        """See asyncio.BaseProtocol."""
+        self._output.pause()
+
+    def resume_writing(self) -> None:
+        """See asyncio.BaseProtocol."""
+        self._output.resume()
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        """See asyncio.BufferedProtocol."""
+        return self._buffers.shared if self._own is None else self._own[self._end :]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """See asyncio.BufferedProtocol."""
+        self.was_active = True
+        if self._own is None:
+            self._handle_frames(self._buffers.shared, 0, nbytes)
+        else:
+            self._end += nbytes
+            if self._end >= self._frame_end:
+                self._handle_frames(self._own, self._start, self._end)
+
+    # Requests.
+
+    @property
+    def is_waiting_for_broker(self) -> bool:
+        """Whether the client has asked for something that the broker has not answered yet."""
+        return bool(self._pending)
+
+    @property
+    def certificate(self) -> bytes | None:
+        """The certificate of the client, in DER, if the connection is secured and the client has shown one."""
+        secured = self._transport.get_extra_info("ssl_object")
+        return secured.getpeercert(binary_form=True) if secured is not None else None
+
+    @property
+    def closed(self) -> bool:
+        """Whether the broker has closed the connection, or the client has."""
+        return self.is_closed
+
+    def remember_pattern(self, data: memoryview, position: int, pattern: Pattern) -> None:
+        """The client has sent a request whose batch begins at ``position``, and may send more like it."""
+        if position not in self.pattern_ends:
+            self.pattern_ends.append(position)
+        self.patterns[bytes(data[PATTERN_START:position])] = pattern
+        # A client with many topics gains little, because more patterns take longer to compare.
+        self.learns_patterns = len(self.pattern_ends) < _PATTERN_ENDS_MAX and len(self.patterns) < _PATTERNS_MAX
+
+    def guard(self, gate: Handle, request_bytes_max: int) -> None:
+        """Let ``gate`` handle all requests from now on, until :meth:`admit`."""
+        self.gate = gate
+        self._request_bytes_max = request_bytes_max
+        # Requests that are like earlier ones would not come to the gate.
+        self.patterns.clear()
+        self.pattern_ends.clear()
+        self.learns_patterns = True
+
+    def admit(self, principal: str) -> None:
+        """The client has proved who it is: let the broker handle its requests."""
+        self.principal = principal
+        self.gate = None
+        self._request_bytes_max = self._service.request_bytes_max
+
+    def mute(self) -> None:
+        """Handle no more requests until :meth:`unmute`."""
+        self._is_muted = True
+
+    def mute_for(self, duration_ms: int) -> None:
+        """Handle no more requests for some time."""
+        self.mute()
+        if self._unmuting is not None:
+            self._unmuting.cancel()
+        self._unmuting = self._loop.call_later(duration_ms / 1000, self.unmute)
+
+    def unmute(self) -> None:
+        self._is_muted = False
+        self.resume()
+
+    def close(self) -> None:
+        """Close the connection without another answer."""
+        self.is_closed = True
+        self._transport.close()
+
+    def abort(self) -> None:
+        """Close the connection, even if the client does not take what was sent to it."""
+        self.is_closed = True
+        self._transport.abort()
+
+    def reset(self) -> None:
+        """Close the connection as a fault of the network does."""
+        self.is_closed = True
+        reset(self._transport)
+
+    def _handle_frames(self, data: memoryview, position: int, end: int) -> None:
+        """Handle the requests in ``data[position:end]``, and keep what is left."""
+        pending = self._pending
+        service = self._service
+        needed = _SIZE_BYTES
+        is_waiting = False
+        self._is_handling = True
+        if self.pattern_ends and not (pending or self._outgoing or self._is_muted or self._output.is_blocked):
+            position, responses = service.produce_run(self, data, position, end)
+            if responses is not None:
+                self._outgoing.append(responses)
+        while end - position >= _SIZE_BYTES and not self.is_closed:
+            (size,) = _SIZE.unpack_from(data, position)
+            if not 0 <= size <= self._request_bytes_max:
+                log.log(
+                    logging.DEBUG if size == _SRVR else logging.WARNING,
+                    "closing the connection of %s: it announced a request of %d bytes, and %s=%d",
+                    self.client_host,
+                    size,
+                    "socket.request.max.bytes" if self.gate is None else "sasl.server.max.receive.size",
+                    self._request_bytes_max,
+                )
+                self.close()
+                break
+            needed = _SIZE_BYTES + size
+            if end - position < needed:
+                break
+            is_produce = size > 1 and not data[position + 4] and not data[position + 5]
+            if self._outgoing and not is_produce:
+                # Whether the client takes its answers decides whether it is served.
+                self._flush()
+            if (pending and not (is_produce and pending[-1].is_produce)) or self._is_muted or self._output.is_blocked:
+                is_waiting = True
+                break
+            if is_produce and self.pattern_ends:
+                response = service.produce_again(self, data, position + _SIZE_BYTES, position + needed)
+                if response is not None:
+                    if isinstance(response, Answer):
+                        pending.append(response)
+                    elif pending:
+                        answer = Answer(self, is_produce=True)
+                        answer.parts = (response,)
+                        pending.append(answer)
+                    else:
+                        self._outgoing.append(response)
+                    position += needed
+                    needed = _SIZE_BYTES
+                    continue
+            answer = Answer(self, is_produce=is_produce)
+            pending.append(answer)
+            handle = service.handle if self.gate is None else self.gate
+            handle(answer, data, position + _SIZE_BYTES, position + needed)
+            position += needed
+            needed = _SIZE_BYTES
+        self._is_handling = False
+        if self.is_closed:
+            return
+        if position < end:
+            self._keep(data, position, end, needed)
+        elif self._own is not None:
+            self._release()
+        if is_waiting != self._is_paused:
+            self._is_paused = is_waiting
+            if is_waiting:
+                self._transport.pause_reading()
+            else:
+                self._transport.resume_reading()
+        if self._outgoing:
+            self._flush()
+
+    def _keep(self, data: memoryview, start: int, end: int, needed: int) -> None:
+        """Keep ``data[start:end]`` in a buffer that has room for ``needed`` bytes, and for one more if it is full."""
+        held = end - start
+        frame_bytes = needed
+        needed = max(needed, held + 1)
+        is_shared = self._own is None
+        if start + needed <= len(data) and (not is_shared or is_worth_keeping(needed)):
+            if is_shared:
+                self._own = self._buffers.take_shared()
+            self._start = start
+            self._end = end
+            self._frame_end = start + frame_bytes
+            return
+        # A large frame is followed by others of its kind: with a large buffer they arrive in fewer pieces.
+        buffer = self._buffers.allocate(max(needed, SHARED_BYTES) if is_worth_keeping(needed) else needed)
+        buffer[:held] = data[start:end]
+        self._release()
+        self._own = buffer
+        self._start = 0
+        self._end = held
+        self._frame_end = frame_bytes
+
+    def _release(self) -> None:
+        if self._own is not None:
+            self._buffers.give_back(self._own)
+            self._own = None
+
+    def resume(self) -> None:
+        """Go on with requests that had to wait."""
+        if self._own is not None and not self.is_closed and not self._is_handling:
+            self._handle_frames(self._own, self._start, self._end)
+
+    # Answers.
+
+    def answered(self) -> None:
+        """An answer is there: send it unless an earlier one is missing."""
+        if self.is_closed:
+            return
+        pending = self._pending
+        while pending and (parts := pending[0].parts) is not None:
+            answer = pending.popleft()
+            self._outgoing += parts
+            if answer.throttle_ms:
+                self.mute_for(answer.throttle_ms)
+        if self._is_handling:
+            return
+        if self._outgoing:
+            if not pending:
+                self._flush()
+            elif not self._is_flush_due:
+                # One event often completes several answers in a row: they leave together.
+                self._is_flush_due = True
+                self._loop.call_soon(self._flush_late)
+        self.resume()
+
+    def _flush_late(self) -> None:
+        self._is_flush_due = False
+        if self._outgoing and not self.is_closed:
+            self._flush()
+
+    def _flush(self) -> None:
+        self.was_active = True
+        parts = self._outgoing
+        self._outgoing = []
+        self._output.send(parts)

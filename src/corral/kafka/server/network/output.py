@@ -1,0 +1,385 @@
+"""Answers on their way to a client: bytes, and slices of log files.
+
+Usually the kernel copies the slices from its page cache to the socket. The event loop's transport then only reads: it
+could not send a file without copying. What is not in the page cache is first read by a thread, because other clients
+must not wait for the disk.
+
+Where a connection is more than a socket, its transport has to send everything.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import socket
+from collections import deque
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+
+from corral.kafka.log.partition_log import Slice
+from corral.system.disk.open_files import is_reserved
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Sequence
+
+_POLL_S: Final = 0.005
+
+Part: TypeAlias = bytes | bytearray | memoryview | Slice
+
+_CHUNK_BYTES: Final = 1 << 20
+"""At most this much of a file is read from the disk and sent at once."""
+_COPIED_BYTES: Final = 128 << 10
+"""At most this much of a file is copied to a transport at once, so that it stays in the processor's cache."""
+_SURELY_CACHED_BYTES: Final = 32 << 10
+"""Smaller slices are mostly new records. To ask whether they are in the page cache would cost more than it saves."""
+_SMALL_BYTES: Final = 32 << 10
+"""Smaller parts are copied into one. From about this size on, a copy takes longer than separate system calls."""
+_TURN_BYTES: Final = 4 << 20
+"""A client that reads as fast as the broker writes gets this much before other clients have their turn."""
+
+
+_NO_WAIT: Final = getattr(os, "RWF_NOWAIT", 0)
+_MORE_FOLLOWS: Final = getattr(socket, "MSG_MORE", 0)
+
+
+class Output(Protocol):
+    """Sends the answers of one connection."""
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the client has not yet taken everything."""
+
+    def send(self, parts: Sequence[Part]) -> None:
+        """Send as much as the client takes now, and the rest when it can take more."""
+
+    def close(self) -> None:
+        """Drop what has not been sent. To be called before the socket is closed."""
+
+    def pause(self) -> None:
+        """The transport's buffer is full."""
+
+    def resume(self) -> None:
+        """The transport's buffer has room again."""
+
+
+def make_output(
+    transport: asyncio.Transport,
+    loop: asyncio.AbstractEventLoop,
+    drained: Callable[[], None],
+    failed: Callable[[], None],
+) -> Output:
+    """The fastest way to send over a connection.
+
+    ``drained`` is called when everything has been sent that could not be sent at once, and ``failed`` when the
+    connection cannot be used any longer.
+    """
+    connection = transport.get_extra_info("socket")
+    if connection is None:
+        return TransportOutput(transport, None, drained, failed)
+    if transport.get_extra_info("sslcontext") is not None:
+        return TransportOutput(transport, loop, drained, failed)
+    return SocketOutput(loop, connection.fileno(), drained, failed)
+
+
+class TransportOutput:
+    """Reads the slices of files, and sends everything through the event loop's transport."""
+
+    def __init__(
+        self,
+        transport: asyncio.Transport,
+        loop: asyncio.AbstractEventLoop | None,
+        drained: Callable[[], None],
+        failed: Callable[[], None],
+    ) -> None:
+        """Without ``loop``, no thread reads what is not in the page cache."""
+        self._transport = transport
+        self._loop = loop
+        self._drained = drained
+        self._failed = failed
+        self._queue: deque[Part] = deque()
+        self._is_paused = False
+        self._is_reading = False
+        """Whether a thread reads what comes next from the disk."""
+
+    @property
+    def is_blocked(self) -> bool:
+        """See :class:`Output`."""
+        return self._is_paused or bool(self._queue)
+
+    def send(self, parts: Sequence[Part]) -> None:
+        """See :class:`Output`."""
+        if len(parts) > 1:
+            parts = _join(parts)
+        if len(parts) == 1 and not self.is_blocked and not isinstance(part := parts[0], Slice):
+            # Most answers.
+            self._transport.write(part)
+            return
+        self._queue.extend(parts)
+        self._send_queue()
+
+    def close(self) -> None:
+        """See :class:`Output`."""
+        self._queue.clear()
+
+    def pause(self) -> None:
+        """See :class:`Output`."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """See :class:`Output`."""
+        self._is_paused = False
+        self._go_on()
+
+    def _go_on(self) -> None:
+        self._send_queue()
+        if not self.is_blocked:
+            self._drained()
+
+    def _send_queue(self) -> None:
+        queue = self._queue
+        while queue and not self._is_paused and not self._is_reading:
+            part = queue[0]
+            if not isinstance(part, Slice):
+                queue.popleft()
+                self._transport.write(part)
+                continue
+            size = min(part.size, _COPIED_BYTES)
+            if self._loop is not None and size > _SURELY_CACHED_BYTES and not _is_in_page_cache(part, size):
+                self._is_reading = True
+                size = min(part.size, _CHUNK_BYTES)
+                reading = self._loop.run_in_executor(None, os.pread, part.descriptor, size, part.position)
+                # The callback also keeps the file of the slice open.
+                reading.add_done_callback(functools.partial(self._was_read, part))
+                return
+            try:
+                data = os.pread(part.descriptor, size, part.position)
+            except OSError:
+                data = b""
+            self._send_slice(part, data)
+
+    def _was_read(self, part: Slice, reading: asyncio.Future[bytes]) -> None:
+        self._is_reading = False
+        data = b"" if reading.exception() is not None else reading.result()
+        if self._queue:
+            self._send_slice(part, data)
+            self._go_on()
+
+    def _send_slice(self, part: Slice, data: bytes) -> None:
+        """Send the start of the first slice of the queue."""
+        if not data:
+            # The disk has failed, or the log was truncated, and the client knows the size of the answer already.
+            self._queue.clear()
+            self._failed()
+            return
+        if len(data) < part.size:
+            self._queue[0] = Slice(part.file, part.position + len(data), part.size - len(data))
+        else:
+            self._queue.popleft()
+        self._transport.write(data)
+
+
+class SocketOutput:
+    """Sends through the descriptor of a socket. See :func:`make_output` for the arguments."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        descriptor: int,
+        drained: Callable[[], None],
+        failed: Callable[[], None],
+    ) -> None:
+        self._loop = loop
+        self._socket = descriptor
+        self._drained = drained
+        self._failed = failed
+        self._queue: deque[Part] = deque()
+        self._is_reading = False
+        """Whether a thread reads what comes next from the disk."""
+        self._duplicate: socket.socket | None = None
+        """The same connection with a descriptor of its own: the loop watches the original one for the transport."""
+        self._poll: asyncio.TimerHandle | None = None
+        """Tries to send again, if there is no such descriptor."""
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the client has not yet taken everything."""
+        return bool(self._queue)
+
+    def send(self, parts: Sequence[Part]) -> None:
+        """Send as much as the socket takes now, and the rest when it can take more."""
+        queue = self._queue
+        if len(parts) > 1:
+            parts = _join(parts)
+        was_blocked = bool(queue)
+        if not was_blocked and len(parts) == 1 and not isinstance(part := parts[0], Slice):
+            # Most answers: the socket takes all of it.
+            try:
+                count = os.write(self._socket, part)
+            except OSError:
+                # The same error comes again below, where it is handled.
+                count = 0
+            if count == len(part):
+                return
+            parts = (memoryview(part)[count:],)
+        queue.extend(parts)
+        if not was_blocked and not self._send_queue() and not self._is_reading:
+            self._watch()
+
+    def _watch(self) -> None:
+        """Go on when the socket takes more."""
+        duplicate = self._own_socket()
+        if duplicate is not None:
+            self._loop.add_writer(duplicate.fileno(), self._continue)
+        elif self._poll is None:
+            self._poll = self._loop.call_later(_POLL_S, self._polled)
+
+    def _polled(self) -> None:
+        self._poll = None
+        if self._send_queue():
+            self._drained()
+        elif not self._is_reading:
+            self._watch()
+
+    def _own_socket(self) -> socket.socket | None:
+        """None while the process has no descriptor to spare."""
+        if self._duplicate is None:
+            try:
+                descriptor = os.dup(self._socket)
+            except OSError:
+                return None
+            if is_reserved(descriptor):
+                os.close(descriptor)
+                return None
+            self._duplicate = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, fileno=descriptor)
+        return self._duplicate
+
+    def close(self) -> None:
+        """Drop what has not been sent. To be called before the socket is closed."""
+        self._queue.clear()
+        if self._poll is not None:
+            self._poll.cancel()
+        if self._duplicate is not None:
+            self._loop.remove_writer(self._duplicate.fileno())
+            self._duplicate.close()
+            self._duplicate = None
+
+    def pause(self) -> None:
+        """See :class:`Output`. The transport sends nothing, so this is never called."""
+
+    def resume(self) -> None:
+        """See :class:`Output`. The transport sends nothing, so this is never called."""
+
+    def _continue(self) -> None:
+        is_done = self._send_queue()
+        if (is_done or self._is_reading) and self._duplicate is not None:
+            self._loop.remove_writer(self._duplicate.fileno())
+        if is_done:
+            self._drained()
+
+    def _read_from_disk(self, part: Slice, size: int) -> None:
+        """Let a thread bring the start of a slice into the page cache."""
+        self._is_reading = True
+        reading = self._loop.run_in_executor(None, os.pread, part.descriptor, size, part.position)
+        # The callback also keeps the file of the slice open.
+        reading.add_done_callback(functools.partial(self._was_read, part))
+
+    def _was_read(self, part: Slice, reading: asyncio.Future[bytes]) -> None:
+        self._is_reading = False
+        if not self._queue:
+            return
+        if reading.exception() is not None:
+            self._fail()
+        elif self._send_queue(is_cached=True):
+            self._drained()
+        elif not self._is_reading:
+            self._watch()
+
+    def _send_queue(self, *, is_cached: bool = False) -> bool:
+        """Send until the queue is empty (True), or the client or the disk must be waited for.
+
+        ``is_cached``: the next chunk was just read.
+        """
+        queue = self._queue
+        turn = 0
+        try:
+            while queue:
+                part = queue[0]
+                if isinstance(part, Slice):
+                    size = part.size
+                    chunk = min(size, _CHUNK_BYTES)
+                    if chunk > _SURELY_CACHED_BYTES and not is_cached and not _is_in_page_cache(part, chunk):
+                        self._read_from_disk(part, chunk)
+                        return False
+                    is_cached = False
+                    count = os.sendfile(self._socket, part.descriptor, part.position, chunk)
+                    if count == 0:
+                        # The log was truncated, and the client knows the size of the answer already.
+                        self._fail()
+                        return True
+                elif len(queue) > 1 and isinstance(queue[1], Slice) and (own := self._own_socket()) is not None:
+                    # The kernel sends the head of an answer together with the file behind it. Alone it would wake the
+                    # client up, which then has nothing to do yet and takes the processor from the broker.
+                    size = len(part)
+                    count = own.send(part, _MORE_FOLLOWS)
+                else:
+                    size = len(part)
+                    count = os.write(self._socket, part)
+                if count == size:
+                    queue.popleft()
+                elif isinstance(part, Slice):
+                    queue[0] = Slice(part.file, part.position + count, size - count)
+                else:
+                    queue[0] = memoryview(part)[count:]
+                turn += count
+                if turn > _TURN_BYTES:
+                    return not queue
+        except BlockingIOError:
+            return False
+        except OSError:
+            self._fail()
+        return True
+
+    def _fail(self) -> None:
+        self._queue.clear()
+        self._failed()
+
+
+def _join(parts: Sequence[Part]) -> Sequence[Part]:
+    """Copy small neighbours into one part: a copy costs less than another system call, and the client wakes up once."""
+    joined: list[Part] = []
+    small = bytearray()
+    for part in parts:
+        if isinstance(part, Slice):
+            if part.size <= _SMALL_BYTES:
+                try:
+                    data = os.pread(part.descriptor, part.size, part.position)
+                except OSError:
+                    # The disk has failed. The next attempt fails, too, where the connection is closed for it.
+                    data = b""
+                if len(data) == part.size:
+                    small += data
+                    continue
+        elif len(part) <= _SMALL_BYTES:
+            small += part
+            continue
+        if small:
+            joined.append(small)
+            small = bytearray()
+        joined.append(part)
+    if small:
+        joined.append(small)
+    return joined
+
+
+def _is_in_page_cache(part: Slice, size: int) -> bool:
+    """Whether the first bytes of a slice can be sent without the disk, judged by their first and last one."""
+    byte = [bytearray(1)]
+    try:
+        for position in (part.position, part.position + size - 1):
+            os.preadv(part.descriptor, byte, position, _NO_WAIT)
+    except BlockingIOError:
+        return False
+    except OSError:
+        # This file system does not support the question.
+        return True
+    return True

@@ -1,0 +1,1 @@
+"""Produce requests: decoding, admission to transactions, and the append."""

@@ -1,0 +1,239 @@
+"""Whether partitions take the records of a transaction: they must be part of it, and its coordinator must know that.
+
+Otherwise nobody would tell them how the transaction ended. Clients of the first protocol add partitions themselves, and
+the coordinator is only asked. For clients of the second protocol the first record adds its partition. The coordinator
+may be another broker.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.metadata.internal_topics import TRANSACTIONS
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.transactions import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
+)
+from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
+from corral.kafka.server.gathered_requests import GatheredRequests
+from corral.kafka.transactions.transaction import SECOND_PROTOCOL, TopicPartition
+
+if TYPE_CHECKING:
+    from corral.kafka.protocol.schema import Message
+    from corral.kafka.server.broker import Broker
+    from corral.kafka.server.produce.codec import ProduceData
+
+ADDS_PARTITIONS: Final = 12
+"""Since this version of Produce, the first batch adds its partition to the transaction."""
+_KNOWS_ABORTABLE: Final = 11
+
+_RETRY_S: Final = 0.02
+_RETRY_MAX_S: Final = 0.1
+"""How long a partition waits for the end of the transaction before. Then the client has to try again."""
+
+_RETRIED: Final = (
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.NETWORK_EXCEPTION,
+    ErrorCode.OPERATION_NOT_ATTEMPTED,
+)
+"""Producers do not expect these errors from a partition; NOT_ENOUGH_REPLICAS makes them try again."""
+
+Producer = tuple[int, int]
+"""Producer id and epoch."""
+Refused = Mapping[TopicPartition, ErrorCode]
+"""The partitions that must not take records, each with the coordinator's error."""
+
+
+class TransactionAdmission:
+    """Asks the coordinators of transactions, on this broker and on others."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._broker = broker
+        self._requests: GatheredRequests[AddPartitionsToTxnTransaction] = GatheredRequests(
+            broker.links.new, lambda transactions: AddPartitionsToTxnRequest(transactions=list(transactions))
+        )
+        broker.metadata.on_update(lambda: self._requests.keep_only(broker.metadata.is_alive))
+        self._checks: dict[object, set[tuple[TopicPartition, int]]] = {}
+        """For each question under way, the transactions that have ended since: partition and producer id."""
+
+    def close(self) -> None:
+        """Ask nothing any more."""
+        self._requests.close()
+
+    def transaction_ended(self, partition: TopicPartition, producer_id: int) -> None:
+        """A partition has got the end of a transaction. Answers that were given before do not count for the next."""
+        for ended in self._checks.values():
+            ended.add((partition, producer_id))
+
+    def admit(
+        self,
+        transactional_id: str,
+        producer: Producer,
+        partitions: Collection[TopicPartition],
+        done: Callable[[Refused], None],
+        *,
+        adds: bool,
+    ) -> None:
+        """Make sure that partitions of this broker are part of a transaction; add them if ``adds``.
+
+        ``done`` is called at once if this broker knows the answer.
+        """
+        unknown = [each for each in partitions if not self._has_open_transaction(each, producer)]
+        if not unknown:
+            done({})
+            return
+        ended: set[tuple[TopicPartition, int]] = set()
+        check = object()
+        self._checks[check] = ended
+
+        def answered(codes: Refused) -> None:
+            del self._checks[check]
+            refused = {each: code for each, code in codes.items() if code}
+            if not adds:
+                # In the first protocol the next transaction may have the same epoch, so that the log cannot tell a late
+                # record from one of the next transaction.
+                refused |= {each: ErrorCode.INVALID_TXN_STATE for each in unknown if (each, producer[0]) in ended}
+            done(refused)
+
+        if adds:
+            self._add(transactional_id, producer, unknown, answered)
+        else:
+            self._ask(transactional_id, producer, unknown, answered, adds=False)
+
+    def _has_open_transaction(self, partition: TopicPartition, producer: Producer) -> bool:
+        replica = self._broker.replicas.find(*partition)
+        return replica is not None and replica.log.has_open_transaction(*producer)
+
+    def _add(
+        self,
+        transactional_id: str,
+        producer: Producer,
+        partitions: Sequence[TopicPartition],
+        done: Callable[[Refused], None],
+    ) -> None:
+        """Add partitions. If the transaction before is just ending, that is worth a moment of waiting."""
+        loop = self._broker.loop
+        give_up_at = loop.time() + _RETRY_MAX_S
+
+        def attempt() -> None:
+            self._ask(transactional_id, producer, partitions, answered, adds=True)
+
+        def answered(codes: Refused) -> None:
+            if ErrorCode.CONCURRENT_TRANSACTIONS in codes.values() and loop.time() < give_up_at:
+                loop.call_later(_RETRY_S, attempt)
+            else:
+                done(codes)
+
+        attempt()
+
+    def _ask(
+        self,
+        transactional_id: str,
+        producer: Producer,
+        partitions: Sequence[TopicPartition],
+        done: Callable[[Refused], None],
+        *,
+        adds: bool,
+    ) -> None:
+        broker = self._broker
+        coordinator = self._coordinator(transactional_id)
+        if coordinator < 0:
+            done(dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE))
+        elif coordinator != broker.node_id:
+            question = AddPartitionsToTxnTransaction(
+                transactional_id=transactional_id,
+                producer_id=producer[0],
+                producer_epoch=producer[1],
+                verify_only=not adds,
+                topics=_by_topic(partitions),
+            )
+            self._requests.send(
+                coordinator,
+                transactional_id,
+                question,
+                lambda response: done(_codes(response, transactional_id, partitions)),
+            )
+        elif adds:
+            broker.transactions.add_partitions(
+                transactional_id,
+                producer,
+                partitions,
+                lambda code: done(dict.fromkeys(partitions, code)),
+                broker.clock.monotonic_ms(),
+                client_version=SECOND_PROTOCOL,
+            )
+        else:
+            verify = broker.transactions.verify_partition
+            done({each: verify(transactional_id, producer, each) for each in partitions})
+
+    def _coordinator(self, transactional_id: str) -> int:
+        """The broker that coordinates a transactional id; below 0 if there is none now."""
+        metadata = self._broker.metadata
+        if not metadata.partition_count(TRANSACTIONS):
+            return -1
+        return metadata.leader(TRANSACTIONS, self._broker.transactions.partition_of(transactional_id))
+
+
+def _by_topic(partitions: Sequence[TopicPartition]) -> list[AddPartitionsToTxnTopic]:
+    topics: dict[str, AddPartitionsToTxnTopic] = {}
+    for topic, index in partitions:
+        topics.setdefault(topic, AddPartitionsToTxnTopic(name=topic)).partitions.append(index)
+    return list(topics.values())
+
+
+def _codes(response: Message | None, transactional_id: str, partitions: Sequence[TopicPartition]) -> Refused:
+    """What another broker has answered for each partition."""
+    codes = dict.fromkeys(partitions, ErrorCode.NETWORK_EXCEPTION)
+    if isinstance(response, AddPartitionsToTxnResponse):
+        if response.error_code:
+            return dict.fromkeys(partitions, ErrorCode(response.error_code))
+        for transaction in response.results_by_transaction:
+            if transaction.transactional_id == transactional_id:
+                for topic in transaction.topic_results:
+                    for result in topic.results_by_partition:
+                        codes[topic.name, result.partition_index] = ErrorCode(result.partition_error_code)
+    return codes
+
+
+def admit_batches(broker: Broker, request: ProduceData, version: int, done: Callable[[Refused], None]) -> None:
+    """Call ``done`` with the partitions that must not take their batch, each with the error for the producer."""
+    producers: set[Producer] = set()
+    partitions = []
+    for each in request.partitions:
+        topic = each.topic or broker.metadata.topic_name(each.topic_id) or ""
+        partition = broker.replicas.find(topic, each.partition)
+        if partition is None or not partition.is_leader or each.batch is None or len(each.batch) < HEADER_BYTES:
+            continue
+        header = BatchHeader.at(each.batch)
+        if header.is_transactional:
+            producers.add((header.producer_id, header.producer_epoch))
+            partitions.append((topic, each.partition))
+    if len(producers) > 1:
+        done(dict.fromkeys(partitions, ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+    elif not producers or not request.transactional_id:
+        done({})
+    else:
+        broker.transaction_admission.admit(
+            request.transactional_id,
+            producers.pop(),
+            partitions,
+            lambda refused: done({each: _for_producer(code, version) for each, code in refused.items()}),
+            adds=version >= ADDS_PARTITIONS,
+        )
+
+
+def _for_producer(code: ErrorCode, version: int) -> ErrorCode:
+    """The coordinator's error as an error of a partition."""
+    if code == ErrorCode.PRODUCER_FENCED:
+        return ErrorCode.INVALID_PRODUCER_EPOCH
+    if code in _RETRIED or (code == ErrorCode.CONCURRENT_TRANSACTIONS and version < ADDS_PARTITIONS):
+        return ErrorCode.NOT_ENOUGH_REPLICAS
+    if code == ErrorCode.TRANSACTION_ABORTABLE and version < _KNOWS_ABORTABLE:
+        return ErrorCode.INVALID_TXN_STATE
+    return code

@@ -1,0 +1,1 @@
+"""From the bytes of a request to its handler, and back: limits, authorization, dispatch, responses."""

@@ -1,0 +1,263 @@
+"""From the bytes of a request to its handler."""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import logging
+import pkgutil
+import struct
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from corral.kafka.protocol.apis import APIS
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.limits import CLIENT_ID_BYTES_MAX, CONTROL_ELEMENTS_MAX
+from corral.kafka.protocol.messages.brokers import (
+    AllocateProducerIdsRequest,
+    AlterPartitionRequest,
+    ControlledShutdownRequest,
+    LeaderAndIsrRequest,
+    StopReplicaRequest,
+    UpdateMetadataRequest,
+)
+from corral.kafka.protocol.messages.cluster import (
+    ApiVersion,
+    ApiVersionsResponse,
+)
+from corral.kafka.protocol.messages.transactions import WriteTxnMarkersRequest
+from corral.kafka.protocol.primitives import LimitError, ProtocolError, Reader, skip_tags
+from corral.kafka.quotas.throttling import HANDLING_TIME
+from corral.kafka.security.acls import Operation, ResourceType
+from corral.kafka.server import handlers
+from corral.kafka.server.fetch.handler import fetch
+from corral.kafka.server.metrics.requests import FOLLOWER
+from corral.kafka.server.produce.handler import produce
+from corral.kafka.server.requests.authorization import admit
+from corral.kafka.server.requests.limits import CONTROL_REQUESTS, check_request, elements_max
+from corral.kafka.server.requests.request import Request
+from corral.kafka.server.requests.responding import Responder
+from corral.kafka.server.requests.splitting import find_split, handle_in_pieces
+from corral.system.turns import Turn
+
+if TYPE_CHECKING:
+    from corral.kafka.protocol.schema import Message
+    from corral.kafka.server.broker import Broker
+    from corral.kafka.server.network.connection import Answer
+
+log = logging.getLogger(__name__)
+
+Handler = Callable[["Broker", Request], Awaitable[None] | None]
+
+_HEAD: Final = struct.Struct(">hhih")
+_INT32: Final = struct.Struct(">i")
+_PRODUCE: Final = 0
+_FETCH: Final = 1
+_METADATA: Final = 3
+_API_VERSIONS: Final = 18
+_OF_BROKERS: Final = {
+    request.API_KEY
+    for request in (
+        LeaderAndIsrRequest,
+        StopReplicaRequest,
+        UpdateMetadataRequest,
+        ControlledShutdownRequest,
+        WriteTxnMarkersRequest,
+        AlterPartitionRequest,
+        AllocateProducerIdsRequest,
+    )
+}
+"""Only brokers send these."""
+_DECODED_AT_ONCE_BYTES: Final = 8192
+"""A larger request is decoded in turns."""
+_HUGE_BYTES: Final = 128 << 10
+_HUGE_AT_ONCE: Final = 2
+"""Decoded requests need up to a hundred times their size in memory. So only this many huge ones are in progress."""
+
+
+def load_handlers() -> dict[int, Handler]:
+    """The handlers of all families of requests, by API key."""
+    table: dict[int, Handler] = {}
+    for module in pkgutil.iter_modules(handlers.__path__, f"{handlers.__name__}."):
+        family: Mapping[type[Message], Handler] = importlib.import_module(module.name).HANDLERS
+        table.update({request.API_KEY: handler for request, handler in family.items()})
+    return table
+
+
+class Dispatcher:
+    """Calls the handlers of a broker."""
+
+    def __init__(self, broker: Broker, table: Mapping[int, Handler]) -> None:
+        self._broker = broker
+        self._table = table
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._huge = asyncio.Semaphore(_HUGE_AT_ONCE)
+        self.versions: dict[int, range] = {
+            key: APIS[key].request.VERSIONS for key in sorted({_PRODUCE, _FETCH, _API_VERSIONS, *table})
+        }
+        """The versions that the broker answers, by API key."""
+        self.encoded_versions: dict[int, tuple[tuple[int, bool], bytes]] = {}
+        """Responses to ApiVersions by version: each connection begins with this request."""
+
+    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+        """Handle the request in ``data[start:end]``. Like Kafka, closes the connection if it makes no sense."""
+        throttling = self._broker.throttling
+        begun_ns = answer.begun_ns = time.perf_counter_ns()
+        try:
+            self._handle(answer, data[start:end])
+        except ProtocolError as error:
+            connection = answer.connection
+            log.warning("closing the connection of %s: %s", connection.client_host, error)
+            connection.close()
+        if answer.parts is None:
+            answer.handled_ns = time.perf_counter_ns()
+        if throttling.is_active and not self._is_of_broker(answer, data[start + 1]):
+            connection = answer.connection
+            percent_s = (time.perf_counter_ns() - begun_ns) / 1e7
+            throttle_ms = throttling.charge(HANDLING_TIME, connection.principal, connection.client_id, percent_s)
+            if throttle_ms:
+                connection.mute_for(throttle_ms)
+
+    def _is_of_broker(self, answer: Answer, key: int) -> bool:
+        """Whether another broker has sent a request: quotas for all clients must not slow down replication."""
+        return key in _OF_BROKERS or answer.times is self._broker.request_times[FOLLOWER]
+
+    def _handle(self, answer: Answer, data: memoryview) -> None:
+        try:
+            key, version, correlation_id, length = _HEAD.unpack_from(data)
+        except struct.error:
+            raise ProtocolError(f"a request of {len(data)} bytes is too short for its header") from None
+        connection = answer.connection
+        versions = self.versions.get(key)
+        if versions is None or version not in versions:
+            if key == _API_VERSIONS:
+                self._refuse_version(answer, correlation_id)
+                return
+            raise ProtocolError(f"there is no request with API key {key} and version {version}")
+        position = _HEAD.size
+        if length > 0:
+            raw = bytes(data[position : position + length])
+            position += length
+            if raw != connection.raw_client_id:
+                if length > CLIENT_ID_BYTES_MAX:
+                    raise LimitError(f"The client id has {length} bytes, and the limit is {CLIENT_ID_BYTES_MAX}.")
+                connection.raw_client_id = raw
+                connection.client_id = raw.decode("utf-8", "replace")
+        elif connection.raw_client_id:
+            connection.raw_client_id = b""
+            connection.client_id = ""
+        api = APIS[key]
+        head = _INT32.pack(correlation_id)
+        if version in api.request.FLEXIBLE:
+            reader = Reader(data, position)
+            skip_tags(reader)
+            position = reader.position
+            if key != _API_VERSIONS:
+                head += b"\0"
+        if key == _FETCH:
+            fetch(self._broker, answer, data, position, version, head)
+            return
+        answer.times = times = self._broker.request_times[api.name]
+        times.count(version)
+        if key == _PRODUCE:
+            produce(self._broker, answer, data, position, version, head)
+            return
+        if key == _METADATA and self._broker.isolation.is_cut_off:
+            # Clients then turn to another broker. With any answer, some would ask this one again and again.
+            connection.close()
+            return
+        responder = Responder(answer, key, version, head, self._start)
+        if len(data) > _DECODED_AT_ONCE_BYTES:
+            self._start(responder, self._handle_large(responder, bytes(data[position:])))
+            return
+        try:
+            handling = self._call(responder, api.request.decode(data, version, position))
+        except Exception as error:
+            responder.fail(error)
+            return
+        if handling is not None:
+            self._start(responder, handling)
+
+    async def _handle_large(self, responder: Responder, body: bytes) -> None:
+        kind = APIS[responder.key].request
+        is_control = kind in CONTROL_REQUESTS and self._is_broker(_request(responder, kind(), responder.send))
+        async with self._huge if len(body) > _HUGE_BYTES and not is_control else nullcontext():
+            reader = Reader(body, 0, CONTROL_ELEMENTS_MAX if is_control else elements_max(kind))
+            message = await Turn().run(kind.decode_in_steps(reader, responder.version))
+            # The broker may have stopped meanwhile.
+            handling = None if responder.connection.is_closed else self._call(responder, message)
+            if handling is not None:
+                await handling
+
+    def _is_broker(self, request: Request) -> bool:
+        authorizer = self._broker.authorizer
+        return authorizer is None or authorizer.allows(request, Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+
+    def _call(self, responder: Responder, message: Message) -> Awaitable[None] | None:
+        """Handle a decoded request. Returns what is left to await."""
+        check_request(message)
+        split = find_split(message)
+        if split is None:
+            return self._call_handler(_request(responder, message, responder.send))
+
+        async def handle_piece(piece: Message) -> Message:
+            if responder.connection.is_closed:
+                raise asyncio.CancelledError
+            response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+            handling = self._call_handler(_request(responder, piece, response.set_result))
+            if handling is not None:
+                await handling
+            return cast("Message", await response)
+
+        async def handle() -> None:
+            now_ms = self._broker.clock.monotonic_ms
+            responder.send(await handle_in_pieces(message, responder.version, split, handle_piece, now_ms))
+
+        return handle()
+
+    def _call_handler(self, request: Request) -> Awaitable[None] | None:
+        authorizer = self._broker.authorizer
+        if authorizer is not None and not admit(self._broker, authorizer, request):
+            return None
+        return self._table[request.api_key](self._broker, request)
+
+    def _start(self, responder: Responder, work: Awaitable[None]) -> None:
+        """Go on with a request in a task."""
+
+        async def run() -> None:
+            try:
+                await work
+            except Exception as error:
+                responder.fail(error)
+
+        task = asyncio.ensure_future(run())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _refuse_version(self, answer: Answer, correlation_id: int) -> None:
+        """Answer an unknown version of ApiVersions in version 0, so that the client can choose another one."""
+        versions = APIS[_API_VERSIONS].request.VERSIONS
+        response = ApiVersionsResponse(
+            error_code=ErrorCode.UNSUPPORTED_VERSION,
+            api_keys=[ApiVersion(api_key=_API_VERSIONS, min_version=versions[0], max_version=versions[-1])],
+        )
+        out = bytearray(8)
+        response.write(out, 0)
+        struct.pack_into(">ii", out, 0, len(out) - 4, correlation_id)
+        answer.send((out,))
+
+
+def _request(responder: Responder, message: Message, send: Callable[[Message | bytes], None]) -> Request:
+    connection = responder.connection
+    return Request(
+        message,
+        responder.version,
+        send,
+        client_id=connection.client_id,
+        client_host=connection.client_host,
+        listener=connection.listener,
+        principal=connection.principal,
+        connection=connection,
+    )

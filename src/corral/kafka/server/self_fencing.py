@@ -1,0 +1,101 @@
+"""A broker that is cut off stops leading, before the others elect new leaders.
+
+It is cut off when it has lost its session in ZooKeeper and most of its followers are silent. If it went on, its clients
+would wait for acknowledgements that cannot come, and its coordinators would answer from old state. While the followers
+still ask for records, only ZooKeeper is away, and everything goes on.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final, Protocol
+
+from corral.client import State
+
+if TYPE_CHECKING:
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.replication.partition import Partition
+    from corral.kafka.replication.replicas import Replicas
+    from corral.system.clock import Clock
+
+log = logging.getLogger(__name__)
+
+_CHECK_S: Final = 0.5
+_SILENT_REQUESTS: Final = 4
+"""A follower counts as silent when it has sent nothing for this many times its longest wait."""
+
+
+class Timer(Protocol):
+    """A call that is planned."""
+
+    def cancel(self) -> None: ...
+
+
+class Isolation:
+    """See the module."""
+
+    def __init__(
+        self,
+        replicas: Replicas,
+        metadata: MetadataCache,
+        followers_ms: Mapping[int, int],
+        fetch_wait_ms: int,
+        clock: Clock,
+        call_later: Callable[[float, Callable[[], None]], Timer],
+    ) -> None:
+        """``followers_ms`` tells when each follower has last asked for records: it does so every ``fetch_wait_ms``."""
+        self._replicas = replicas
+        self._metadata = metadata
+        self._followers_ms = followers_ms
+        self._silence_ms = _SILENT_REQUESTS * fetch_wait_ms
+        self._clock = clock
+        self._call_later = call_later
+        self._timer: Timer | None = None
+        self._resigned: set[Partition] = set()
+        replicas.on_leadership.append(self._leadership_changed)
+
+    def state_changed(self, state: State) -> None:
+        """The client of ZooKeeper has another state. It gives a session up before any server does."""
+        self.close()
+        if state is State.LOST:
+            self._check()
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether clients have to ask other brokers who leads."""
+        return bool(self._resigned)
+
+    def close(self) -> None:
+        """Look no more."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _check(self) -> None:
+        now_ms = self._clock.monotonic_ms()
+        me = self._replicas.broker_id
+        heard = {broker for broker, then_ms in self._followers_ms.items() if now_ms - then_ms < self._silence_ms}
+        resigned = 0
+        for partition in self._replicas:
+            if partition.is_leader:
+                others = [broker for broker in partition.isr if broker != me]
+                if 2 * len(heard.intersection(others)) < len(others):
+                    self._resigned.add(partition)
+                    self._replicas.resign(partition)
+                    resigned += 1
+        if resigned:
+            log.warning(
+                "ZooKeeper and the followers cannot be reached: this broker does not lead %d partitions any more",
+                resigned,
+            )
+        self._timer = self._call_later(_CHECK_S, self._check)
+
+    def _leadership_changed(self, partition: Partition) -> None:
+        """Send clients to other brokers for the new leader, as long as this one does not know it."""
+        if partition in self._resigned:
+            leader = partition.leader
+            if not partition.has_resigned:
+                self._resigned.remove(partition)
+            if partition.has_resigned or partition.is_leader:
+                self._metadata.set_leader(partition.topic, partition.index, leader)

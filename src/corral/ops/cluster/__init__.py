@@ -1,0 +1,1 @@
+"""Ensembles and clusters of brokers: their files, members and health."""

@@ -1,0 +1,118 @@
+"""The files of a cluster on several machines, written there over ssh."""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import click
+
+from corral.ops.cluster.cluster_files import PROPERTIES, broker_properties
+from corral.ops.cluster.ensemble_files import CONFIGURATION, Ports
+from corral.ops.cluster.members import destination, run_on_host
+from corral.ops.cluster.ports import in_brackets
+from corral.zookeeper.server.config.rewriting import escaped
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from corral.ops.cluster.members import Remote
+
+BROKER_PORT: Final = 9092
+SERVER_PORTS: Final = Ports(client=2181, quorum=2888, election=3888)
+
+
+class RemoteFile(NamedTuple):
+    """A file that belongs on a host."""
+
+    host: str
+    path: str
+    content: str
+
+    @property
+    def is_configuration(self) -> bool:
+        """Whether a server or broker is started with it."""
+        return posixpath.basename(self.path) in (PROPERTIES, CONFIGURATION)
+
+
+def plan_files(
+    hosts: Sequence[str], directory: str, brokers: int, servers: int, base_port: int | None
+) -> list[RemoteFile]:
+    """The files of a cluster. The first hosts get a server of the coordination service each.
+
+    Brokers go to the hosts in turn. Several on one host are in one rack, so that no two copies are on one machine.
+    """
+    per_host = -(-brokers // len(hosts))
+    first_port, ports = BROKER_PORT, SERVER_PORTS
+    if base_port is not None:
+        first_port, ports = base_port, Ports(*range(base_port + per_host, base_port + per_host + 3))
+    names = [destination(each)[-1].rpartition("@")[2] for each in hosts]
+    places = [in_brackets(each) for each in names]
+    coordinating = list(zip(hosts, places, strict=True))[:servers]
+    members = [
+        f"server.{number}={place}:{ports.quorum}:{ports.election}:participant"
+        for number, (_, place) in enumerate(coordinating, 1)
+    ]
+    if len(members) == 1:
+        members.append("standaloneEnabled=false")
+    files = []
+    for number, (host, _) in enumerate(coordinating, 1):
+        home = posixpath.join(directory, "zookeeper")
+        data = posixpath.join(home, "data")
+        settings = (f"dataDir={escaped(data)}", f"clientPort={ports.client}", "tickTime=2000", "initLimit=10")
+        files.append(RemoteFile(host, posixpath.join(data, "myid"), f"{number}\n"))
+        files.append(
+            RemoteFile(host, posixpath.join(home, CONFIGURATION), "\n".join((*settings, "syncLimit=5", *members, "")))
+        )
+    coordination = ",".join(f"{place}:{ports.client}" for _, place in coordinating)
+    for index in range(brokers):
+        at, position = index % len(hosts), index // len(hosts)
+        home = posixpath.join(directory, f"broker-{index + 1}")
+        text = broker_properties(
+            index + 1,
+            f"{places[at]}:{first_port + position}",
+            posixpath.join(home, "data"),
+            coordination,
+            brokers,
+            names[at] if brokers > len(hosts) else None,
+        )
+        files.append(RemoteFile(hosts[at], posixpath.join(home, PROPERTIES), text))
+    return files
+
+
+def write_remotely(files: Sequence[RemoteFile], remote: Remote) -> None:
+    """Write the files to their hosts, unless one of the hosts cannot be reached or has such a member already.
+
+    Raises click.ClickException.
+    """
+    by_host: dict[str, list[RemoteFile]] = {}
+    for each in files:
+        by_host.setdefault(each.host, []).append(each)
+    checks = {
+        host: "; ".join(
+            f"if [ -e {path} ]; then echo {path} exists already; exit 1; fi"
+            for path in (shlex.quote(each.path) for each in its if each.is_configuration)
+        )
+        for host, its in by_host.items()
+    }
+    writes = {
+        host: " && ".join(
+            f"mkdir -p {shlex.quote(posixpath.dirname(each.path))}"
+            f" && printf %s {shlex.quote(each.content)} > {shlex.quote(each.path)}"
+            for each in its
+        )
+        for host, its in by_host.items()
+    }
+    for scripts in (checks, writes):
+        with ThreadPoolExecutor(len(scripts)) as pool:
+            outcomes = list(pool.map(lambda pair: run_on_host(remote, *pair), scripts.items()))
+        failed = [
+            f"{host}: {line}"
+            for host, outcome in zip(scripts, outcomes, strict=True)
+            if outcome.status
+            for line in outcome.lines or [f"ssh ended with status {outcome.status}"]
+        ]
+        if failed:
+            raise click.ClickException("\n".join(failed))

@@ -1,0 +1,151 @@
+"""The brokers and coordination servers that ``corral cluster`` controls, and what their brokers say of the cluster."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from corral.cli.clusters.member_commands import ask_all, member_as_json, reason_not_serving, report
+from corral.ops.cluster.cluster_files import cluster_configurations
+from corral.ops.cluster.cluster_report import IF_LOST, NO_BROKER_ANSWERS, Condition, Finding
+from corral.ops.cluster.members import members_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from corral.ops.cluster.members import Health, Member, Remote
+    from corral.ops.processes.server_status import ServerStatus
+
+POLL_S: Final = 1.0
+
+
+def servers_and_brokers(target: Path, remote: Remote) -> tuple[list[Member], list[Member]]:
+    """The coordination servers and the brokers that a target names."""
+    members = members_of(target, remote, cluster_configurations)
+    servers: list[Member] = []
+    brokers: list[Member] = []
+    for member, health in zip(members, ask_all(members), strict=True):
+        is_server = health.status is not None and health.status.kind == "server"
+        (servers if is_server else brokers).append(member)
+    return servers, brokers
+
+
+def ask_cluster(members: Sequence[Member], healths: Sequence[Health]) -> dict[str, Any]:
+    """What the first broker that answers says of its cluster, as :meth:`ClusterReport.to_json` has it.
+
+    A broker is asked on its own host, because the addresses of the others may be known only there.
+    """
+    for member, health in zip(members, healths, strict=True):
+        if health.status is not None and health.status.kind == "broker" and health.mode:
+            for line in member.run("cluster status --json").lines:
+                try:
+                    found = json.loads(line)
+                except ValueError:
+                    continue
+                if isinstance(found, dict) and "findings" in found:
+                    return found
+    return NO_BROKER_ANSWERS
+
+
+def describe_members(members: Sequence[Member], healths: Sequence[Health], target: Path) -> dict[str, Any]:
+    """What the brokers say of their cluster, with the state of each member and a finding if it does not serve."""
+    found = ask_cluster(members, healths)
+    statuses = [health.status for health in healths if health.status is not None]
+    by_broker = {each.broker_id: each for each in statuses if each.broker_id is not None}
+    for finding in found["findings"]:
+        if status := by_broker.get(finding.get("broker")):
+            _explain(finding, status, target)
+    findings = member_findings(members, healths, target, brokers_are_known=bool(found.get("missing_brokers")))
+    worst = max([Condition[found["condition"].upper()], *(each.condition for each in findings)])
+    return {
+        **found,
+        "condition": worst.name.lower(),
+        "findings": [*found["findings"], *(each.to_json() for each in findings)],
+        "members": [member_as_json(*each) for each in zip(members, healths, strict=True)],
+    }
+
+
+def _explain(finding: dict[str, Any], status: ServerStatus, target: Path) -> None:
+    """Add to what the cluster says of a broker what its machine shows, and the command that starts it."""
+    start = _start_command(target)
+    trouble = status.trouble
+    if trouble is not None:
+        finding["problem"] += f"{'; ' if ': ' in finding['problem'] else ': '}{trouble.problem}"
+    if not status.is_running:
+        finding["remedy"] = f"{start}; {IF_LOST}" if trouble is None else f"{trouble.remedy}; then {start}"
+    elif trouble is not None:
+        finding["remedy"] = f"{trouble.remedy}, and restart the broker"
+
+
+def _start_command(target: Path) -> str:
+    return f"corral cluster start {shlex.quote(str(target))}"
+
+
+def member_findings(
+    members: Sequence[Member], healths: Sequence[Health], target: Path, *, brokers_are_known: bool
+) -> list[Finding]:
+    """The members that do not serve, by reason. ``brokers_are_known`` is true if the cluster has missed its brokers."""
+    names: dict[tuple[str, str], list[str]] = {}
+    for member, health in zip(members, healths, strict=True):
+        if health.mode or (brokers_are_known and health.status is not None and health.status.kind == "broker"):
+            continue
+        reason, remedy = reason_not_serving(health), _start_command(target)
+        if health.status is not None and (trouble := health.status.trouble):
+            reason = trouble.problem if trouble.process else f"{reason}, because {trouble.problem}"
+            remedy = f"{trouble.remedy}; then {remedy}"
+        names.setdefault((reason, remedy), []).append(member.name)
+    return [
+        Finding(Condition.DEGRADED, f"{reason}: {', '.join(those)}", remedy)
+        for (reason, remedy), those in names.items()
+    ]
+
+
+def await_sync(brokers: Sequence[Member], limit_s: float) -> bool:
+    """Wait until all brokers run and all replicas are in sync. Prints what is missing, and returns whether they are."""
+    give_up_at = time.monotonic() + limit_s
+    shown = None
+    while True:
+        found = ask_cluster(brokers, ask_all(brokers))
+        running = [each for each in found["brokers"] if each["address"]]
+        problems = [each["problem"] for each in found["findings"]]
+        if not problems and len(running) >= len(brokers):
+            return True
+        if not problems:
+            problems = [f"only {len(running)} of {len(brokers)} brokers run"]
+        if time.monotonic() > give_up_at:
+            click.echo(f"not all replicas are in sync after {limit_s:g} s: {'; '.join(problems)}", err=True)
+            return False
+        if problems != shown:
+            click.echo(f"waiting: {'; '.join(problems)}")
+            shown = problems
+        time.sleep(POLL_S)
+
+
+def restart_brokers(brokers: Sequence[Member], patience_s: float) -> bool:
+    """Restart the brokers one after the other.
+
+    Those that do not run are first. The controller is last, so that its work moves to another broker only once.
+    """
+    healths = ask_all(brokers)
+    serving = [bool(health.mode) for health in healths]
+    controller = ask_cluster(brokers, healths).get("controller")
+    is_controller = [health.status is not None and health.status.broker_id == controller for health in healths]
+    order = sorted(range(len(brokers)), key=lambda n: (serving[n], is_controller[n]))
+    for done, n in enumerate(order):
+        is_ready = not serving[n] or await_sync(brokers, patience_s)
+        if is_ready:
+            outcome = brokers[n].run("restart")
+            report(brokers[n], outcome.lines)
+            if outcome.status == 0:
+                continue
+            done += 1
+        left = ", ".join(brokers[other].name for other in order[done:])
+        if left:
+            click.echo(f"not restarted: {left}", err=True)
+        return False
+    return await_sync(brokers, patience_s)

@@ -1,0 +1,81 @@
+"""The files of an ensemble on one machine: ``DIR/1/zoo.cfg`` and ``DIR/1/data/myid`` for server 1, and so on."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.ops.cluster.ports import in_brackets
+from corral.zookeeper.server.config.rewriting import escaped
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+__all__ = [
+    "CONFIGURATION",
+    "PORTS_PER_MEMBER",
+    "Ports",
+    "member_configurations",
+    "numbered_files",
+    "ports_of_members",
+    "write_files",
+]
+
+CONFIGURATION: Final = "zoo.cfg"
+PORTS_PER_MEMBER: Final = 3
+
+
+class Ports(NamedTuple):
+    """The ports of a member."""
+
+    client: int
+    quorum: int
+    election: int
+
+
+def ports_of_members(numbers: Sequence[int]) -> list[Ports]:
+    """Divide ports among members: first come those for clients, then those for the quorum, then those for elections."""
+    count = len(numbers) // PORTS_PER_MEMBER
+    return [Ports(*numbers[n::count]) for n in range(count)]
+
+
+def write_files(directory: Path, host: str, ports: list[Ports], observers: int) -> None:
+    """Write ``zoo.cfg`` and ``myid`` for each member. The last ``observers`` of them do not vote.
+
+    Raises OSError, for example FileExistsError if the directory is not empty.
+    """
+    directory = directory.absolute()
+    if directory.exists() and any(directory.iterdir()):
+        raise FileExistsError(f"{directory} is not empty")
+    first_observer = len(ports) - observers + 1
+    place = in_brackets(host)
+    lines = [
+        f"server.{sid}={place}:{each.quorum}:{each.election}:{'observer' if sid >= first_observer else 'participant'}"
+        for sid, each in enumerate(ports, 1)
+    ]
+    if len(ports) == 1:
+        lines.append("standaloneEnabled=false")
+    for sid, each in enumerate(ports, 1):
+        home = directory / str(sid)
+        (home / "data").mkdir(parents=True)
+        (home / "data" / "myid").write_text(f"{sid}\n", "ascii")
+        settings = [
+            f"dataDir={escaped(str(home / 'data'))}",
+            f"clientPort={each.client}",
+            f"clientPortAddress={host}",
+            "tickTime=2000",
+            "initLimit=10",
+            "syncLimit=5",
+            *lines,
+        ]
+        (home / CONFIGURATION).write_text("\n".join(settings) + "\n", "ascii")
+
+
+def member_configurations(directory: Path) -> dict[str, Path]:
+    """The configurations in ``directory`` by the names of the members, sorted by their numbers."""
+    return {f"server {number}": path for number, path in numbered_files(directory, CONFIGURATION)}
+
+
+def numbered_files(directory: Path, name: str) -> list[tuple[int, Path]]:
+    """The files with a name in directories that have a number for a name, sorted by these numbers."""
+    return sorted((int(path.parent.name), path) for path in directory.glob(f"*/{name}") if path.parent.name.isdecimal())

@@ -1,0 +1,291 @@
+"""Checks of a broker and its cluster, Apache Kafka's included."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import ssl
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlsplit
+
+import click
+
+from corral.cli.messaging.cluster import Cluster
+from corral.cli.messaging.replicas import minimums, read_state, without_coming_replicas, without_ended_brokers
+from corral.cli.servers.configuration import reachable
+from corral.kafka.log.dirs.directory import LOCK_FILE
+from corral.kafka.metadata.topic_configs import TopicConfigs
+from corral.ops.cluster.cluster_report import ClusterReport, Condition
+from corral.ops.doctor import machine
+from corral.ops.doctor.certificates import check_certificates
+from corral.ops.doctor.coordination import ANSWER_S, ask_member, log_in
+from corral.ops.doctor.findings import Finding, Level, advice, error, warning
+from corral.ops.doctor.znode_acls import check_znode_acls
+from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_file_in
+from corral.system.settings.errors import ConfigError
+from corral.system.tls.key_stores import read_key, read_trusted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+    from pathlib import Path
+
+    from corral.kafka.server.config import BrokerConfig, Reading
+    from corral.system.tls.contexts import TlsSettings
+
+_LOCAL: Final = ("localhost", "127.0.0.1", "::1")
+_CLOCK_MAX_S: Final = 2.0
+_LEVELS: Final = {
+    Condition.HEALTHY: Level.ADVICE,
+    Condition.DEGRADED: Level.WARNING,
+    Condition.FAILING: Level.ERROR,
+}
+
+
+def check_broker(reading: Reading, path: Path) -> Iterator[Finding]:
+    """A broker of this machine: its settings, files and ports, the coordination service, and the cluster."""
+    config = reading.config
+    for text in reading.warnings:
+        yield warning(text, "the broker does not do what the file seems to say", f"correct {path}")
+    yield from _check_settings(config)
+    directories = config.storage.directories
+    for directory in directories:
+        yield from machine.check_directory(directory, "log.dirs")
+    devices = {machine.existing_parent(directory).stat().st_dev for directory in directories}
+    if len(devices) < len(directories):
+        yield advice(
+            "several log.dirs are on one disk",
+            "if it fails, all of them do, and they are not faster than one",
+            "use one directory for each disk",
+        )
+    if config.texts.get("log.flush.interval.messages") == "1":
+        yield from machine.check_sync(directories[0], "log.dirs")
+    process = pid_file_in(directories[0])
+    yield from machine.check_limits(process.number() if process.is_held() else None)
+    yield from machine.check_clock()
+    yield from _check_coordination(config)
+    yield from _check_listeners(config, path)
+
+
+def _check_settings(config: BrokerConfig) -> Iterator[Finding]:
+    defaults = TopicConfigs(config.broker_id, config.texts)["a new topic"]
+    copies, minimum = config.controller.default_replication_factor, defaults.min_insync_replicas
+    if minimum > copies:
+        yield warning(
+            f"min.insync.replicas={minimum} is larger than default.replication.factor={copies}",
+            "new topics have fewer copies than you want, and older brokers of Apache refuse all writes with acks=all",
+            f"set default.replication.factor={minimum + 1}",
+        )
+    elif minimum == copies > 1:
+        yield warning(
+            f"min.insync.replicas={minimum} is as large as default.replication.factor",
+            "writes with acks=all fail as soon as one broker is down, also during its restart",
+            f"set min.insync.replicas={minimum - 1}, or more replicas",
+        )
+    if defaults.unclean_leader_election_enable:
+        yield warning(
+            "unclean.leader.election.enable=true",
+            "acknowledged records are lost if the wrong broker comes back first",
+            "remove the setting, and use it for single topics that can lose records",
+        )
+    hosts = {address.host for address in config.network.advertised_addresses}
+    listens_everywhere = any(address.host in ("", "0.0.0.0", "::") for address in config.network.addresses)
+    if listens_everywhere and hosts & set(_LOCAL):
+        yield warning(
+            f"clients are told to connect to {', '.join(sorted(hosts & set(_LOCAL)))}",
+            "clients on other machines connect to themselves",
+            "set advertised.listeners to a name that all clients can reach",
+        )
+
+
+def _check_coordination(config: BrokerConfig) -> Iterator[Finding]:
+    places, _, _ = config.zookeeper.zookeeper_connect.partition("/")
+    properties = config.zookeeper_client.properties(config.texts)
+    answers = []
+    for place in places.split(","):
+        host, _, port = place.strip().rpartition(":")
+        if not host or not port.isdecimal():
+            host, port = place.strip(), "2181"
+        if config.zookeeper_client.enable:
+            answers.append(asyncio.run(log_in(place.strip(), properties)))
+        else:
+            answers.append(ask_member(place.strip(), host.strip("[]"), int(port)))
+    silent = [each for each in answers if not each.fields]
+    if len(silent) == len(answers):
+        yield error(
+            f"no server of zookeeper.connect answers: {'; '.join(each.problem for each in silent)}",
+            "the broker cannot start, and a running one cannot replace leaders",
+            "start the coordination service, or correct zookeeper.connect",
+        )
+        return
+    for each in silent:
+        yield warning(
+            f"a server of zookeeper.connect does not answer: {each.problem}",
+            "brokers depend on the others",
+            "start it, or remove it from zookeeper.connect",
+        )
+    yield from asyncio.run(_check_registrations(config, properties))
+    if config.authorizer.authorizer_class_name is not None or config.zookeeper_client.sets_acl:
+        yield from asyncio.run(check_znode_acls(config))
+
+
+async def _check_registrations(config: BrokerConfig, properties: Mapping[str, str]) -> list[Finding]:
+    """What the brokers have written about themselves: ids, and times.
+
+    A broker writes the time of its clock when it registers, and the service that of its own.
+    """
+    from corral import client
+
+    found = []
+    own_id = broker_id_of(config)
+    own_places = {(each.host, each.port) for each in config.network.advertised_addresses}
+    address = config.zookeeper.zookeeper_connect
+    try:
+        async with client.connect(address, connect_timeout=ANSWER_S, properties=properties) as zookeeper:
+            names = await zookeeper.get_children("/brokers/ids")
+            copies = config.internal_topics.offsets_topic_replication_factor
+            brokers = len({*names, str(own_id)})
+            if copies > brokers and await zookeeper.exists("/brokers/topics/__consumer_offsets") is None:
+                found.append(
+                    warning(
+                        f"offsets.topic.replication.factor={copies}, and the number of brokers is {brokers}",
+                        "consumer groups cannot work, because the topic for their offsets cannot be created",
+                        f"start the other brokers; if there are none, set offsets.topic.replication.factor={brokers}",
+                    )
+                )
+            for name in names:
+                znode = await zookeeper.get(f"/brokers/ids/{name}")
+                registered = json.loads(znode.data)
+                away_s = (int(registered["timestamp"]) - znode.stat.ctime) / 1000
+                if abs(away_s) > _CLOCK_MAX_S:
+                    found.append(
+                        warning(
+                            f"the clock of broker {name} was {abs(away_s):.0f} s "
+                            f"{'ahead of' if away_s > 0 else 'behind'} that of the coordination service",
+                            "records are deleted too early or too late, and searches by time miss some",
+                            "run chrony or systemd-timesyncd on all machines",
+                        )
+                    )
+                places = {(url.hostname, url.port) for url in map(urlsplit, registered["endpoints"])}
+                if int(name) == own_id and not places & own_places:
+                    others = ", ".join(f"{host}:{port}" for host, port in sorted(places, key=str))
+                    found.append(
+                        error(
+                            f"broker.id={name} belongs to another broker, at {others}",
+                            "this broker cannot start while the other one runs",
+                            "give this broker another broker.id",
+                        )
+                    )
+    except (client.KeeperError, OSError, TimeoutError, ValueError, KeyError, ConfigError):
+        # Whether the service works is checked elsewhere.
+        pass
+    return found
+
+
+def _check_listeners(config: BrokerConfig, path: Path) -> Iterator[Finding]:
+    is_running = False
+    has_data = machine.is_locked(config.storage.directories[0] / LOCK_FILE)
+    for address in config.network.addresses:
+        host, port = reachable(address.host), address.port
+        tls = config.tls_of(address.listener)
+        if tls is not None:
+            advertised = [each.host for each in config.network.advertised_addresses if each.host not in ("", "0.0.0.0")]
+            yield from check_certificates(tls, advertised)
+        status = ask_broker(host, port, tls)
+        if status.mode is None:
+            if port:
+                yield from machine.check_port(host, port, "broker", "listeners")
+        elif has_data:
+            is_running = True
+        else:
+            yield error(
+                f"another broker uses port {port}: not the one of log.dirs={config.storage.directories[0].absolute()}",
+                "this broker cannot start",
+                "stop the other broker, or change listeners",
+            )
+    if not is_running:
+        yield error("the broker does not run", "its clients turn to others", f"start it: corral start {path}")
+    yield from _check_advertised(config, is_running=is_running)
+    if not is_running:
+        return
+    open_to_all = [
+        each for each in config.network.addresses if not config.network.protocol(each.listener).startswith("SASL")
+    ]
+    if open_to_all:
+        address = open_to_all[0]
+        settings = _own_access(config.tls_of(address.listener))
+        yield from check_cluster(f"{reachable(address.host)}:{address.port}", settings)
+    else:
+        yield advice(
+            "all listeners want a login, so the other brokers and the partitions were not checked",
+            "problems of the cluster are not in this list",
+            "run corral doctor HOST:PORT --command-config FILE, with the settings of a client",
+        )
+
+
+def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Finding]:
+    """Whether the addresses that clients get lead to a broker, as far as this machine can tell."""
+    for address in config.network.advertised_addresses:
+        place = f"{address.host}:{address.port}"
+        try:
+            socket.getaddrinfo(address.host, address.port)
+            if is_running:
+                socket.create_connection((address.host, address.port), ANSWER_S).close()
+        except socket.gaierror:
+            problem = f"{address.host} is not a known host"
+        except OSError as failure:
+            problem = f"{place}: {failure.strerror or failure}"
+        else:
+            continue
+        yield warning(
+            f"clients are told to connect to {place}, which does not work from here: {problem}",
+            "clients reach the broker first, and then wait in vain",
+            "set advertised.listeners to a name and port that all clients and brokers can reach",
+        )
+
+
+def _own_access(tls: TlsSettings | None) -> dict[str, Any]:
+    """Settings for a client that shows the certificate of this broker. Raises ConfigError."""
+    if tls is None:
+        return {}
+    settings: dict[str, Any] = {"security.protocol": "SSL", "ssl.endpoint.identification.algorithm": "none"}
+    if tls.trust_store is not None:
+        certificates = (ssl.DER_cert_to_PEM_cert(each) for each in read_trusted(tls.trust_store))
+        settings["ssl.ca.pem"] = "".join(certificates)
+    if tls.key_store is not None:
+        key = read_key(tls.key_store)
+        settings |= {"ssl.certificate.pem": key.pem.decode("latin-1"), "ssl.key.pem": key.pem.decode("latin-1")}
+        if key.password:
+            settings["ssl.key.password"] = key.password
+    return settings
+
+
+def check_cluster(address: str, settings: Mapping[str, Any] | None = None) -> Iterator[Finding]:
+    """All brokers and partitions of a cluster, as one broker knows them. ``settings`` are those of librdkafka."""
+    cluster = Cluster({**(settings or {}), "bootstrap.servers": address})
+    try:
+        state = without_coming_replicas(cluster, without_ended_brokers(read_state(cluster)))
+        report = ClusterReport.of(state, minimums(cluster, {each.topic for each in state.partitions if each.missing}))
+    except click.ClickException as problem:
+        yield error(
+            f"{address} does not describe its cluster: {problem.message}",
+            "clients may fail, too",
+            "see its log",
+        )
+        return
+    for each in report.findings():
+        # What follows from a problem stands after a colon.
+        text, _, consequence = each.problem.partition(": ")
+        yield Finding(_LEVELS[each.condition], text, consequence or "the next fault may stop clients", each.remedy)
+    brokers = len(state.brokers)
+    single = sorted({each.topic for each in state.partitions if len(each.replicas) == 1})
+    if brokers > 1 and single:
+        names = ", ".join(single[:5]) + (f" and {len(single) - 5} more" if len(single) > 5 else "")
+        make = warning if any(name.startswith("__") for name in single) else advice
+        yield make(
+            f"there is only one copy of each record of {names}",
+            "if its broker is down, nobody can use the partition; if its disk fails, the records are lost",
+            "add replicas with `corral topic reassign`, and set default.replication.factor=3",
+        )
+    if brokers == 1:
+        yield advice("there is one broker", "if it fails, clients wait for it", "use three brokers for production")

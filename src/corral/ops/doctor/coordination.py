@@ -1,0 +1,334 @@
+"""Checks of a coordination server and its ensemble, Apache's included."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import socket
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.cli.servers.configuration import listening_place
+from corral.cli.servers.control import pid_file_in
+from corral.ops.doctor import machine
+from corral.ops.doctor.certificates import check_certificates
+from corral.ops.doctor.findings import Finding, advice, error, warning
+from corral.ops.processes.four_letter_words import ask
+from corral.ops.processes.server_status import place_of
+from corral.system.disk.lock import LOCK_FILE
+from corral.system.settings.errors import ConfigError
+from corral.zookeeper.server.config.membership import read_membership
+from corral.zookeeper.storage.files import list_snapshots
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from corral.zookeeper.server.config import Reading, ServerConfig
+    from corral.zookeeper.server.config.membership import Member
+
+ANSWER_S: Final = 5.0
+_LAG_MAX: Final = 10_000
+"""Transactions that a member may be behind while others write."""
+_SNAPSHOTS_MANY: Final = 50
+_COUNTER_MASK: Final = 0xFFFFFFFF
+
+
+class MemberAnswer(NamedTuple):
+    """What a server says of itself."""
+
+    name: str
+    place: str
+    fields: Mapping[str, str]
+    """The lines of ``srvr``; empty if it does not answer."""
+    problem: str = ""
+
+    @property
+    def mode(self) -> str:
+        """leader, follower, observer, standalone or read-only; empty if no clients are served."""
+        return self.fields.get("Mode", "")
+
+    @property
+    def version(self) -> str:
+        """Apache's release, or that which Corral corresponds to."""
+        return self.fields.get("Zookeeper version", "").partition("-")[0]
+
+    @property
+    def zxid(self) -> int:
+        text = self.fields.get("Zxid", "0x0")
+        return int(text, 16)
+
+
+def check_server(reading: Reading, config_path: Path) -> Iterator[Finding]:
+    """A server of this machine: its settings, files and ports, and the other members."""
+    config = reading.config
+    for notice in reading.notices:
+        if notice.level >= logging.WARNING:
+            yield warning(notice.text, "the server does not do what the file seems to say", f"correct {config_path}")
+    yield from _check_settings(config)
+    yield from _check_files(config)
+    process = pid_file_in(config.data_dir, {})
+    pid = process.number() if process.is_held() else None
+    yield from machine.check_limits(pid)
+    yield from machine.check_clock()
+    host, port = listening_place(config)
+    if config.secure.is_enabled:
+        yield from check_certificates(config.secure.tls, _hosts(config))
+    admin = config.admin
+    admin_uses_tls = admin.is_enabled and (admin.force_https or admin.port_unification)
+    if config.quorum.tls_enabled or config.quorum.port_unification or admin_uses_tls:
+        yield from check_certificates(config.quorum_tls.tls, _hosts(config))
+    own = ask_member("this server", host, port)
+    if not own.fields and config.secure.is_only_port:
+        return
+    if not own.fields:
+        taken = list(machine.check_port(host, port, "coordination server", "clientPort")) if port else []
+        yield from taken
+        if not taken:
+            remedy = f"start it: corral start {config_path}"
+            yield error(f"the server does not run: {own.problem}", "no client is served", remedy)
+    elif "corral" in own.fields.get("Zookeeper version", "") and not machine.is_locked(
+        config.data_dir / "version-2" / LOCK_FILE
+    ):
+        yield error(
+            f"another server uses port {port}: not the one of dataDir={config.data_dir.absolute()}",
+            "this server cannot start, and its clients see the data of the other one",
+            "stop the other server, or change clientPort",
+        )
+    if config.is_member:
+        yield from check_members(ask_ensemble(config.quorum.members, config.client_port))
+
+
+def _hosts(config: ServerConfig) -> list[str]:
+    """The names by which others reach this server, as far as the configuration has them."""
+    own = config.quorum.members.get(config.server_id or 0)
+    return [] if own is None else [address.host for address in own.addresses]
+
+
+def _check_settings(config: ServerConfig) -> Iterator[Finding]:
+    if config.storage.purge_interval_ms <= 0:
+        yield advice(
+            "autopurge.purgeInterval is not set",
+            "old snapshots and logs are never deleted, and fill the disk in the end",
+            "set autopurge.purgeInterval=24 and autopurge.snapRetainCount=5, or run `corral purge` regularly",
+        )
+    if not config.storage.force_sync:
+        yield warning(
+            "forceSync=no",
+            "after a power failure, acknowledged writes may be missing",
+            "remove forceSync from the file",
+        )
+    if config.auth.skip_acl:
+        yield warning("skipACL=yes", "every client may read and change everything", "remove skipACL from the file")
+    is_public = config.admin.is_enabled and config.admin.server_address in (None, "0.0.0.0", "::")
+    if is_public and not config.requires_authentication:
+        yield advice(
+            "the admin port listens on all addresses, and asks for no password",
+            "everybody in the network can read the state of the server",
+            "set admin.serverAddress=127.0.0.1, or protect the port with a firewall",
+        )
+    if not config.is_member:
+        return
+    quorum = config.quorum
+    checks_members = quorum.server_requires_sasl or (quorum.tls_enabled and not quorum.port_unification)
+    if config.requires_authentication and not checks_members:
+        yield warning(
+            "clients must authenticate, but members of the ensemble need not",
+            "every client that reaches the quorum port can copy all znodes, whatever their ACLs are",
+            "use TLS or logins between the members; see docs/securing.md",
+        )
+    voters = sum(each.is_participant for each in config.quorum.members.values())
+    may_fail = (voters - 1) // 2
+    if voters > 1 and voters % 2 == 0:
+        yield warning(
+            f"{voters} members vote, which is an even number",
+            f"{may_fail or 'no'} of them may fail, as with {voters - 1}, and one more machine can fail",
+            "add a member, or make one an observer",
+        )
+    snapshot = _largest_snapshot(config)
+    start_s = config.quorum.init_limit * config.tick_time_ms / 1000
+    if snapshot > start_s * 20_000_000:
+        yield warning(
+            f"initLimit allows {start_s:.0f} s to copy {machine.in_words(snapshot)} to a member that comes back",
+            "the member may never get in, and begin again and again",
+            "set a larger initLimit",
+        )
+
+
+def _largest_snapshot(config: ServerConfig) -> int:
+    try:
+        return max((each.path.stat().st_size for each in list_snapshots(config.data_dir / "version-2")), default=0)
+    except OSError:
+        return 0
+
+
+def _check_files(config: ServerConfig) -> Iterator[Finding]:
+    yield from machine.check_directory(config.data_dir, "dataDir")
+    if config.data_log_dir != config.data_dir:
+        yield from machine.check_directory(config.data_log_dir, "dataLogDir")
+    has_own_logs = config.data_log_dir != config.data_dir
+    yield from machine.check_sync(config.data_log_dir, "dataLogDir" if has_own_logs else "dataDir")
+    devices = {machine.existing_parent(path).stat().st_dev for path in (config.data_dir, config.data_log_dir)}
+    if len(devices) == 1:
+        yield advice(
+            "logs and snapshots are on one disk",
+            "writes of clients become slower while a snapshot is written",
+            "set dataLogDir to a directory on another disk if writes must be fast",
+        )
+    try:
+        snapshots = list_snapshots(config.data_dir / "version-2")
+    except OSError:
+        return
+    if len(snapshots) > _SNAPSHOTS_MANY:
+        yield warning(
+            f"there are {len(snapshots)} snapshots in {config.data_dir}",
+            "they fill the disk",
+            f"run `corral purge -n 5 {config.data_log_dir} {config.data_dir}`, and set autopurge.purgeInterval",
+        )
+    yield from machine.check_memory(_largest_snapshot(config))
+
+
+def ask_member(name: str, host: str, port: int) -> MemberAnswer:
+    """Ask a server for its state."""
+    place = place_of(host, port)
+    try:
+        answer = ask(host, port, "srvr", ANSWER_S)
+    except socket.gaierror:
+        return MemberAnswer(name, place, {}, f"{host} is not a known host")
+    except OSError as problem:
+        return MemberAnswer(name, place, {}, f"{place}: {problem.strerror or problem}")
+    fields = dict(line.split(": ", 1) for line in answer.splitlines() if ": " in line)
+    return MemberAnswer(name, place, fields, "" if fields else f"{place} does not answer to admin commands")
+
+
+async def log_in(place: str, properties: Mapping[str, str] | Path) -> MemberAnswer:
+    """Connect to a coordination server as a client does, because TLS and logins can fail in many ways."""
+    from corral import client
+
+    try:
+        async with client.connect(place, connect_timeout=ANSWER_S, properties=properties):
+            return MemberAnswer(place, place, {"Mode": "running"})
+    except (client.KeeperError, OSError, TimeoutError, ConfigError) as problem:
+        return MemberAnswer(place, place, {}, str(problem))
+
+
+def ask_ensemble(members: Mapping[int, Member], client_port: int) -> list[MemberAnswer]:
+    """Ask all members at once. Those whose port for clients is not known use ``client_port``, as a rule."""
+    places = {
+        sid: (_host_of(each), each.client.port if each.client is not None else client_port)
+        for sid, each in members.items()
+    }
+    counts = Counter(places.values())
+
+    def ask_one(sid: int) -> MemberAnswer:
+        name, place = f"server {sid}", places[sid]
+        if counts[place] == 1:
+            return ask_member(name, *place)
+        # Several members on one machine cannot share the port.
+        address = members[sid].addresses[0]
+        return knock(name, address.host, address.election_port)
+
+    with ThreadPoolExecutor(max(len(members), 1)) as pool:
+        return list(pool.map(ask_one, sorted(members)))
+
+
+def _host_of(member: Member) -> str:
+    """Where clients connect to a member."""
+    host = None if member.client is None else member.client.host
+    return member.addresses[0].host if host in (None, "0.0.0.0", "::") else host or ""
+
+
+def knock(name: str, host: str, port: int) -> MemberAnswer:
+    """Whether a member runs, as far as its port for elections shows."""
+    place = place_of(host, port)
+    try:
+        socket.create_connection((host, port), ANSWER_S).close()
+    except OSError as problem:
+        return MemberAnswer(name, place, {}, f"{place}: {problem.strerror or problem}")
+    return MemberAnswer(name, place, {"Mode": "running"})
+
+
+def check_members(answers: Sequence[MemberAnswer]) -> Iterator[Finding]:
+    """An ensemble, from what each member says."""
+    serving = [each for each in answers if each.mode not in ("", "read-only")]
+    silent = [each for each in answers if each not in serving]
+    needed = len(answers) // 2 + 1
+    if len(serving) < needed:
+        yield error(
+            f"only {len(serving)} of {len(answers)} members serve clients, and {needed} are needed",
+            "nobody can write, and there is no leader",
+            "start the others, and look into their logs",
+        )
+    for each in silent:
+        reason = each.problem or "it has no leader"
+        yield warning(
+            f"{each.name} does not serve clients: {reason}",
+            "one more member that fails may stop the ensemble" if len(serving) == needed else "fewer members may fail",
+            f"start it, and check that others reach {each.place}",
+        )
+    leaders = [each.name for each in serving if each.mode == "leader"]
+    if len(leaders) > 1:
+        yield error(
+            f"{' and '.join(leaders)} both lead",
+            "they belong to different ensembles, and clients see different data",
+            "compare the server lines of all configurations; they must be the same",
+        )
+    versions = sorted({each.version for each in serving if each.version})
+    if len(versions) > 1:
+        yield advice(
+            f"the members have different versions: {', '.join(versions)}",
+            "new functions may fail, depending on the leader",
+            "finish the upgrade",
+        )
+    yield from _check_lag(serving)
+
+
+def _check_lag(serving: Sequence[MemberAnswer]) -> Iterator[Finding]:
+    newest = max((each.zxid for each in serving), default=0)
+    for each in serving:
+        if each.zxid >> 32 == newest >> 32 and newest - each.zxid > _LAG_MAX:
+            yield warning(
+                f"{each.name} is {(newest - each.zxid) & _COUNTER_MASK} transactions behind",
+                "its clients read old data, and it may lose the leader",
+                "check its disk and its network",
+            )
+
+
+def check_address(host: str, port: int) -> Iterator[Finding]:
+    """A server somewhere, and its ensemble as far as the server tells."""
+    own = ask_member(place_of(host, port), host, port)
+    if not own.mode:
+        yield error(f"{own.name} serves no clients: {own.problem or 'it has no leader'}", "clients fail", "see its log")
+        return
+    if own.mode == "standalone":
+        yield advice(
+            "the server stands alone", "if it fails, its clients wait for it", "use an ensemble of 3 for production"
+        )
+        return
+    members = asyncio.run(find_members(host, port))
+    if members:
+        yield from check_members(ask_ensemble(members, port))
+
+
+async def find_members(host: str, port: int) -> Mapping[int, Member]:
+    """The members of an ensemble, as one of them knows them. Nothing if it does not tell."""
+    from corral import client
+    from corral.system.settings.sources import Entry, Layer
+
+    try:
+        async with client.connect(place_of(host, port), connect_timeout=ANSWER_S) as connection:
+            text = (await connection.get_config()).data.decode("utf-8", "replace")
+    except (client.KeeperError, OSError, TimeoutError):
+        return {}
+    lines = re.findall(r"^(server\.\d+)=(.+)$", text, re.MULTILINE)
+    try:
+        return read_membership([Entry(key, value, "/zookeeper/config", Layer.FILE) for key, value in lines]).members
+    except ConfigError:
+        return {}
+
+
+def worst_first(findings: Iterable[Finding]) -> list[Finding]:
+    """Without those that say the same."""
+    return sorted(dict.fromkeys(findings), key=lambda each: -each.level)

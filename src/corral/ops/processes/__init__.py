@@ -1,0 +1,1 @@
+"""Servers and brokers in the background: start, stop and status."""

@@ -1,0 +1,105 @@
+"""The broker as a program in the background: what runs it, where its files are, and whether it serves."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from corral.cli.servers.configuration import reachable
+from corral.cli.servers.own_port import secure
+from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
+from corral.kafka.server.config.model import StorageSettings
+from corral.ops.processes.background import Program
+from corral.ops.processes.pidfile import PidFile
+from corral.ops.processes.server_status import PROBE_S, ServerStatus, place_of
+from corral.system.errors import StorageError
+from corral.system.settings.sources import entries_of_file
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from corral.cli.servers.broker_configuration import BrokerRequest
+    from corral.kafka.server.config import BrokerConfig
+    from corral.system.tls.contexts import TlsSettings
+
+__all__ = ["broker_program"]
+
+API_VERSIONS: Final = bytes.fromhex("0000000a 0012 0000 00000001 ffff")
+"""An ApiVersions request of version 0 with correlation id 1 and without a client id. Every broker answers it."""
+METADATA: Final = bytes.fromhex("0000000e 0003 0001 00000002 ffff 00000000")
+"""A Metadata request for no topics, with correlation id 2. A broker answers it when it has joined its cluster."""
+
+
+def broker_program(request: BrokerRequest, environment: Mapping[str, str] = os.environ) -> Program:
+    """The broker that a request describes. Raises click.ClickException if its configuration is wrong."""
+    config = request.read().config
+    address = config.network.addresses[0]
+    data_directory = request.data_directory if request.has_own_zookeeper else config.storage.directories[0]
+    log_directory = Path(environment.get("LOG_DIR") or data_directory)
+    place = reachable(address.host), address.port
+    needs_login = bool(config.mechanisms(address.listener))
+    return Program(
+        command=(sys.executable, "-m", "corral", "broker", *request.as_arguments()),
+        address=place,
+        pid_file=pid_file_in(data_directory),
+        log_file=log_directory / "corral-broker.log",
+        directories=(data_directory, log_directory),
+        disks=(*config.storage.directories, log_directory),
+        ask=lambda: ask_broker(*place, config.tls_of(address.listener), must_have_joined=not needs_login)._replace(
+            broker_id=broker_id_of(config)
+        ),
+    )
+
+
+def pid_file_in(data_directory: Path) -> PidFile:
+    """The pid file of the broker of a data directory."""
+    return PidFile(data_directory / "corral-broker.pid")
+
+
+def first_log_directory(properties: Path) -> Path:
+    """The first log directory in a ``server.properties``, whose other settings may be wrong. Raises ConfigError."""
+    found = {entry.name: entry.text for entry in entries_of_file(properties)}
+    return StorageSettings(log_dirs=found.get("log.dirs") or found.get("log.dir")).directories[0]
+
+
+def broker_id_of(config: BrokerConfig) -> int | None:
+    """The id that a broker was given, or that it chose at its first start; None if that is still to come."""
+    if config.broker_id >= 0:
+        return config.broker_id
+    for directory in config.storage.directories:
+        with contextlib.suppress(StorageError):
+            stored = MetaProperties.read(directory / META_PROPERTIES)
+            if stored is not None:
+                return stored.broker_id
+    return None
+
+
+def ask_broker(host: str, port: int, tls: TlsSettings | None = None, *, must_have_joined: bool = False) -> ServerStatus:
+    """Ask a broker whether it serves. ``tls`` has the settings of the listener if it needs TLS.
+
+    With ``must_have_joined`` it counts only from when it has joined its cluster, which a listener that demands a login
+    does not tell.
+    """
+    status = ServerStatus(place_of(host, port), kind="broker")
+    is_ready = False
+    try:
+        with secure(socket.create_connection((host, port), PROBE_S), tls) as connection:
+            connection.sendall(API_VERSIONS)
+            with connection.makefile("rb") as answers:
+                # Each answer begins with the length of what follows, and the correlation id.
+                head = answers.read(8)
+                status = status._replace(is_running=True)
+                is_broker = head[4:] == API_VERSIONS[8:12]
+                if is_broker and must_have_joined:
+                    answers.read(int.from_bytes(head[:4]) - 4)
+                    connection.sendall(METADATA)
+                    is_ready = answers.read(8)[4:] == METADATA[8:12]
+                else:
+                    is_ready = is_broker
+    except OSError:
+        pass
+    return status._replace(mode="broker") if is_ready else status

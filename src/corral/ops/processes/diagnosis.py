@@ -1,0 +1,108 @@
+"""Why a program in the background does not serve, as far as its machine shows: a full disk, a taken port, its log."""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from corral.ops.processes.pidfile import PidFile
+
+_PROBE_S: Final = 2.0
+_ROOM_MIN_BYTES: Final = 4 << 20
+"""Programs stop before a disk is full to the last byte: the next write does not fit."""
+_LOG_TAIL_BYTES: Final = 64 << 10
+_STARTED: Final = " is ready for "
+"""Every start that succeeds prints this."""
+_ERROR: Final = re.compile(r"\S+ \S+ (?:ERROR|CRITICAL) [\w.]+: (?P<message>.+)")
+
+
+class Trouble(NamedTuple):
+    """What keeps a program from serving."""
+
+    problem: str
+    remedy: str
+    process: int | None = None
+    """The process of the program, if it runs and does not answer."""
+
+    @classmethod
+    def from_json(cls, printed: Mapping[str, Any] | None) -> Self | None:
+        """Read what `_asdict` made. Raises KeyError."""
+        return None if printed is None else cls(printed["problem"], printed["remedy"], printed.get("process"))
+
+
+def full_disks(directories: Iterable[Path]) -> Trouble | None:
+    """The directories that have no room left."""
+    full = [str(each) for each in dict.fromkeys(directories) if _is_full(each)]
+    if not full:
+        return None
+    return Trouble(f"no space is left for {' and '.join(full)}", "make room there")
+
+
+def _is_full(directory: Path) -> bool:
+    try:
+        found = os.statvfs(directory)
+    except OSError:
+        return False
+    return found.f_bavail * found.f_frsize < _ROOM_MIN_BYTES
+
+
+def silence(pid_file: PidFile, address: tuple[str, int], log_file: Path) -> Trouble | None:
+    """Why nothing answers at an address; None if nothing shows it."""
+    if pid_file.is_held():
+        number = pid_file.number()
+        if is_suspended(number):
+            remedy = f"let it go on with `kill -CONT {number}`, or end it with `kill -9 {number}`"
+            return Trouble(f"process {number} is suspended", remedy, number)
+        return Trouble(
+            f"process {number} runs and does not answer",
+            f"wait if it has just started; otherwise end it with `kill -9 {number}`",
+            number,
+        )
+    if is_port_taken(address):
+        port = address[1]
+        return Trouble(f"another process uses port {port}", f"find it with `ss -ltnp sport = :{port}`, and end it")
+    error = last_error(log_file)
+    if error is None:
+        return None
+    return Trouble(f"{log_file} says: {error}", "mend that")
+
+
+def is_suspended(process: int | None) -> bool:
+    """Whether a signal or a debugger has stopped a process. False where the system does not show it."""
+    try:
+        # The name of the program stands before the state, in parentheses, and may contain any character.
+        state = Path(f"/proc/{process}/stat").read_text("utf-8", "replace").rpartition(")")[2].split()[0]
+    except (OSError, IndexError):
+        return False
+    return state in ("T", "t")
+
+
+def is_port_taken(address: tuple[str, int]) -> bool:
+    """Whether something listens at an address."""
+    try:
+        with socket.create_connection(address, _PROBE_S):
+            return True
+    except OSError:
+        return False
+
+
+def last_error(log_file: Path) -> str | None:
+    """The last error in a log since the program last began to serve."""
+    try:
+        with log_file.open("rb") as log:
+            log.seek(max(0, log.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))
+            lines = log.read().decode("utf-8", "replace").splitlines()
+    except OSError:
+        return None
+    for line in reversed(lines):
+        if found := _ERROR.match(line):
+            return found["message"]
+        if _STARTED in line:
+            return None
+    return None

@@ -1,0 +1,1 @@
+"""Files and their durability: system calls, background syncs, directory locks, descriptor limits."""

@@ -1,0 +1,1 @@
+"""HTTP: two servers, the guard that both apply, their users, and the client."""

@@ -1,0 +1,1 @@
+"""Metrics: counters and summaries, rates, and their export to Prometheus and OpenTelemetry."""

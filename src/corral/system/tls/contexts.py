@@ -1,0 +1,265 @@
+"""TLS for servers, and for what servers connect to: contexts from the settings of Java's servers.
+
+Certificates that change on the disk are used for new connections, because each handshake asks :class:`Contexts` for the
+context. A new file that cannot be used leaves the old certificates in force.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import logging
+import os
+import ssl
+import tempfile
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.system.settings.errors import ConfigError
+from corral.system.settings.text_files import file_state
+from corral.system.tls.key_stores import KeyAndChain, StoreFile, der_elements, read_key, read_trusted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from cryptography.x509 import Certificate
+
+    from corral.system.tls.revocation import Revocation
+
+log = logging.getLogger(__name__)
+
+_WEAKNESSES: Final = {
+    "CA_MD_TOO_WEAK": "a certificate is signed with an outdated algorithm such as SHA-1",
+    "CA_KEY_TOO_SMALL": "the key of an authority is too short",
+    "EE_KEY_TOO_SMALL": "the key is too short",
+}
+"""What Java's servers accept and OpenSSL does not."""
+_VERIFY_MODES: Final = {"none": ssl.CERT_NONE, "want": ssl.CERT_OPTIONAL, "need": ssl.CERT_REQUIRED}
+PROTOCOLS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+_BROKEN: Final = ("SSLv2Hello", "SSLv3", "TLSv1", "TLSv1.1")
+"""Java knows their names, but does not offer them any more, either."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TlsSettings:
+    """How connections are secured."""
+
+    key_store: StoreFile | None = None
+    """The own key and certificates. A server needs them."""
+    trust_store: StoreFile | None = None
+    """The authorities that sign the certificates of others; None: those that this machine trusts."""
+    protocols: tuple[str, ...] = tuple(PROTOCOLS)
+    ciphers: tuple[str, ...] = ()
+    """Names of Java or OpenSSL; none: OpenSSL's defaults. Those of TLS 1.3 are all allowed if one is."""
+    client_certificates: str = "none"
+    """What a server expects of clients: ``none``, ``want`` (a certificate, if they have one) or ``need``."""
+    checks_host_names: bool = True
+    """Whether the certificate of a server must have the name that was dialled."""
+    checks_lists: bool = False
+    """Whether certificates are refused that their authority has on its list of revoked ones (CRL)."""
+    asks_authorities: bool = False
+    """The same, but each authority is asked by OCSP first."""
+    protocols_setting: str = "ssl.enabledProtocols"
+    """The keys of two settings, for messages."""
+    ciphers_setting: str = "ssl.ciphersuites"
+
+
+class Contexts:
+    """The context for the next connection. Raises ConfigError if the files cannot be used when it is made."""
+
+    def __init__(self, settings: TlsSettings, *, is_server: bool = True) -> None:
+        self._is_server = is_server
+        self.revocation: Revocation | None = None
+        """Checks connections after their handshake; None: revoked certificates are not refused."""
+        self.configure(settings)
+
+    def configure(self, settings: TlsSettings) -> None:
+        """Use other settings for new connections. Raises ConfigError, and the old ones stay in force."""
+        stores = (settings.key_store, settings.trust_store)
+        files = [path for store in stores if store is not None for path in store.files]
+        read_from = [file_state(path) for path in files]
+        self._context = make_context(settings, is_server=self._is_server)
+        self._settings, self._files, self._read_from = settings, files, read_from
+        if settings.checks_lists or settings.asks_authorities:
+            # Imported here because most servers start sooner without it.
+            from corral.system.tls.revocation import Revocation
+
+            self.revocation = Revocation(asks_for_each=settings.asks_authorities)
+        else:
+            self.revocation = None
+
+    @property
+    def has_key(self) -> bool:
+        """Whether this side shows a certificate."""
+        return self._settings.key_store is not None
+
+    def current(self) -> ssl.SSLContext:
+        """The context with the certificates that are on the disk now, or with the last ones that could be used."""
+        state = [file_state(path) for path in self._files]
+        if state != self._read_from:
+            self._read_from = state
+            try:
+                self._context = make_context(self._settings, is_server=self._is_server)
+            except ConfigError as error:
+                log.warning("changed certificates cannot be used, the old ones stay in force: %s", error)
+            else:
+                log.info("new connections use the changed certificates of %s", ", ".join(map(str, self._files)))
+        return self._context
+
+
+def make_context(settings: TlsSettings, *, is_server: bool) -> ssl.SSLContext:
+    """Read the stores, and make a context for one side of connections. Raises ConfigError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+    _choose_protocols(context, settings)
+    if settings.key_store is not None:
+        _load_key(context, settings.key_store, read_key(settings.key_store))
+    if settings.trust_store is not None:
+        try:
+            context.load_verify_locations(cadata=b"".join(read_trusted(settings.trust_store)))
+        except ssl.SSLError as error:
+            raise settings.trust_store.error(f"has a certificate that cannot be read ({error.reason})") from None
+    else:
+        context.load_default_certs(ssl.Purpose.CLIENT_AUTH if is_server else ssl.Purpose.SERVER_AUTH)
+    # Java trusts every certificate of a trust store, also those that another authority has signed.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if settings.checks_lists or settings.asks_authorities:
+        # A resumed session has only the certificate itself, not those of its authorities.
+        context.options |= ssl.OP_NO_TICKET
+    if is_server:
+        context.verify_mode = _VERIFY_MODES[settings.client_certificates]
+    else:
+        context.check_hostname = settings.checks_host_names
+    return context
+
+
+def client_context(trust_store: StoreFile | None = None, *, checks_host_name: bool = True) -> ssl.SSLContext:
+    """The context for a connection to another service: it verifies the certificate authority and the host name.
+
+    Without a trust store it trusts the authorities of this machine, or those in ``SSL_CERT_FILE``. Raises ConfigError.
+    """
+    return make_context(TlsSettings(trust_store=trust_store, checks_host_names=checks_host_name), is_server=False)
+
+
+def _choose_protocols(context: ssl.SSLContext, settings: TlsSettings) -> None:
+    names = [name for name in settings.protocols if name not in _BROKEN]
+    if not names or any(name not in PROTOCOLS for name in names):
+        key, text = settings.protocols_setting, ",".join(settings.protocols)
+        raise ConfigError(f"{key}={text} is refused; accepted are {' and '.join(PROTOCOLS)}", key)
+    if len(names) < len(settings.protocols):
+        log.warning("%s: only %s is used; the other protocols are broken", settings.protocols_setting, ",".join(names))
+    versions = {PROTOCOLS[name] for name in names}
+    if settings.ciphers:
+        # The names for TLS 1.3 do not say how keys are exchanged. OpenSSL has no such list for it in this interface.
+        older = [_openssl_name(name) for name in settings.ciphers if "_WITH_" in name or "-" in name]
+        for name in older:
+            try:
+                context.set_ciphers(name)
+            except ssl.SSLError:
+                key = settings.ciphers_setting
+                raise ConfigError(f"{key} has {name}, which this machine's OpenSSL does not know", key) from None
+        if older:
+            context.set_ciphers(":".join(older))
+        else:
+            versions.discard(ssl.TLSVersion.TLSv1_2)
+        if len(older) == len(settings.ciphers):
+            versions.discard(ssl.TLSVersion.TLSv1_3)
+        if not versions:
+            key = settings.ciphers_setting
+            raise ConfigError(f"{key} has no cipher for {', '.join(settings.protocols)}", key)
+    context.minimum_version, context.maximum_version = min(versions), max(versions)
+
+
+def _openssl_name(name: str) -> str:
+    """``TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256`` is ``ECDHE-RSA-AES128-GCM-SHA256`` in OpenSSL."""
+    exchange, with_, cipher = name.partition("_WITH_")
+    if not with_:
+        return name
+    exchange = exchange.removeprefix("TLS_").removeprefix("SSL_").replace("_", "-")
+    cipher = cipher.replace("AES_", "AES").replace("_CBC", "").replace("POLY1305_SHA256", "POLY1305").replace("_", "-")
+    return cipher if exchange == "RSA" else f"{exchange}-{cipher}"
+
+
+def _load_key(context: ssl.SSLContext, store: StoreFile, key: KeyAndChain) -> None:
+    with _as_file(key.pem) as path:
+        try:
+            # Without a password OpenSSL would ask for one at the terminal.
+            context.load_cert_chain(path, password=key.password)
+        except ssl.SSLError as error:
+            if error.reason == "KEY_VALUES_MISMATCH":
+                raise store.error("the first certificate does not belong to the private key") from None
+            reason = error.reason or "unreadable"
+            if reason in _WEAKNESSES:
+                text = f"{_WEAKNESSES[reason]}, which OpenSSL refuses ({reason}); renew the certificate"
+                raise store.error(text) from None
+            raise store.error(f"the password of the key is wrong, or the key is damaged ({reason})") from None
+
+
+@contextlib.contextmanager
+def _as_file(content: bytes) -> Iterator[str]:
+    """A name under which OpenSSL can read secret data. On Linux it never reaches a disk."""
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("key", os.MFD_CLOEXEC)
+        with open(descriptor, "wb") as file:  # noqa: PTH123 - there is no path
+            file.write(content)
+            file.flush()
+            yield f"/proc/self/fd/{descriptor}"
+    else:
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(content)
+            file.flush()
+            yield file.name
+
+
+_JAVA_NAMES: Final = frozenset({"CN", "C", "L", "ST", "STREET", "O", "OU", "DC", "UID"})
+
+
+def subject_name(certificate: bytes) -> str:
+    """The owner of a certificate (DER) as Java writes it: ``CN=alice,OU=ops,O=Example``, the last part first."""
+    from cryptography import x509
+
+    parts = []
+    for several in reversed(list(x509.load_der_x509_certificate(certificate).subject.rdns)):
+        texts = []
+        for attribute in several:
+            if attribute.rfc4514_attribute_name in _JAVA_NAMES:
+                texts.append(attribute.rfc4514_string())
+            else:
+                # Java knows no name for it, and writes the value as it is encoded: after the OID of a single attribute.
+                name = x509.Name([x509.RelativeDistinguishedName([attribute])]).public_bytes()
+                value = der_elements(der_elements(der_elements(der_elements(name)[0].content)[0].content)[0].content)[1]
+                texts.append(f"{attribute.oid.dotted_string}=#{value.whole.hex()}")
+        parts.append("+".join(texts))
+    return ",".join(parts)
+
+
+def has_signed(issuer: Certificate, certificate: Certificate) -> bool:
+    """Whether ``issuer`` has issued the certificate directly."""
+    from cryptography.exceptions import InvalidSignature
+
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
+
+
+def has_name(certificate: Mapping[str, Any], name: str) -> bool:
+    """Whether a certificate is for a host name or an IP address. ``certificate`` is what ``getpeercert()`` returns.
+
+    A wildcard stands for the first part of a name. As for Java, the common name counts if there are no other names.
+    """
+    others = certificate.get("subjectAltName", ())
+    try:
+        address = ipaddress.ip_address(name)
+    except ValueError:
+        named = [text for kind, text in others if kind == "DNS"]
+    else:
+        return any(kind == "IP Address" and ipaddress.ip_address(text.strip()) == address for kind, text in others)
+    if not others:
+        named = [text for parts in certificate.get("subject", ()) for kind, text in parts if kind == "commonName"]
+    wanted = name.rstrip(".").lower()
+    return any(
+        wanted == text.lower()
+        or (text.startswith("*.") and "." in wanted and wanted.partition(".")[2] == text[2:].lower())
+        for text in named
+    )

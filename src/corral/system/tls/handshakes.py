@@ -1,0 +1,217 @@
+"""Secures the connections that arrive at a port, before a server sees them.
+
+Each handshake is a task of its own, so one that never ends does not hold up other clients. A failed handshake is a
+warning in the log with the client's address; see :class:`~corral.system.repeated_warnings.Complaints`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import socket
+import ssl
+from typing import TYPE_CHECKING, Final
+
+from corral.system.disk.open_files import is_reserved
+from corral.system.tls.peer_names import check_address
+from corral.system.tls.transport import TlsTransport, shake_hands
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from corral.system.repeated_warnings import Complaints
+    from corral.system.tls.contexts import Contexts
+
+log = logging.getLogger(__name__)
+
+_LIMIT_S: Final = 10.0
+"""For a handshake."""
+_FAREWELL_S: Final = 5.0
+"""How long a closed connection waits for the client to agree."""
+_PAUSE_S: Final = 1.0
+"""After an error of accept(), which mostly means too many open files."""
+_TURN: Final = 32
+"""Connections that are accepted before others have their turn."""
+_TLS_BEGINS: Final = b"\x16"
+"""No message of ZooKeeper or Kafka begins with this byte."""
+
+_MAPPED: Final = "::ffff:"
+"""Prefix of IPv4 addresses on a socket for both families."""
+
+_REASONS: Final = {
+    "UNEXPECTED_EOF_WHILE_READING": "it left",
+    "PACKET_LENGTH_TOO_LONG": "what it sends is not TLS",
+    "WRONG_VERSION_NUMBER": "what it sends is not TLS",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it shows no certificate, and this port needs one",
+    "NO_SHARED_CIPHER": "it has no cipher in common with this server",
+    "UNSUPPORTED_PROTOCOL": "it offers only versions of TLS that are switched off here",
+    "NO_PROTOCOLS_AVAILABLE": "it offers only versions of TLS that are switched off here",
+}
+
+
+class Handshakes:
+    """How the connections of a port are secured."""
+
+    def __init__(
+        self,
+        contexts: Contexts,
+        complaints: Complaints,
+        *,
+        takes_plain_text: bool = False,
+        max_idle_s: float | None = _LIMIT_S,
+        checks_addresses: bool = False,
+        allows_reverse_lookup: bool = False,
+        note_refusal: Callable[[str, str], None] | None = None,
+    ) -> None:
+        """With ``takes_plain_text`` a client may choose: the first byte shows what it speaks.
+
+        A client that does not begin a handshake is disconnected after ``max_idle_s``; None: never.
+        With ``checks_addresses`` the certificate of a client must have the address that it connects from or, with
+        ``allows_reverse_lookup``, the name of this address.
+        ``note_refusal`` gets the address of each client that is refused, and the reason, for an audit log.
+        """
+        self.contexts = contexts
+        self.complaints = complaints
+        self.takes_plain_text = takes_plain_text
+        self.max_idle_s = max_idle_s
+        self.checks_addresses = checks_addresses
+        self.allows_reverse_lookup = allows_reverse_lookup
+        self.note_refusal = note_refusal
+
+    def accept_from(self, listening: socket.socket, factory: Callable[[], asyncio.BaseProtocol]) -> Acceptor:
+        """Begin to take connections. ``factory`` makes the protocol for each that is secured."""
+        return Acceptor(self, listening, factory)
+
+
+class Acceptor:
+    """Takes the connections of one listening socket."""
+
+    def __init__(
+        self, handshakes: Handshakes, listening: socket.socket, factory: Callable[[], asyncio.BaseProtocol]
+    ) -> None:
+        self._handshakes = handshakes
+        self._listening = listening
+        self._factory = factory
+        self._loop = asyncio.get_running_loop()
+        self._running: set[asyncio.Task[None]] = set()
+        self._pause: asyncio.TimerHandle | None = None
+        listening.setblocking(False)
+        self._loop.add_reader(listening, self._accept)
+
+    def stop(self) -> None:
+        """Take no more connections."""
+        if self._pause is not None:
+            self._pause.cancel()
+        if self._listening.fileno() >= 0:
+            self._loop.remove_reader(self._listening)
+
+    def close(self) -> None:
+        """Stop listening, and give up the handshakes that are not complete."""
+        self.stop()
+        self._listening.close()
+        for each in self._running:
+            each.cancel()
+
+    def _accept(self) -> None:
+        for _ in range(_TURN):
+            try:
+                connected, address = self._listening.accept()
+            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                self._complain("accept", "cannot accept connections: %s", error.strerror)
+                self.stop()
+                self._pause = self._loop.call_later(_PAUSE_S, self._loop.add_reader, self._listening, self._accept)
+                return
+            if is_reserved(connected.fileno()):
+                self._complain("too many open files", "%s is refused: the process may open few more files", address[0])
+                connected.close()
+                continue
+            connected.setblocking(False)
+            task = self._loop.create_task(self._secure(connected, str(address[0]).removeprefix(_MAPPED)))
+            self._running.add(task)
+            task.add_done_callback(self._running.discard)
+
+    async def _secure(self, connected: socket.socket, host: str) -> None:
+        is_handed_over = False
+        try:
+            async with asyncio.timeout(self._handshakes.max_idle_s):
+                first = await self._first_byte(connected)
+            if not first:
+                # The client only tested whether the port is open.
+                return
+            is_secure = first == _TLS_BEGINS
+            if not is_secure and not self._handshakes.takes_plain_text:
+                self._complain(
+                    f"plain text {host}", "%s is disconnected: it speaks plain text, and this port only TLS", host
+                )
+                self._note_refusal(host, "it speaks plain text")
+                return
+            is_handed_over = True
+            if is_secure:
+                await self._shake_hands(connected, host)
+            else:
+                await self._loop.connect_accepted_socket(self._factory, connected)
+        except TimeoutError:
+            log.debug("%s is disconnected: it was silent for too long after it connected", host)
+        except OSError as error:
+            reason = explain(error)
+            self._complain(f"{reason} {host}", "the TLS handshake with %s failed: %s", host, reason)
+            if isinstance(error, ssl.SSLError):
+                self._note_refusal(host, reason)
+        finally:
+            if not is_handed_over:
+                connected.close()
+
+    async def _shake_hands(self, connected: socket.socket, host: str) -> None:
+        handshakes = self._handshakes
+        contexts = handshakes.contexts
+        secured = await shake_hands(connected, contexts.current(), _LIMIT_S)
+        try:
+            if contexts.revocation is not None:
+                await contexts.revocation.check(secured)
+            certificate = secured.getpeercert() if handshakes.checks_addresses else None
+            if certificate:
+                await check_address(certificate, host, allows_reverse_lookup=handshakes.allows_reverse_lookup)
+        except BaseException:
+            secured.close()
+            raise
+        TlsTransport(secured, self._factory(), _FAREWELL_S)
+
+    async def _first_byte(self, connected: socket.socket) -> bytes:
+        """Wait for the first byte, and leave it where it is. Empty if the client has left."""
+        readable = asyncio.Event()
+        self._loop.add_reader(connected, readable.set)
+        try:
+            await readable.wait()
+        finally:
+            self._loop.remove_reader(connected)
+        try:
+            return connected.recv(1, socket.MSG_PEEK)
+        except ConnectionResetError:
+            return b""
+
+    def _note_refusal(self, host: str, reason: str) -> None:
+        if self._handshakes.note_refusal is not None:
+            self._handshakes.note_refusal(host, reason)
+
+    def _complain(self, kind: str, message: str, *arguments: object) -> None:
+        self._handshakes.complaints.warn(f"tls: {kind}", message, *arguments)
+
+
+def explain(error: OSError) -> str:
+    """Why a handshake failed, in words for the one who runs the server."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is refused ({error.verify_message})"
+    if isinstance(error, ssl.SSLError):
+        reason = error.reason or str(error)
+        if "ALERT" in reason:
+            alert = reason.partition("ALERT_")[2].lower().replace("_", " ")
+            return f"it refuses this server or its certificate ({alert})"
+        return _REASONS.get(reason, reason.lower().replace("_", " "))
+    if isinstance(error, ConnectionAbortedError):
+        return "it did not go on"
+    if isinstance(error, ConnectionError) or error.errno in (errno.ECONNRESET, errno.EPIPE):
+        return "it left"
+    return str(error)

@@ -1,0 +1,228 @@
+"""Whether the certificates of the other side were revoked, as Java's programs find out.
+
+The authority of a certificate publishes a list of revoked ones (CRL), or answers questions about single ones (OCSP).
+The certificate says where. If it cannot be found out, the connection is refused, because an attacker could prevent it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+import itertools
+import logging
+import ssl
+from typing import TYPE_CHECKING, Any, Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from cryptography.x509 import ocsp
+from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
+
+from corral.system.http.client import fetch
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+log = logging.getLogger(__name__)
+
+_LIMIT_S: Final = 10.0
+"""For an answer of the authority. The other side waits as long."""
+_ANSWER_BYTES_MAX: Final = 64 << 20
+_KEPT_FOR_S: Final = 30.0
+"""How long a list counts without being read again, as in Java."""
+_CLOCKS_DIFFER: Final = datetime.timedelta(minutes=15)
+_DER: Final = 2
+"""The format, for objects of Python's module ``ssl``."""
+
+
+class RevokedError(ssl.SSLCertVerificationError):
+    """A certificate was revoked, or nobody says that it was not."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(ssl.SSL_ERROR_SSL, reason)
+        self.verify_message = reason
+
+
+class Revocation:
+    """Checks the certificates of connections whose handshake is complete."""
+
+    def __init__(self, *, asks_for_each: bool) -> None:
+        """With ``asks_for_each`` the authority is asked by OCSP first, and its list counts only if that fails."""
+        self._asks_for_each = asks_for_each
+        self._lists: dict[str, x509.CertificateRevocationList] = {}
+        """The last list of each address."""
+        self._read_at: dict[str, float] = {}
+        self._reading: dict[str, asyncio.Lock] = {}
+
+    async def check(self, secured: Any) -> None:
+        """``secured`` is the socket or object of a secured connection. Raises RevokedError."""
+        chain = [x509.load_der_x509_certificate(each) for each in _verified_chain(secured)]
+        # The last one is in the trust store, so it is trusted by itself.
+        for certificate, issuer in itertools.pairwise(chain):
+            if await self._is_revoked(certificate, issuer):
+                raise RevokedError("certificate revoked")
+
+    async def _is_revoked(self, certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+        reasons = []
+        if self._asks_for_each:
+            for url in _responder_addresses(certificate):
+                try:
+                    return await asyncio.to_thread(_ask, url, certificate, issuer)
+                except (OSError, ValueError) as error:
+                    reasons.append(f"{url}: {error}")
+        for url in _list_addresses(certificate):
+            try:
+                found = await self._list(url, issuer)
+            except (OSError, ValueError) as error:
+                reasons.append(f"{url}: {error}")
+            else:
+                return found.get_revoked_certificate_by_serial_number(certificate.serial_number) is not None
+        reason = "; ".join(reasons) or "the certificate does not say where to ask"
+        raise RevokedError(f"it is not known whether it was revoked: {reason}")
+
+    async def _list(self, url: str, issuer: x509.Certificate) -> x509.CertificateRevocationList:
+        """The list at an address. Connections that need it at the same time wait for one answer."""
+        loop = asyncio.get_running_loop()
+        async with self._reading.setdefault(url, asyncio.Lock()):
+            kept = self._lists.get(url)
+            if kept is None or loop.time() - self._read_at[url] > _KEPT_FOR_S:
+                try:
+                    self._lists[url] = await asyncio.to_thread(_read_list, url)
+                except (OSError, ValueError) as error:
+                    if kept is None:
+                        raise
+                    # It says itself until when it counts.
+                    log.warning("%s cannot be read, the list of before stays in force: %s", url, error)
+                self._read_at[url] = loop.time()
+            found = self._lists[url]
+        _check_list(found, issuer)
+        return found
+
+
+def _verified_chain(secured: Any) -> list[bytes]:
+    """The certificates from that of the other side to the trusted one, in DER; none if it has shown none."""
+    if hasattr(secured, "get_verified_chain"):  # Python 3.13
+        chain = list(secured.get_verified_chain())
+    else:
+        chain = [each.public_bytes(_DER) for each in secured._sslobj.get_verified_chain() or ()]
+    own = secured.getpeercert(binary_form=True)
+    if own and not chain:
+        raise RevokedError("its certificate was not checked again in a resumed session")
+    return chain
+
+
+def _addresses(names: Iterable[x509.GeneralName]) -> list[str]:
+    urls = [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]
+    return [url for url in urls if url.startswith(("http://", "https://"))]
+
+
+def _list_addresses(certificate: x509.Certificate) -> list[str]:
+    try:
+        points = certificate.extensions.get_extension_for_class(x509.CRLDistributionPoints).value
+    except x509.ExtensionNotFound:
+        return []
+    # Others are lists for some reasons only, or lists of another authority.
+    whole = [point for point in points if point.reasons is None and point.crl_issuer is None]
+    return [url for point in whole for url in _addresses(point.full_name or ())]
+
+
+def _responder_addresses(certificate: x509.Certificate) -> list[str]:
+    try:
+        places = certificate.extensions.get_extension_for_class(x509.AuthorityInformationAccess).value
+    except x509.ExtensionNotFound:
+        return []
+    return _addresses(
+        each.access_location for each in places if each.access_method == AuthorityInformationAccessOID.OCSP
+    )
+
+
+def _ask(url: str, certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """Ask an authority whether it has revoked a certificate. Raises OSError, ValueError."""
+    # Some authorities know only this digest. It identifies the authority, and protects nothing.
+    request = ocsp.OCSPRequestBuilder().add_certificate(certificate, issuer, hashes.SHA1()).build()
+    data = request.public_bytes(serialization.Encoding.DER)
+    answer = ocsp.load_der_ocsp_response(_fetch(url, data, {"Content-Type": "application/ocsp-request"}))
+    if answer.response_status != ocsp.OCSPResponseStatus.SUCCESSFUL:
+        raise ValueError(f"it answers {answer.response_status.name}")
+    _check_answer(answer, request, issuer)
+    if answer.certificate_status == ocsp.OCSPCertStatus.UNKNOWN:
+        raise ValueError("it does not know this certificate")
+    return bool(answer.certificate_status == ocsp.OCSPCertStatus.REVOKED)
+
+
+def _fetch(url: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> bytes:
+    return fetch(url, body, headers, timeout_s=_LIMIT_S, max_bytes=_ANSWER_BYTES_MAX).successful_body()
+
+
+def _read_list(url: str) -> x509.CertificateRevocationList:
+    data = _fetch(url)
+    try:
+        if data.startswith(b"-----"):
+            return x509.load_pem_x509_crl(data)
+        return x509.load_der_x509_crl(data)
+    except ValueError:
+        raise ValueError("this is not a list of revoked certificates") from None
+
+
+def _check_list(found: x509.CertificateRevocationList, issuer: x509.Certificate) -> None:
+    """Raises ValueError if the list says nothing about the certificates of ``issuer``."""
+    if found.issuer != issuer.subject or not found.is_signature_valid(issuer.public_key()):  # type: ignore[arg-type, unused-ignore]
+        raise ValueError("the list is not signed by the authority of the certificate")
+    _check_times(found.last_update_utc, found.next_update_utc)
+    for extension in found.extensions:
+        if extension.critical and not isinstance(extension.value, x509.IssuingDistributionPoint):
+            raise ValueError("the list has a part that is not supported")
+        point = extension.value
+        if isinstance(point, x509.IssuingDistributionPoint) and (
+            point.indirect_crl or point.only_some_reasons or point.only_contains_attribute_certs
+        ):
+            raise ValueError("the list is not complete")
+
+
+def _check_times(begin: datetime.datetime, end: datetime.datetime | None) -> None:
+    now = datetime.datetime.now(datetime.UTC)
+    if begin - _CLOCKS_DIFFER > now:
+        raise ValueError("the answer is for the future: compare the clocks")
+    if end is not None and end + _CLOCKS_DIFFER < now:
+        raise ValueError(f"the answer is out of date since {end:%Y-%m-%d %H:%M} UTC")
+
+
+def _check_answer(answer: ocsp.OCSPResponse, request: ocsp.OCSPRequest, issuer: x509.Certificate) -> None:
+    """Raises ValueError if this is not the authority's answer to the request."""
+    if answer.serial_number != request.serial_number or answer.issuer_key_hash != request.issuer_key_hash:
+        raise ValueError("the answer is about another certificate")
+    _check_times(answer.this_update_utc, answer.next_update_utc)
+    if not any(_has_signed(signer, answer) for signer in (issuer, *_deputies(answer, issuer))):
+        raise ValueError("the answer is not signed by the authority of the certificate")
+
+
+def _deputies(answer: ocsp.OCSPResponse, issuer: x509.Certificate) -> list[x509.Certificate]:
+    """The certificates in an answer that the authority has signed for this purpose."""
+    found = []
+    for each in answer.certificates:
+        try:
+            each.verify_directly_issued_by(issuer)
+            usage = each.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+            _check_times(each.not_valid_before_utc, each.not_valid_after_utc)
+        except (ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound):
+            continue
+        if ExtendedKeyUsageOID.OCSP_SIGNING in usage:
+            found.append(each)
+    return found
+
+
+def _has_signed(signer: x509.Certificate, answer: ocsp.OCSPResponse) -> bool:
+    key, algorithm = signer.public_key(), answer.signature_hash_algorithm
+    signed = (answer.signature, answer.tbs_response_bytes)
+    try:
+        if isinstance(key, rsa.RSAPublicKey) and algorithm is not None:
+            key.verify(*signed, padding.PKCS1v15(), algorithm)
+        elif isinstance(key, ec.EllipticCurvePublicKey) and algorithm is not None:
+            key.verify(*signed, ec.ECDSA(algorithm))
+        else:
+            return False
+    except InvalidSignature:
+        return False
+    return True

@@ -1,0 +1,1 @@
+"""The leader: broadcast, synchronisation of learners, liveness, reconfiguration."""

@@ -1,0 +1,560 @@
+"""One term of a leader: it finds the new epoch, synchronises the learners, and leads while it has a quorum.
+
+Each learner has a task of its own until it is synchronised. Afterwards packets are handled as they come, many in one
+wake-up. Sources: Leader, LearnerHandler.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.jute.errors import NewConfigNoQuorumError
+from corral.jute.extensions import QUORUM, asks_for_quorum
+from corral.jute.ops import SYNC
+from corral.jute.primitives import JuteError
+from corral.system.errors import StorageError
+from corral.system.native import NATIVE
+from corral.system.net.listeners import close_listeners, listen
+from corral.zookeeper.quorum.history import EPOCH_MAX
+from corral.zookeeper.quorum.leader.broadcast import Broadcast
+from corral.zookeeper.quorum.leader.confirmation import Confirmation
+from corral.zookeeper.quorum.leader.learner_link import Learner
+from corral.zookeeper.quorum.leader.liveness import Liveness
+from corral.zookeeper.quorum.leader.observer_stats import ObserverStats
+from corral.zookeeper.quorum.leader.quorum_counts import Acknowledgements, EpochChoice, is_quorum
+from corral.zookeeper.quorum.leader.reconfiguration import next_ensemble
+from corral.zookeeper.quorum.leader.server import LAST_COUNTER, LeaderServer
+from corral.zookeeper.quorum.leader.sync_plan import Way, plan_sync
+from corral.zookeeper.quorum.leader.sync_throttle import Syncs
+from corral.zookeeper.quorum.member_server import MemberContext
+from corral.zookeeper.quorum.monitoring import LearnerCounts
+from corral.zookeeper.quorum.packet_stream import PacketStream
+from corral.zookeeper.quorum.packets import (
+    ACK,
+    PROPOSAL,
+    PROTOCOL_VERSION,
+    REQUEST,
+    Packet,
+    PacketType,
+    decode_learner_info,
+    decode_request,
+    decode_session,
+    decode_sessions,
+    pack,
+    pack_committed,
+    pack_transactions,
+    packet_max_bytes,
+)
+from corral.zookeeper.quorum.snapshot_stream import encode_stream
+from corral.zookeeper.storage.snapshot import SnapshotEncoder
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from contextlib import AbstractContextManager
+
+    from corral.jute.records import ReconfigRequest
+    from corral.system.net.listeners import Listener
+    from corral.zookeeper.quorum.election.elector import Elector
+    from corral.zookeeper.quorum.ensemble import Ensemble
+    from corral.zookeeper.quorum.history import EpochOnDisk, History
+    from corral.zookeeper.quorum.packets import RawPacket
+    from corral.zookeeper.server.config import ServerConfig
+    from corral.zookeeper.server.config.membership import PeerAddress
+    from corral.zookeeper.server.network.client_port import ClientPort
+
+_INTRODUCTION_MAX_BYTES: Final = 4096
+"""Limit for the data of a learner's first packet, which has 20 bytes: an unknown peer must not fill the memory."""
+_STRANGERS_MAX: Final = 100
+"""At most this many connections may have sent nothing yet. Beyond that the oldest is closed: learners introduce
+themselves at once."""
+_forward: Final[Callable[..., tuple[int, int]] | None] = None if NATIVE is None else NATIVE.forward
+"""Submits the writes of learners' clients as long as they are plain; see ``native/requests.c``."""
+
+log = logging.getLogger(__name__)
+
+
+class Leader:
+    """One term of leadership. :meth:`lead` returns when it is over."""
+
+    def __init__(
+        self,
+        me: int,
+        history: History,
+        config: ServerConfig,
+        elector: Elector,
+        *,
+        init_limit: int,
+        sync_limit: int,
+        serving: Callable[[int], None],
+        client_port: ClientPort,
+        listens_at: Sequence[PeerAddress],
+    ) -> None:
+        self.me = me
+        self.history = history
+        self.config = config
+        self._elector = elector
+        self._tick_s = config.tick_time_ms / 1000
+        self._init_limit = init_limit
+        self._sync_limit = sync_limit
+        self._serving = serving
+        self._context = MemberContext(me, lambda: elector.election.committed, client_port)
+        self._listens_at = listens_at
+        self.server: LeaderServer | None = None
+        self.learners: dict[int, Learner] = {}
+        self.epoch = 0
+        self._liveness = Liveness(sync_limit)
+        self.syncs = Syncs(config.quorum.snapshot_syncs_max, config.quorum.difference_syncs_max, history.database.stats)
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._strangers: dict[PacketStream, None] = {}
+        """Connections that have not sent their first packet yet, the oldest first."""
+        self._listeners: list[Listener] = []
+
+    @property
+    def _init_s(self) -> float:
+        return self._init_limit * self._tick_s
+
+    # The term
+
+    async def lead(self) -> None:
+        """Lead while there is a quorum. Raises StorageError if the disk fails."""
+        self._epoch_choice = EpochChoice(self._ensembles)
+        self._promises = Acknowledgements(self._ensembles)
+        self._followers = Acknowledgements(self._ensembles)
+        self._started = asyncio.Event()
+        self._broadcast: Broadcast | None = None
+        self._state = (self.history.current_epoch, self.history.last_zxid)
+        # Count this member before any learner connects. Without it a quorum of learners might choose an old epoch.
+        accepted = self.history.accepted_epoch
+        if accepted == EPOCH_MAX:
+            raise StorageError(
+                f"no epoch is left after {accepted}, which this member has promised", self.history.epoch_file
+            )
+        self._epoch_choice.hear(self.me, accepted, votes=True)
+        over = asyncio.get_running_loop().create_future()
+        self._over: asyncio.Future[str] = over
+        try:
+            reason = await self._listen() or await self._serve_term()
+            log.warning("server %d stops leading: %s", self.me, reason)
+        finally:
+            await self._end()
+
+    async def _listen(self) -> str | None:
+        """Listen for learners. Returns the reason if that fails; then another member may lead."""
+        for address in self._listens_at:
+            try:
+                listener = await listen(self.history.database.machine, address.host, address.quorum_port)
+                self._listeners.append(listener)
+                await listener.serve(partial(PacketStream, self._accept), self._elector.security.handshakes)
+            except OSError as error:
+                # Do not become the leader again at once.
+                await asyncio.sleep(self._tick_s / 2)
+                return f"cannot listen on port {address.quorum_port} of {address.host}: {error.strerror or error}"
+        return None
+
+    async def _serve_term(self) -> str:
+        beginning = asyncio.get_running_loop().create_task(self._begin())
+        self._tasks.add(beginning)
+        self._elector.support_lost = self._support_lost
+        if self._elector.has_lost_support:
+            self._support_lost()
+        either: list[asyncio.Future[Any]] = [beginning, self._over]
+        await asyncio.wait(either, timeout=self._init_s, return_when=asyncio.FIRST_COMPLETED)
+        if beginning.done():
+            await self._start_serving(beginning.result())
+            return await self._watch_over()
+        if self._over.done():
+            return self._over.result()
+        return f"no quorum followed within {self._init_s:g} s"
+
+    def _support_lost(self) -> None:
+        self.history.database.stats.count("quit_leading_due_to_disloyal_voter")
+        self._give_up("its voters look for another leader")
+
+    async def _begin(self) -> EpochOnDisk:
+        """Do everything up to the moment when a quorum has the epoch's history."""
+        self.epoch = await self._epoch_choice.chosen
+        self.history.promise(self.epoch)
+        self._name_configuration()
+        self._promises.give(self.me)
+        await self._promises.enough
+        entered = await self._enter()
+        self._followers.give(self.me)
+        await self._followers.enough
+        return entered
+
+    def _ensembles(self) -> Sequence[Ensemble]:
+        return self._elector.election.ensembles
+
+    @property
+    def _told_ensemble(self) -> Ensemble:
+        """The configuration that a learner uses once it is synchronised. Proposed changes reach it as proposals."""
+        return self._ensembles()[-1] if self._broadcast is None else self._elector.election.committed
+
+    def _name_configuration(self) -> None:
+        """Give the first configuration a version, so that members can be changed."""
+        committed = self._elector.election.committed
+        if self.config.tree.reconfig_enabled and committed.version == 0:
+            self._elector.propose(replace(committed, version=self.epoch << 32))
+
+    async def _enter(self) -> EpochOnDisk:
+        # The epoch begins with this member's own history, which is in its log already.
+        on_disk = await self.history.append(())
+        return self.history.enter(self.epoch, on_disk)
+
+    async def _start_serving(self, entered: EpochOnDisk) -> None:
+        tree = self.history.tree
+        tree.last_zxid = max(tree.last_zxid, entered.epoch << 32)
+        election = self._elector.election
+        if election.last_seen is not None:
+            # A quorum got it with NEWLEADER, so it is committed.
+            self._elector.activate(election.last_seen)
+        self.history.show(election.committed)
+        soon = asyncio.get_running_loop().call_soon
+        confirmation = Confirmation(self.me, self._ensembles, self._ping_followers, soon)
+        broadcast = Broadcast(
+            self.me, self.history, self._ensembles, self._elector.propose, self._activate, confirmation
+        )
+        self._broadcast = broadcast
+        server = LeaderServer(self.config, self.history.database, self._context, broadcast, self._count_learners)
+        server.reconfigure = self._reconfigure
+        await server.start()
+        server.leading.exhausted = self._exhausted
+        self.server = server
+        for learner in self.learners.values():
+            broadcast.listeners[learner.sid] = learner
+        self._serving(self.epoch)
+        self._started.set()
+        log.info("server %d leads epoch %d", self.me, self.epoch)
+        if self.me not in election.committed.voters:
+            # The old members elected it, and the new ones are in force now. They elect one of theirs.
+            told = "it does not vote among the new members"
+            asyncio.get_running_loop().call_later(self._tick_s, self._give_up, told)
+
+    def _count_learners(self) -> LearnerCounts:
+        synced = [each for each in self.learners.values() if each.is_synced]
+        followers = [each.sid for each in synced if not each.is_observer]
+        voters = self._ensembles()[0].voters
+        strangers = sum(sid not in voters for sid in followers)
+        return LearnerCounts(len(self.learners), len(followers), strangers, len(synced) - len(followers))
+
+    def _reconfigure(self, request: ReconfigRequest, zxid: int) -> str:
+        """The text of the configuration that a client asks for. Raises KeeperError."""
+        election = self._elector.election
+        # With one voter left the member would start as a standalone server next time, and could not be changed back.
+        voters_min = 2 if self.config.quorum.standalone_enabled else 1
+        ensemble = next_ensemble(election.committed, election.last_seen, request, zxid, voters_min=voters_min)
+        # Observers get no proposals and acknowledge none.
+        synced = {self.me} | {e.sid for e in self.learners.values() if e.is_synced and not e.is_observer}
+        if not ensemble.is_quorum(synced):
+            raise NewConfigNoQuorumError(f"only servers {sorted(synced)} are synchronised")
+        return ensemble.to_text()
+
+    def _activate(self, ensemble: Ensemble, leader: int) -> None:
+        """Use a committed configuration, and stop leading if another member leads it."""
+        self._elector.activate(ensemble)
+        if leader != self.me or self.me not in ensemble.voters:
+            self._give_up(f"server {leader} leads the new members")
+        elif ensemble.listening_addresses(self.me, self.config.quorum) != self._listens_at:
+            self._give_up("its addresses have changed")
+
+    def _give_up(self, why: str) -> None:
+        if not self._over.done():
+            self._over.set_result(why)
+
+    def _check_promise(self, sid: int, accepted_epoch: int) -> None:
+        """End the term if a voter has promised a later epoch, because it could never take part in this one.
+
+        It promised that epoch to a leader that no other member followed. The epoch of the next term will be later.
+
+        But if it also has the history of a later epoch, a quorum had promised that epoch and has lost its disks since.
+        This member would win the next election, and its old data would replace all that was acknowledged meanwhile. So
+        this leader goes on, and the member refuses to follow.
+        """
+        chosen = self._epoch_choice.chosen
+        if chosen.done() and accepted_epoch > chosen.result():
+            if self._elector.election.history_epochs.get(sid, 0) > chosen.result():
+                return
+            self.history.promise(max(accepted_epoch, self.history.accepted_epoch))
+            self._give_up(f"server {sid} has promised epoch {accepted_epoch} to another")
+
+    def _exhausted(self) -> None:
+        self._give_up(f"epoch {self.epoch} has no zxid left")
+
+    async def _watch_over(self) -> str:
+        """Send PINGs to the learners, and return the reason when the term is over."""
+        while True:
+            for _ in range(2):
+                done, _ = await asyncio.wait([self._over], timeout=self._tick_s / 2)
+                if done:
+                    return self._over.result()
+                self._ping(self.learners.values())
+            self._liveness.tick += 1
+            assert self._broadcast is not None
+            for learner, reason in self._liveness.find_unfit(
+                self.learners.values(), self._broadcast.last_proposed
+            ).items():
+                log.warning("%r %s: dropped", learner, reason)
+                learner.stream.abort()
+            if self._liveness.is_own_disk_stuck(self._broadcast.awaits_own_disk_at):
+                return f"its disk has not answered for {self._sync_limit} ticks, but the disks of a quorum have"
+            alive = {self.me} | self._liveness.alive(self.learners.values())
+            if not is_quorum(self._ensembles(), alive):
+                return f"only servers {sorted(alive)} are synchronised"
+
+    def _ping_followers(self) -> None:
+        self._ping(each for each in self.learners.values() if not each.is_observer)
+
+    def _ping(self, learners: Iterable[Learner]) -> None:
+        assert self._broadcast is not None
+        ping = pack(PacketType.PING, self._broadcast.last_proposed)
+        for learner in learners:
+            if learner.is_synced:
+                learner.pings.append(self._broadcast.confirmation.round)
+                learner.send(ping)
+
+    async def _end(self) -> None:
+        self._over.cancel()
+        if self._broadcast is not None:
+            self._broadcast.stop()
+        for learner in list(self.learners.values()):
+            learner.stream.abort()
+        for task in self._tasks:
+            task.cancel()
+        if self.server is not None:
+            # Stop serving before the first await: if the member is stopped meanwhile, this coroutine ends there.
+            self.server.crash()
+        await close_listeners(self._listeners)
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+        for listener in self._listeners:
+            await listener.wait_closed()
+        if self.server is not None:
+            await self.server.stopped.wait()
+
+    # Learners
+
+    def _accept(self, stream: PacketStream) -> None:
+        if self._over.done():
+            stream.abort()
+            return
+        stream.limit(_INTRODUCTION_MAX_BYTES)
+        self._strangers[stream] = None
+        if len(self._strangers) > _STRANGERS_MAX:
+            oldest = next(iter(self._strangers))
+            log.warning("too many connections without a first packet: closing the oldest")
+            del self._strangers[oldest]
+            oldest.abort()
+        task = asyncio.get_running_loop().create_task(self._handle(stream))
+        self._tasks.add(task)
+        task.add_done_callback(partial(self._handled, stream))
+
+    def _handled(self, stream: PacketStream, task: asyncio.Task[None]) -> None:
+        # A task that is cancelled before it has begun never closes its connection.
+        stream.abort()
+        self._strangers.pop(stream, None)
+        self._tasks.discard(task)
+
+    async def _handle(self, stream: PacketStream) -> None:
+        learner: Learner | None = None
+        try:
+            async with asyncio.timeout(self._init_s):
+                learner = await self._synchronise_learner(stream)
+            await self._serve(learner)
+        except (OSError, EOFError, JuteError) as error:
+            log.info("%s has disconnected: %s", learner or "a learner", error or type(error).__name__)
+        except StorageError as error:
+            if not self._over.done():
+                self._over.set_exception(error)
+        except Exception:
+            log.exception("%s is dropped", learner or "a learner")
+        finally:
+            self._forget(stream)
+
+    def _forget(self, stream: PacketStream) -> None:
+        """Remove the learner that used this connection."""
+        for learner in [each for each in self.learners.values() if each.stream is stream]:
+            del self.learners[learner.sid]
+            if self._broadcast is not None:
+                self._broadcast.listeners.pop(learner.sid, None)
+
+    async def _synchronise_learner(self, stream: PacketStream) -> Learner:
+        security = self._elector.security
+        await security.check_client(stream.transport)
+        if begun := await security.logins.accept(stream, stream.write, stream.peer):
+            stream.put_back(begun)
+        first = await stream.read()
+        self._strangers.pop(stream, None)
+        stream.limit(packet_max_bytes(self.config))
+        if first.type not in (PacketType.FOLLOWER_INFO, PacketType.OBSERVER_INFO):
+            raise JuteError(f"the first packet of a learner is {first!r}")
+        info = decode_learner_info(first.data)
+        learner = Learner(stream, info, is_observer=first.type == PacketType.OBSERVER_INFO)
+        if learner.is_observer and self.config.admin.is_enabled:
+            learner.stats = ObserverStats(self.history.database.machine.clock.wall_ms())
+        # An observer that does not know yet that it is to vote can promise; it then comes back as a follower.
+        votes = any(info.server_id in each.voters for each in self._ensembles())
+        if info.protocol_version < PROTOCOL_VERSION:
+            raise JuteError(f"server {info.server_id} speaks a protocol older than 3.4")
+        if info.server_id == self.me:
+            raise JuteError(f"{learner!r} has the id of this server")
+        if not 0 <= first.zxid >> 32 < EPOCH_MAX:
+            raise JuteError(f"{learner!r} has promised epoch {first.zxid >> 32}, after which no epoch is left")
+        if info.config_version > self._elector.election.committed.version:
+            raise JuteError(f"{learner!r} knows newer members, of version {info.config_version:x}")
+        self._epoch_choice.hear(info.server_id, first.zxid >> 32, votes=votes)
+        if votes:
+            self._check_promise(info.server_id, first.zxid >> 32)
+        epoch = await self._epoch_choice.chosen
+        stream.write(pack(PacketType.LEADER_INFO, epoch << 32, PROTOCOL_VERSION.to_bytes(4, "big")))
+        promised = await stream.read()
+        if promised.type != PacketType.ACK_EPOCH or promised.data is None or len(promised.data) < 4:
+            raise JuteError(f"{learner!r} answers {promised!r} to the epoch")
+        current_epoch = int.from_bytes(promised.data[:4], "big", signed=True)
+        # Once a quorum has promised, whatever a learner has beyond the leader was never committed. It is cut off.
+        is_ahead = current_epoch != -1 and (current_epoch, promised.zxid) > self._state
+        if is_ahead and not self._promises.enough.done():
+            raise JuteError(f"{learner!r} has a newer history: epoch {current_epoch}, zxid {promised.zxid:#x}")
+        if votes and current_epoch != -1:
+            self._promises.give(info.server_id)
+        await asyncio.shield(self._promises.enough)
+        sending, pieces = self._synchronise(learner, promised.zxid, await self._read_log(promised.zxid))
+        with sending:
+            # This takes the first piece of a tree before the tree can change.
+            for piece in pieces:
+                stream.write(piece)
+                await stream.drain()
+            stream.write(pack(PacketType.NEW_LEADER, epoch << 32, self._told_ensemble.to_text().encode()))
+            learner.release()
+            acknowledged = await self._read_acknowledgement(stream, epoch << 32)
+            learner.acknowledged = max(learner.acknowledged, epoch << 32)
+        if votes and not learner.is_observer:
+            self._followers.give(info.server_id)
+        await self._started.wait()
+        self._acknowledge(learner, acknowledged)
+        learner.is_synced = True
+        learner.heard_at_tick = self._liveness.tick
+        learner.send(pack(PacketType.UP_TO_DATE, -1))
+        return learner
+
+    async def _read_acknowledgement(self, stream: PacketStream, new_leader_zxid: int) -> int:
+        """Wait for the acknowledgement of NEWLEADER. Returns the last zxid acknowledged before. Raises JuteError.
+
+        A follower older than 3.9.1 may acknowledge proposals first (ZOOKEEPER-4685).
+        """
+        last = -1
+        while True:
+            packet = await stream.read()
+            if packet.type == ACK and packet.zxid == new_leader_zxid:
+                return last
+            if packet.type != ACK or packet.zxid >> 32 != new_leader_zxid >> 32:
+                raise JuteError(f"{packet!r} instead of the acknowledgement of NEWLEADER {new_leader_zxid:#x}")
+            last = packet.zxid
+
+    async def _read_log(self, peer_zxid: int) -> list[tuple[int, bytes]] | None:
+        """Read from the log what the learner lacks and memory does not have."""
+        history = self.history
+        oldest = history.recent[0][0] if history.recent else history.last_zxid
+        is_asked = peer_zxid < oldest and not self.config.quorum.forces_snapshots
+        return await history.read_log(peer_zxid) if is_asked else None
+
+    def _synchronise(
+        self, learner: Learner, peer_zxid: int, logged: list[tuple[int, bytes]] | None
+    ) -> tuple[AbstractContextManager[None], Iterator[bytes]]:
+        """Decide how to synchronise a learner, and forward to it everything that is proposed from now on.
+
+        Both happen without an await, so that nothing is missing. Returns a context to hold until the learner has
+        acknowledged, and the packets to send after the first one. ``logged`` is the result of :meth:`_read_log`. Raises
+        JuteError if too many learners synchronise at the same time.
+        """
+        history, broadcast = self.history, self._broadcast
+        forced = self.config.quorum.forces_snapshots
+        plan = plan_sync(
+            peer_zxid,
+            history.last_zxid,
+            list(history.recent),
+            lambda _zxid: history.read_on(logged),
+            forces_snapshots=forced,
+        )
+        sending = self.syncs.begin(is_snapshot=plan.way is Way.SNAP, is_observer=learner.is_observer)
+        log.info(
+            "%r, at zxid %#x, gets %s and %d transactions", learner, peer_zxid, plan.way.name, len(plan.transactions)
+        )
+        history.database.stats.count("snap_count" if plan.way is Way.SNAP else "diff_count")
+        kind = {Way.DIFF: PacketType.DIFF, Way.TRUNC: PacketType.TRUNC, Way.SNAP: PacketType.SNAP}[plan.way]
+        learner.stream.write(pack(kind, plan.zxid))
+        older = self.learners.get(learner.sid)
+        if older is not None:
+            older.stream.abort()
+        self.learners[learner.sid] = learner
+        learner.acknowledged = history.last_zxid
+        if broadcast is not None:
+            broadcast.forget(learner.sid)
+            if not learner.is_observer:
+                learner.send(pack_transactions(PROPOSAL, broadcast.under_way))
+            broadcast.listeners[learner.sid] = learner
+        if plan.way is Way.SNAP:
+            return sending, encode_stream(SnapshotEncoder(history.tree, digests=False, last_zxid_section=False))
+        return sending, pack_committed(plan.transactions)
+
+    async def _serve(self, learner: Learner) -> None:
+        """Handle the packets of a learner until it disconnects. Raises EOFError, OSError, JuteError."""
+        server, broadcast = self.server, self._broadcast
+        assert server is not None
+        assert broadcast is not None
+        await learner.stream.serve(partial(self._take, server, broadcast, learner))
+
+    def _take(self, server: LeaderServer, broadcast: Broadcast, learner: Learner, packets: list[RawPacket]) -> None:
+        learner.heard_at_tick = self._liveness.tick
+        if learner.stats is not None:
+            learner.stats.count_received(packets)
+        acknowledged = -1
+        index = 0
+        while index < len(packets):
+            if _forward is not None:
+                index, durable = _forward(server.leading, server.tracker.sessions, packets, index, learner)
+                acknowledged = durable if durable >= 0 else acknowledged
+                if index == len(packets):
+                    break
+            kind, zxid, data, identities = packets[index]
+            index += 1
+            if kind == ACK:
+                # The acknowledgement of an epoch's beginning says nothing about the log.
+                if zxid & LAST_COUNTER:
+                    acknowledged = zxid
+            elif kind == REQUEST:
+                session_id, xid, operation, body = decode_request(data)
+                if operation == SYNC:
+                    broadcast.sync_with(learner, QUORUM if asks_for_quorum(body) else None)
+                else:
+                    server.forwarded(session_id, xid, operation, body, identities or (), learner)
+            elif kind == PacketType.PING:
+                if not learner.pings:
+                    raise JuteError(f"{learner!r} answers a PING that was not sent")
+                broadcast.confirmation.answered(learner.sid, learner.pings.popleft())
+                server.touched(decode_sessions(data))
+            elif kind == PacketType.REVALIDATE:
+                session_id, timeout_ms = decode_session(data)
+                server.stats.count("revalidate_count")
+                lives = server.revalidate(session_id, timeout_ms, learner)
+                answer = session_id.to_bytes(8, "big", signed=True) + bytes([lives])
+                # First apply what the client has written through another member, and may have got no answer for.
+                told = partial(learner.send, pack(PacketType.REVALIDATE, -1, answer))
+                if not server.leading.after_writes_of(session_id, told):
+                    told()
+            else:
+                raise JuteError(f"{learner!r} sends {Packet(kind, zxid, data)!r}")
+        self._acknowledge(learner, acknowledged)
+        server.pipeline.flush()
+
+    def _acknowledge(self, learner: Learner, zxid: int) -> None:
+        """The log of a learner is durable up to ``zxid``; a negative zxid means no change. Raises JuteError."""
+        assert self._broadcast is not None
+        if zxid > self._broadcast.last_proposed:
+            raise JuteError(f"{learner!r} acknowledges {zxid:#x}, which was never proposed")
+        if zxid >= 0:
+            learner.acknowledged = max(learner.acknowledged, zxid)
+            self._broadcast.acknowledge(learner.sid, zxid)

@@ -1,0 +1,1 @@
+"""Client ports and transports, with TLS and limits on new connections."""

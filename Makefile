@@ -45,7 +45,7 @@ soak: $(READY)
 	$(BIN)/corral simulate --seed $(SEED) --for $(MINUTES) --jobs $$(getconf _NPROCESSORS_ONLN) --keep-going --counts $(ARGS)
 
 endure: $(READY)
-	ENSEMBLE_MINUTES=$(MINUTES) $(BIN)/pytest -s -m interop tests/interop/test_real_ensembles.py tests/interop/test_real_brokers.py $(ARGS)
+	ENSEMBLE_MINUTES=$(MINUTES) $(BIN)/pytest -s -m interop tests/interop/zookeeper/test_real_ensembles.py tests/interop/kafka/test_real_brokers.py $(ARGS)
 
 bench: $(READY)
 	$(BIN)/python -m bench $(ARGS)

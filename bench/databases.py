@@ -17,8 +17,8 @@ from pathlib import Path
 from statistics import median
 from typing import Protocol
 
-from tests.interop.databases import PASSWORD, Database
-from tests.interop.peers import LOOPBACK, REPOSITORY, STOP_LIMIT_S
+from tests.support.interop.databases import PASSWORD, Database
+from tests.support.interop.peers import LOOPBACK, REPOSITORY, STOP_LIMIT_S
 
 from bench.bench import say
 from bench.processes import cpu_seconds
@@ -55,7 +55,7 @@ class Corral:
         self._command = [
             sys.executable,
             "-m",
-            "tests.interop.replication_process",
+            "tests.support.interop.replication_process",
             json.dumps(["bench", settings | {"include": ["shop"]}]),
         ]
 

@@ -16,9 +16,9 @@ from corral.system import native
 
 ALLOWED_SKIPS = {
     # Patterns of test ids, and the reason that the test gives.
-    "tests/interop/test_real_brokers.py::*": "only with ENSEMBLE_MINUTES",
-    "tests/interop/test_mysql_copy.py::*": "both servers know the same functions",
-    "tests/e2e/test_timeline_http.py::*": "pydruid passes an argument that urlopen has no more",
+    "tests/interop/kafka/test_real_brokers.py::*": "only with ENSEMBLE_MINUTES",
+    "tests/interop/mysql/test_copy.py::*": "both servers know the same functions",
+    "tests/timeline/e2e/test_http.py::*": "pydruid passes an argument that urlopen has no more",
 }
 REPEATABLE_MAX = 15
 

@@ -60,7 +60,7 @@ install_jars() { # pom, target directory
 }
 
 install_go_modules() {
-  local client=tests/interop/go
+  local client=tests/support/interop/go
   cmp --silent "$client/go.sum" "$peers/go/installed.sum" && return 0
   (cd "$client" && GOFLAGS=-modcacherw GOMODCACHE="$peers/go/mod" go mod download)
   cp "$client/go.sum" "$peers/go/installed.sum"

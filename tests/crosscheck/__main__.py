@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.crosscheck.crosscheck import Crosscheck, parse_atoms
 from tests.crosscheck.servers import PROFILES, Place, launched, running
-from tests.interop.peers import SERVERS
+from tests.support.interop.peers import SERVERS
 
 
 def _place(text: str, profile: str) -> Place:

@@ -6,11 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from tests.crosscheck.comparison import Difference
-
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import OpCode
 from corral.jute.primitives import decode_text, encode_text
+from tests.crosscheck.comparison import Difference
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,12 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
+from corral.jute.ops import OpCode, Xid
 from tests.crosscheck import material
 from tests.crosscheck.plan import Acls, Bool, Bytes, Call, Int, Long, Paths, SeenZxid, SubHeader
 from tests.crosscheck.prepared import EDGE
 from tests.crosscheck.runner import OPEN_ACL
-
-from corral.jute.ops import OpCode, Xid
 
 if TYPE_CHECKING:
     from random import Random

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from corral.jute.ops import OpCode, Xid
 from tests.crosscheck.calls import transaction
 from tests.crosscheck.plan import (
     AclEntry,
@@ -24,8 +25,6 @@ from tests.crosscheck.plan import (
     Step,
 )
 from tests.crosscheck.runner import OPEN_ACL
-
-from corral.jute.ops import OpCode, Xid
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from corral.jute.ops import OpCode
 from tests.crosscheck.allowed import is_allowed
 from tests.crosscheck.comparison import Difference, compare
 from tests.crosscheck.corners import corner_cases
@@ -13,8 +14,6 @@ from tests.crosscheck.generator import make_plan
 from tests.crosscheck.minimiser import minimise
 from tests.crosscheck.plan import Atom, Batch, Call, Checkpoint, Step, atoms, keep
 from tests.crosscheck.runner import RunFailedError, Runner, Transcript
-
-from corral.jute.ops import OpCode
 
 if TYPE_CHECKING:
     from tests.crosscheck.servers import Place

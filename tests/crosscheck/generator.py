@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
+from corral.jute.ops import OpCode
 from tests.crosscheck import calls
 from tests.crosscheck.material import GOOD_ACLS, QUOTA_ROOTS, ROOTS
 from tests.crosscheck.plan import (
@@ -36,8 +37,6 @@ from tests.crosscheck.plan import (
     Step,
 )
 from tests.crosscheck.runner import MONITOR, OPEN_ACL, RECOVERED
-
-from corral.jute.ops import OpCode
 
 CONNECTIONS: Final = 6
 """So many connections are open at most, besides the monitor's."""

@@ -9,10 +9,9 @@ import base64
 import hashlib
 from typing import TYPE_CHECKING, Final
 
+from corral.jute.primitives import decode_text, encode_text
 from tests.crosscheck.plan import AclEntry, Acls, AclVersionOf, Bytes, CreatedPath, Int, VersionOf
 from tests.crosscheck.runner import OPEN_ACL, SUPER_USER
-
-from corral.jute.primitives import decode_text, encode_text
 
 if TYPE_CHECKING:
     from random import Random

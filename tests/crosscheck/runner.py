@@ -13,6 +13,7 @@ from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.jute.ops import OpCode
 from tests.crosscheck.normaliser import Normaliser
 from tests.crosscheck.plan import AclEntry, Batch, Bytes, Call, Checkpoint, Credentials, Drop, Expire, Int, Open, Raw
 from tests.crosscheck.plan import string as jute_string
@@ -27,8 +28,6 @@ from tests.crosscheck.replies import (
 )
 from tests.crosscheck.survey import Survey
 from tests.crosscheck.wire import RawConnection, frame
-
-from corral.jute.ops import OpCode
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

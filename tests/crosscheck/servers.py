@@ -10,7 +10,7 @@ from typing import Final
 
 from tests.crosscheck.prepared import prepare
 from tests.crosscheck.runner import SUPER_DIGEST, RunFailedError
-from tests.interop.peers import SERVERS
+from tests.support.interop.peers import SERVERS
 
 Address = tuple[str, int]
 Place = Callable[[], AbstractContextManager[Address]]

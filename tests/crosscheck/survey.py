@@ -7,10 +7,9 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.jute.ops import OpCode
 from tests.crosscheck.plan import Bool, Bytes, Call
 from tests.crosscheck.wire import ask
-
-from corral.jute.ops import OpCode
 
 if TYPE_CHECKING:
     from tests.crosscheck.normaliser import Normaliser

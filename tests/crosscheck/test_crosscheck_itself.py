@@ -8,6 +8,9 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
+
+from corral.jute.ops import OpCode
+from corral.jute.records import Stat
 from tests.crosscheck.comparison import compare
 from tests.crosscheck.crosscheck import parse_atoms
 from tests.crosscheck.generator import make_plan
@@ -16,9 +19,6 @@ from tests.crosscheck.normaliser import Normaliser, wall_ms
 from tests.crosscheck.plan import Atom, Batch, Bytes, Call, Step, SubHeader, atoms, keep
 from tests.crosscheck.replies import Moment, SessionId, Zxid, decode_body, session_password
 from tests.crosscheck.runner import Frame, StepRecord, Transcript
-
-from corral.jute.ops import OpCode
-from corral.jute.records import Stat
 
 STEP = Batch("c1", (Call(OpCode.SYNC, (Bytes(b"/a"),)),))
 

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import pytest
-from tests.interop import class_archives
-from tests.interop.kazoo_clients import ClientFactory
-from tests.interop.peers import APACHE_JARS, SERVERS, ApacheServer, Server, missing_peers
+
+from tests.support.interop import class_archives
+from tests.support.interop.kazoo_clients import ClientFactory
+from tests.support.interop.peers import APACHE_JARS, SERVERS, ApacheServer, Server, missing_peers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -33,7 +34,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def _turn(item: pytest.Item) -> int:
     if HERE not in item.path.parents:
         return 2
-    return 0 if LONG.search(item.path.stem) else 1
+    return 0 if LONG.search(f"{item.path.parent.name}/{item.path.stem}") else 1
 
 
 class ArchivingServer(ApacheServer):

@@ -15,12 +15,13 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from tests.console_visitor import Visitor
-from tests.interop.databases import PASSWORD, Database
-from tests.interop.peers import LOOPBACK, REPOSITORY, free_port
 
 import corral.sync
 from corral.cli.main import SECTIONS
+from tests.support.console.visitor import Visitor
+from tests.support.interop.databases import PASSWORD, Database
+from tests.support.interop.peers import LOOPBACK, free_port
+from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.timeout(900)
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text("utf-8"))["project"]

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
-from tests.released.write_data import FIRST_TIME_MS
 
 import corral.sync
 from corral.testing import Broker, Server
+from tests.released.write_data import FIRST_TIME_MS
 
 WAIT_S = 60
 

@@ -7,11 +7,11 @@ import inspect
 from pathlib import Path
 
 import pytest
-from tests.released.interface import interface
 
 import corral
 from corral.client.watches import Lasting
 from corral.testing import Server
+from tests.released.interface import interface
 
 RELEASES = ("9f77803", "d506e1c")
 NEVER_WORKED = {

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.broker_bugs import BUGS, Bug
 
 from corral.simulation.kafka.run import simulate
+from tests.simulation.broker_bugs import BUGS, Bug
 
 
 @pytest.mark.slow

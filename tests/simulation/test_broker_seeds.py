@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.seeds import BATCHES
 
 from corral.simulation.kafka.run import simulate_drawn
+from tests.simulation.seeds import BATCHES
 
 
 @pytest.mark.slow

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.deliberate_bugs import BUGS, Bug
-from tests.simulation.test_checkers import PROVEN_HERE
 
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.run import simulate
+from tests.simulation.deliberate_bugs import BUGS, Bug
+from tests.simulation.test_checkers import PROVEN_HERE
 
 
 @pytest.mark.slow

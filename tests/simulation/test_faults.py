@@ -9,7 +9,6 @@ from collections.abc import Coroutine
 from pathlib import Path
 
 import pytest
-from tests.log_entries import write_log
 
 from corral.simulation.world.disk import Disk
 from corral.simulation.world.loop import Loop, Timeline
@@ -21,6 +20,7 @@ from corral.system.errors import StorageError
 from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.storage import recovery
 from corral.zookeeper.storage.txnlog import read_from
+from tests.support.zookeeper.log_entries import write_log
 
 
 def sound(verdict: Verdict) -> Counter[str]:

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.log_entries import append
 
 from corral.jute.ops import OpCode
 from corral.jute.records import CreateTxn, TxnHeader
@@ -21,6 +20,7 @@ from corral.system.errors import DiskError
 from corral.zookeeper.quorum.history import apply
 from corral.zookeeper.storage.txnlog import TxnLogWriter, read_from
 from corral.zookeeper.tree.datatree import DataTree
+from tests.support.zookeeper.log_entries import append
 
 
 class LosingAll(random.Random):

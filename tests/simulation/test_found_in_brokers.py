@@ -8,8 +8,6 @@ from copy import copy
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
-from tests.unit.kafka_cluster import BrokerModel, ClusterModel
-
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
@@ -33,6 +31,7 @@ from corral.simulation.kafka.consumers import SESSION_TIMEOUT_S, Member, Ownersh
 from corral.simulation.kafka.elections import Elections
 from corral.simulation.kafka.replica_ledger import ReplicaLedger
 from corral.simulation.kafka.testimony import TOPIC, Sent
+from tests.support.kafka.controller_model import BrokerModel, ClusterModel
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,12 +10,12 @@ from concurrent.futures.process import BrokenProcessPool
 
 import pytest
 from click.testing import CliRunner
-from tests.simulation.seeds import BATCHES
 
 from corral.cli.main import corral
 from corral.simulation.zookeeper.run import Scenario, Verdict, simulate
 from corral.simulation.zookeeper.scenarios import draw_scenario
 from corral.simulation.zookeeper.series import Series
+from tests.simulation.seeds import BATCHES
 
 QUICK = Scenario(seconds=6)
 DRAWN = draw_scenario(4, seconds=6)

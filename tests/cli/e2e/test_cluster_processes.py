@@ -1,0 +1,101 @@
+"""``corral cluster`` with real processes on this machine."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import threading
+from typing import TYPE_CHECKING
+
+import pytest
+from click.testing import CliRunner, Result
+from confluent_kafka import KafkaError, Producer
+
+from corral.cli.main import corral as command
+from tests.support.zookeeper.raw import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+pytestmark = pytest.mark.slow
+
+PATIENCE_S = 60.0
+
+
+def run(*arguments: str | Path) -> Result:
+    return CliRunner().invoke(command, [str(argument) for argument in arguments])
+
+
+@pytest.fixture
+def directory(tmp_path: Path) -> Iterator[Path]:
+    """Of a cluster of three brokers, which is stopped at the end."""
+    directory = tmp_path / "cluster"
+    assert run("cluster", "init", directory, "--servers", "1").exit_code == 0
+    yield directory
+    assert run("cluster", "stop", directory).exit_code == 0
+
+
+def addresses(directory: Path) -> str:
+    lines = [line for path in directory.glob("brokers/*/*.properties") for line in path.read_text().splitlines()]
+    return ",".join(line.partition("//")[2] for line in lines if line.startswith("listeners="))
+
+
+class Writer(threading.Thread):
+    """Writes records one after the other until it is stopped."""
+
+    def __init__(self, servers: str) -> None:
+        super().__init__()
+        self._producer = Producer({"bootstrap.servers": servers, "log_level": 0, "error_cb": lambda _: None})
+        self._is_ending = threading.Event()
+        self.errors: list[KafkaError] = []
+        self.written = 0
+
+    def run(self) -> None:
+        while not self._is_ending.is_set():
+            self._producer.produce("t", b"x", on_delivery=self._delivered)
+            self._producer.flush()
+
+    def _delivered(self, error: KafkaError | None, _: object) -> None:
+        self.written += 1
+        if error is not None:
+            self.errors.append(error)
+
+    def end(self) -> None:
+        self._is_ending.set()
+        self.join(PATIENCE_S)
+        assert not self.is_alive()
+
+
+def test_life_of_a_cluster(directory: Path) -> None:
+    result = run("cluster", "start", directory)
+    assert result.exit_code == 0, result.output
+    servers = addresses(directory)
+    for name, replicas in (("t", 3), ("single", 1)):
+        assert run("topic", "create", name, "-p", 3, "-r", replicas, "-b", servers).exit_code == 0
+    result = run("cluster", "status", directory)
+    assert result.exit_code == 0, result.output
+    assert result.output.startswith("All is well: 3 brokers run")
+
+    controller = json.loads(run("cluster", "status", directory, "--json").output)["controller"]
+    writer = Writer(servers)
+    writer.start()
+    result = run("cluster", "restart", directory)
+    writer.end()
+    assert result.exit_code == 0, result.output
+    *others, last, server = [line.partition(":")[0] for line in result.output.splitlines() if "Stopping" in line]
+    assert {*others, last} == {"broker 1", "broker 2", "broker 3"}
+    assert (last, server) == (f"broker {controller}", "server 1")
+    assert writer.errors == []
+    assert writer.written > 0
+
+    os.kill(int((directory / "brokers" / "2" / "data" / "corral-broker.pid").read_text()), signal.SIGKILL)
+    assert "broker 2" in run("cluster", "status", directory).output
+    # Its session with the coordination service ends first.
+    wait_until(lambda: run("cluster", "status", "-b", servers).exit_code == 2, "the loss is noticed", PATIENCE_S)
+    found = json.loads(run("cluster", "status", directory, "--json").output)
+    assert (found["condition"], found["missing_brokers"]) == ("failing", [2])
+    assert [each["topic"] for each in found["offline"]] == ["single"]
+    assert run("cluster", "start", directory).exit_code == 0
+    assert run("cluster", "status", directory).exit_code == 0

@@ -1,0 +1,263 @@
+"""``corral topic`` and ``corral group``, as commands, with a broker of their own."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+from typing import TYPE_CHECKING
+
+import pytest
+from click.testing import CliRunner, Result
+from confluent_kafka import Consumer, ShareConsumer
+
+from corral.cli.main import corral
+from corral.cli.messaging.client_properties import read_client_properties
+from corral.cli.messaging.group import group
+from corral.cli.messaging.topic import topic
+from corral.testing import Broker
+from tests.support.zookeeper.raw import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+PATIENCE_S = 20.0
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def broker(running: Broker, monkeypatch: pytest.MonkeyPatch) -> Broker:
+    """An empty broker, which the commands use."""
+    running.clear()
+    monkeypatch.setenv("CORRAL_BOOTSTRAP", running.address)
+    return running
+
+
+def run(command: str, *arguments: object, given: bytes = b"") -> Result:
+    """Run a command, such as ``topic list``."""
+    kind, *words = command.split()
+    return CliRunner().invoke({"topic": topic, "group": group}[kind], [*words, *map(str, arguments)], input=given)
+
+
+def rows(command: str, *arguments: object) -> list[dict[str, object]]:
+    """The objects that a command prints with ``--json``."""
+    result = run(command, *arguments, "--json")
+    assert result.exit_code == 0, result.output
+    return [json.loads(line) for line in result.stdout.splitlines()]
+
+
+def failure(command: str, *arguments: object, given: bytes = b"") -> str:
+    """The message of a command that fails."""
+    result = run(command, *arguments, given=given)
+    assert result.exit_code != 0, result.output
+    return result.stderr
+
+
+def test_topics_are_created_changed_and_deleted(broker: Broker) -> None:
+    assert (
+        run("topic create a b -p 2 -c retention.ms=1000 --dry-run").stdout
+        == "a: could be created\nb: could be created\n"
+    )
+    assert broker.topics() == {}
+    assert run("topic create a b -p 2 -c retention.ms=1000").exit_code == 0
+    assert "TOPIC_ALREADY_EXISTS" in failure("topic create a")
+    assert run("topic create a --if-not-exists").stdout == "a: exists\n"
+    assert run("topic alter a --set retention.ms=5 --partitions 3 --dry-run").exit_code == 0
+    assert broker.topics() == {"a": 2, "b": 2}
+    assert run("topic alter a --unset retention.ms --partitions 3").exit_code == 0
+    assert broker.topics() == {"a": 3, "b": 2}
+    assert "settings: defaults" in run("topic describe a").stdout
+    assert "retention.ms=1000" in run("topic describe b").stdout
+    assert "nothing to change" in failure("topic alter a")
+    assert "change a: invalid config value" in failure("topic alter a --set retention.ms=soon")
+    assert run("topic delete a --dry-run").stdout == "a: would be deleted with 0 records\n"
+    assert run("topic delete a").stdout == "a: deleted\n"
+    assert broker.topics() == {"b": 2}
+    assert "there is no topic a" in failure("topic consume a")
+
+
+def test_lines_become_records(broker: Broker, tmp_path: Path) -> None:
+    broker.create_topic("t")
+    file = tmp_path / "lines"
+    file.write_bytes("\ufeffk:one\r\nk:zwölf\r\nk:-".encode())
+    result = run(
+        "topic produce t",
+        file,
+        "--key-separator",
+        ":",
+        "--null",
+        "-",
+        "-H",
+        "from=test",
+        "--timestamp",
+        "2026-01-31T00:00:00+00:00",
+    )
+    assert result.exit_code == 0, result.output
+    found = broker.records("t")
+    assert [(each.key, each.value) for each in found] == [(b"k", b"one"), (b"k", "zwölf".encode()), (b"k", None)]
+    assert {(each.headers, each.timestamp) for each in found} == {((("from", b"test"),), 1769817600000)}
+    assert (
+        run("topic consume t -n 1 --format", r"%t %p %o %k=%s %h %T\n").stdout
+        == "t 0 0 k=one from=test 1769817600000\n"
+    )
+    assert run("topic consume t --from 1 -n 1").stdout == "zwölf\n"
+    assert run("topic consume t --from end").stdout == ""
+    file.write_text("one\n", encoding="utf-16")
+    assert "the input is UTF-16; save it as UTF-8" in failure("topic produce t", file)
+    assert "line 1 has no ':' after its key" in failure("topic produce t --key-separator :", given=b"none\n")
+    mixed = failure("topic produce t --key-separator :", given=b"k:v\n\n \nnone\n")
+    assert "line 4 has no ':' after its key; 1 record written before it" in mixed
+    assert "'soon' is none of" in failure("topic consume t --from soon")
+
+
+def test_json_copies_a_topic(broker: Broker) -> None:
+    broker.create_topic("t")
+    broker.create_topic("copy")
+    run("topic produce t -k key -H a=b", given=b"text\n\xff\n\n")
+    run("topic produce t -H a=b -H a=c", "-H", os.fsdecode(b"d=\xff"), "-k", os.fsdecode(b"\xfe"), given=b"x\n")
+    copied = run("topic consume t --json").stdout
+    assert run("topic produce copy --json", given=copied.encode()).exit_code == 0
+    assert broker.records("copy") == broker.records("t")
+    broken = failure("topic produce t --json", given=b"text\n")
+    assert "line 1 is not a record in JSON: Expecting value, column 1; nothing was written" in broken
+    # A record without a value would delete its key.
+    assert 'line 1 has no "value"' in failure("topic produce t --json", given=b'{"user": 1}\n')
+
+
+def test_records_are_trimmed(broker: Broker) -> None:
+    broker.create_topic("t")
+    run("topic produce t", given=b"a\nb\nc\n")
+    assert run("topic trim t --before 2 --dry-run").exit_code == 0
+    assert len(broker.records("t")) == 3
+    assert run("topic trim t --before 2").exit_code == 0
+    assert [each.value for each in broker.records("t")] == [b"c"]
+    assert rows("topic list") == [{"topic": "t", "partitions": 1, "replicas": 1, "records": 1}]
+
+
+def test_groups_are_moved_and_deleted_once_their_members_have_left(broker: Broker) -> None:
+    broker.create_topic("t")
+    run("topic produce t", given=b"a\nb\nc\n")
+    member = Consumer({"bootstrap.servers": broker.address, "group.id": "g", "auto.offset.reset": "earliest"})
+    member.subscribe(["t"])
+    assert member.poll(PATIENCE_S) is not None
+    member.commit(asynchronous=False)
+    assert "stop its members first" in failure("group seek g --to end")
+    assert "NON_EMPTY_GROUP" in failure("group delete g")
+    member.close()
+    assert run("group seek g --to +1 --dry-run").exit_code == 0
+    assert broker.groups()["g"].offsets == {("t", 0): 1}
+    assert run("group seek g --to +1").exit_code == 0
+    assert broker.groups()["g"].offsets == {("t", 0): 2}
+    (row,) = rows("group describe g")
+    assert (row["committed"], row["end"], row["lag"]) == (2, 3, 1)
+    assert run("group delete g --dry-run").stdout == "g: would be deleted with 1 committed offsets\n"
+    assert run("group delete g").stdout == "g: deleted\n"
+    assert rows("group list") == []
+    assert "there is no group g" in failure("group describe g")
+
+
+def test_share_groups_are_described_and_moved(broker: Broker) -> None:
+    broker.create_topic("t")
+    run("topic produce t", given=b"a\nb\nc\n")
+    member = ShareConsumer({"bootstrap.servers": broker.address, "group.id": "workers"})
+    member.subscribe(["t"])
+    try:
+        wait_until(
+            lambda: (
+                member.poll(0.1) is not None
+                and {"group": "workers", "type": "share", "state": "stable"} in rows("group list")
+            ),
+            "the group is listed",
+            PATIENCE_S,
+        )
+        (row,) = rows("group describe workers")
+        assert (row["state"], row["topic"], row["partition"], row["end"], row["member"]) == (
+            "stable",
+            "t",
+            0,
+            3,
+            "rdkafka",
+        )
+        assert "stop its members first" in failure("group seek workers --to end")
+    finally:
+        member.close()
+    assert run("group seek workers --topic t --to beginning").exit_code == 0
+    assert run("group seek workers --to +2").exit_code == 0
+    (row,) = rows("group describe workers")
+    assert (row["state"], row["committed"], row["lag"], row["member"]) == ("empty", 2, 1, None)
+    assert run("group delete workers").stdout == "workers: deleted\n"
+    assert "there is no group workers" in failure("group describe workers")
+
+
+def test_client_properties_of_kafka_tools_are_read(
+    broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    broker.create_topic("t")
+    file = tmp_path / "client.properties"
+    file.write_text(f"bootstrap.servers={broker.address}\nclient.id=me\nrequest.timeout.ms=9000\nfetch.min.bytes=1\n")
+    monkeypatch.setenv("CORRAL_BOOTSTRAP", "127.0.0.1:1")
+    result = run("topic list --command-config", file)
+    assert result.exit_code == 0, result.output
+    assert "no broker answers" in failure("topic list -b 127.0.0.1:1 --command-config", file)
+    assert "t " in result.stdout
+    assert "fetch.min.bytes is ignored; use -X for a setting of librdkafka" in result.stderr
+    file.write_text(
+        "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nssl.truststore.location=ca.pem\nssl.truststore.type=PEM\n"
+        "ssl.keystore.location=me.pem\nssl.keystore.type=PEM\n"
+        "sasl.jaas.config=org.apache.kafka.PlainLoginModule required username=\"ann\" password='secret';\n"
+    )
+    assert read_client_properties(file) == {
+        "security.protocol": "SASL_SSL",
+        "sasl.mechanism": "PLAIN",
+        "ssl.ca.location": "ca.pem",
+        "ssl.certificate.location": "me.pem",
+        "ssl.key.location": "me.pem",
+        "sasl.username": "ann",
+        "sasl.password": "secret",
+    }
+    file.write_text("ssl.truststore.location=store.jks\n")
+    assert "ssl.truststore.location=store.jks: " in failure("topic list --command-config", file)
+    file.write_text(
+        "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://tokens.example\n"
+        'sasl.jaas.config=OAuthBearerLoginModule required clientId="me" clientSecret="secret" scope="kafka";\n'
+    )
+    assert read_client_properties(file) == {
+        "sasl.mechanism": "OAUTHBEARER",
+        "sasl.oauthbearer.method": "oidc",
+        "sasl.oauthbearer.token.endpoint.url": "https://tokens.example",
+        "sasl.oauthbearer.client.id": "me",
+        "sasl.oauthbearer.client.secret": "secret",
+        "sasl.oauthbearer.scope": "kafka",
+    }
+    for command in ("topic list", "topic consume t", "topic produce t"):
+        assert "no such configuration property" in failure(f"{command} -b {broker.address} -X no.such=1")
+
+
+def test_a_broker_that_is_not_there_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """At once, not after the half minute for which the library tries again."""
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        address = f"127.0.0.1:{unused.getsockname()[1]}"
+    monkeypatch.setenv("CORRAL_BOOTSTRAP", address)
+    for command in ("topic list", "topic consume t", "topic produce t", "group list"):
+        assert f"no broker answers; see --bootstrap-server ({address}: Connection refused)" in failure(command)
+    assert CliRunner().invoke(corral, ["cluster", "status"]).exit_code == 2
+
+
+def test_records_do_not_wait_for_a_server_that_is_not_a_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("corral.cli.messaging.produce.TIMEOUT_S", 0.5)
+    monkeypatch.setattr("corral.cli.messaging.refusals.LIMIT_S", 0.5)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        assert f"no broker answers at {address}" in failure(f"topic produce t -b {address}", given=b"one\n")
+
+
+def test_an_advertised_address_that_does_not_work_is_named() -> None:
+    with Broker(advertised_listeners="PLAINTEXT://none.invalid:9092") as broker:
+        message = failure(f"topic list -b {broker.address}")
+        assert "none.invalid:9092, which does not work from here; see advertised.listeners" in message

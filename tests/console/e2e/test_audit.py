@@ -1,0 +1,42 @@
+"""Each change that the console makes leaves a line in its audit log."""
+
+import asyncio
+import inspect
+
+import corral
+from corral.console.app import find_routes
+from corral.console.clusters import Place
+from corral.console.users import Role
+from corral.mysql.tasks.registry import Registry
+from corral.mysql.tasks.secrets import Vault
+from corral.testing import Server
+from tests.support.console.browser import running_console
+from tests.support.console.visitor import Visitor
+
+
+def test_every_route_that_changes_something_calls_audit():
+    routes = {route.name: inspect.getclosurevars(route.endpoint).nonlocals for route in find_routes()}
+    changing = {
+        name: route["handler"]
+        for name, route in routes.items()
+        if not name.startswith("GET") and route["role"] >= Role.OPERATOR
+    }
+    assert len(changing) > 20
+    assert [name for name, handler in changing.items() if "audit(" not in inspect.getsource(handler)] == []
+
+
+def test_stopping_a_replication_task(tmp_path, caplog):
+    async def add_task(address):
+        async with corral.connect(address) as zk:
+            settings = {"webhook": {"url": "https://chat.example/services/hush"}}
+            await Registry(zk, Vault.open(tmp_path / "key"), "ada").create("orders", settings)
+
+    with Server() as server, running_console(Place("shop", server.address)) as url:
+        asyncio.run(add_task(server.address))
+        visitor = Visitor(url)
+        visitor.look()
+        assert visitor.ask("POST", "shop/replication/task", {"name": "orders", "action": "stop"})[0] == 200
+        _, task = visitor.ask("GET", "shop/replication/task?name=orders")
+    assert task["target"] == "https://chat.example/***"
+    assert "hush" not in str(task)
+    assert "asks for stop of the replication task 'orders' in shop" in caplog.text

@@ -1,0 +1,165 @@
+"""The console's screens of groups and brokers, used by a person with a browser."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from confluent_kafka import AcknowledgeType, Consumer, Message, Producer, ShareConsumer, TopicPartition
+
+from corral.console.clusters import Place
+from corral.testing import Broker
+from tests.support.console.browser import browser_page, picture, running_console
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from playwright.sync_api import Page
+
+pytestmark = pytest.mark.slow
+
+NAME = "<b>reports</b> ä 🐎 %2F"
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as broker:
+        broker.create_topic("orders", 2)
+        producer = Producer({"bootstrap.servers": broker.address})
+        for number in range(200):
+            producer.produce("orders", b"x", partition=number % 2)
+        assert producer.flush(30) == 0
+        yield broker
+
+
+@pytest.fixture(scope="module")
+def url(broker: Broker) -> Iterator[str]:
+    with running_console(Place("shop", brokers=broker.address)) as url:
+        yield url
+
+
+@pytest.fixture
+def page() -> Iterator[Page]:
+    with browser_page() as page:
+        yield page
+
+
+def consumer_of(broker: Broker, group: str) -> Consumer:
+    return Consumer(
+        {
+            "bootstrap.servers": broker.address,
+            "group.id": group,
+            "client.id": "worker-1",
+            "auto.offset.reset": "earliest",
+            "enable.auto.commit": False,
+        }
+    )
+
+
+def test_a_group_reads_on_elsewhere_after_a_preview(broker: Broker, url: str, page: Page) -> None:
+    consumer = consumer_of(broker, NAME)
+    consumer.commit(offsets=[TopicPartition("orders", 0, 40), TopicPartition("orders", 1, 100)], asynchronous=False)
+    consumer.close()
+    page.goto(f"{url}#/shop/groups")
+    page.locator(".grid-row").filter(has_text=NAME).filter(has_text="60").click()
+    page.get_by_role("heading", name=NAME).wait_for()
+
+    page.get_by_role("button", name="Reset offsets").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_role("combobox").select_option("offset")
+    dialog.get_by_label("Offset or number").fill("70")
+    dialog.get_by_role("button", name="Preview").click()
+    dialog.get_by_text("30 messages would be skipped").wait_for()
+    dialog.get_by_text("30 messages would be read again").wait_for()
+    assert broker.groups()[NAME].offsets == {("orders", 0): 40, ("orders", 1): 100}
+    dialog.get_by_role("button", name="Reset", exact=True).click()
+    dialog.wait_for(state="detached")
+    assert broker.groups()[NAME].offsets == {("orders", 0): 70, ("orders", 1): 70}
+
+    page.get_by_role("button", name="Delete group").click()
+    dialog.get_by_role("textbox").fill(NAME)
+    dialog.get_by_role("button", name="Delete").click()
+    page.get_by_role("heading", name="Groups").wait_for()
+    assert NAME not in broker.groups()
+
+
+def test_overview_leads_to_what_is_behind(broker: Broker, url: str, page: Page) -> None:
+    consumer = consumer_of(broker, "late")
+    consumer.commit(offsets=[TopicPartition("orders", 0, 60), TopicPartition("orders", 1, 100)], asynchronous=False)
+    consumer.close()
+    page.goto(url)
+    page.get_by_text("All partitions are available and in sync.").wait_for()
+    picture(page, "console-overview")
+    page.get_by_role("link", name="late").click()
+    page.get_by_role("heading", name="late").wait_for()
+    page.locator(".facts").get_by_text("40", exact=True).wait_for()
+
+
+def test_members_are_shown_live_and_are_not_disturbed(broker: Broker, url: str, page: Page) -> None:
+    consumer = consumer_of(broker, "billing")
+    consumer.subscribe(["orders"])
+    try:
+        assert consumer.consume(1, 30)
+        start = [TopicPartition("orders", 0, 50), TopicPartition("orders", 1, 0)]
+        consumer.commit(offsets=start, asynchronous=False)
+        page.goto(f"{url}#/shop/groups/billing")
+        page.locator("td").filter(has_text="worker-1").first.wait_for()
+        page.locator(".facts").get_by_text("150", exact=True).wait_for()
+        page.goto(f"{url}#/shop/topics/orders/groups")
+        page.get_by_role("row").filter(has_text="150").get_by_role("link", name="billing").click()
+        end = [TopicPartition("orders", 0, 100), TopicPartition("orders", 1, 100)]
+        consumer.commit(offsets=end, asynchronous=False)
+        behind = page.locator(".facts div").filter(has_text="messages behind (lag)")
+        behind.get_by_text("0", exact=True).wait_for()
+
+        page.get_by_role("button", name="Reset offsets").click()
+        dialog = page.get_by_role("dialog")
+        dialog.get_by_role("button", name="Preview").click()
+        page.get_by_role("alert").filter(has_text="stop them first").wait_for()
+        assert dialog.get_by_role("button", name="Reset", exact=True).is_disabled()
+    finally:
+        consumer.close()
+
+
+def test_brokers(broker: Broker, url: str, page: Page) -> None:
+    page.goto(f"{url}#/shop/brokers")
+    card = page.locator(".panel").filter(has_text="Broker 0")
+    card.get_by_text("controller").wait_for()
+    card.get_by_text("free of").wait_for()
+    card.get_by_text(str(broker.address)).wait_for()
+
+
+def test_a_screen_says_while_its_data_is_old(page: Page) -> None:
+    with Broker() as broker, running_console(Place("shop", brokers=broker.address)) as url:
+        page.goto(f"{url}#/shop/brokers")
+        page.get_by_role("heading", name="Broker 0").wait_for()
+        broker.stop()
+        warning = page.get_by_text("Not updated since")
+        warning.wait_for()
+        broker.start()
+        warning.wait_for(state="hidden", timeout=60_000)
+
+
+def test_a_queue_shows_what_became_of_its_records(broker: Broker, url: str, page: Page) -> None:
+    broker.create_topic("jobs")
+    producer = Producer({"bootstrap.servers": broker.address})
+    settings = {"bootstrap.servers": broker.address, "group.id": "queue", "share.acknowledgement.mode": "explicit"}
+    with ShareConsumer(settings) as consumer:
+        consumer.subscribe(["jobs"])
+        messages: list[Message] = []
+        while len(messages) < 2:
+            # A queue begins with what is written after its first member has come.
+            for message in messages:
+                consumer.acknowledge(message, AcknowledgeType.ACCEPT)
+            for _ in range(5):
+                producer.produce("jobs", b"x")
+            producer.flush(30)
+            messages = consumer.poll(1)
+        for message in messages:
+            consumer.acknowledge(message, AcknowledgeType.ACCEPT)
+        consumer.acknowledge(messages[0], AcknowledgeType.RELEASE)
+        consumer.commit_sync()
+        released = messages[0].offset()
+        page.goto(f"{url}#/shop/groups/queue")
+        page.locator("td").filter(has_text=f"{released} given back").wait_for()
+        page.locator("td").filter(has_text="done").wait_for()

@@ -1,0 +1,76 @@
+"""``corral cluster`` over ssh: all hosts of a file are this machine, behind an ssh server of the test's own."""
+
+from __future__ import annotations
+
+import json
+import socket
+from typing import TYPE_CHECKING
+
+from click.testing import CliRunner, Result
+
+from corral.cli.main import corral
+from tests.interop.zookeeper.test_ensemble_ssh import REMOTE_COMMAND, SshServer
+from tests.support.interop.peers import LOOPBACK, free_port
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def run(*arguments: str | int | Path) -> Result:
+    return CliRunner().invoke(corral, ["cluster", *map(str, arguments)])
+
+
+def first_of_free_ports(count: int) -> int:
+    """The first of some ports in a row at which nothing listens."""
+    while True:
+        first = free_port()
+        try:
+            for port in range(first, first + count):
+                socket.create_server((LOOPBACK, port)).close()
+        except OSError:
+            continue
+        return first
+
+
+def test_hosts_of_a_file(tmp_path: Path) -> None:
+    directory = tmp_path / "it's a cluster"
+    hosts = tmp_path / "hosts"
+    with SshServer(tmp_path) as ssh:
+        given = ("--on", LOOPBACK, "--at", directory, "--brokers", "2", "--base-port", first_of_free_ports(5))
+        result = run("init", hosts, "--ssh-command", ssh.client, *given)
+        assert result.exit_code == 0, result.output
+        files = [line.partition(" ")[2] for line in hosts.read_text().splitlines()]
+        hosts.unlink()
+        result = run("init", hosts, "--ssh-command", ssh.client, *given)
+        assert result.exit_code == 1
+        assert "zookeeper/zoo.cfg exists already" in result.output
+        server, first, second = files
+        hosts.write_text("".join(f"{host} {file}\n" for host, file in zip("abc", (second, server, first), strict=True)))
+        config = tmp_path / "ssh_config"
+        config.write_text("Host a b c\n  HostName 127.0.0.1\n" + config.read_text())
+
+        def control(verb: str, *options: str) -> Result:
+            return run(verb, hosts, "--ssh-command", ssh.client, "--remote-command", REMOTE_COMMAND, *options)
+
+        try:
+            result = control("start")
+            assert result.exit_code == 0, result.output
+            found = json.loads(control("status", "--json").output)
+            assert found["condition"] == "healthy"
+            assert [each["address"] is not None for each in found["brokers"]] == [True, True]
+            assert {each["server"]: each["kind"] for each in found["members"]} == {
+                "a": "broker",
+                "b": "server",
+                "c": "broker",
+            }
+            result = control("restart")
+            assert result.exit_code == 0, result.output
+            order = [line.partition(":")[0] for line in result.output.splitlines() if "Stopping" in line]
+            # The controller is the last one of the brokers.
+            assert (sorted(order[:2]), order[2:]) == (["a", "c"], ["b"])
+        finally:
+            result = control("stop")
+        assert result.exit_code == 0, result.output
+        result = control("status")
+        assert result.exit_code == 2
+        assert "FAILING: no broker answers" in result.output

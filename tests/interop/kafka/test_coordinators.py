@@ -1,0 +1,37 @@
+"""Transactions, groups and share groups of the newest Java client on three brokers, each of which is killed once."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import pytest
+
+from corral.testing import Cluster
+from tests.support.interop.kafka_brokers import JAVA, compile_java
+from tests.support.interop.peers import KAFKA_JARS
+from tests.support.interop.programs import declared_checks, run_checks_at
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments"),
+    [("KafkaTransactions", ()), ("KafkaGroups", ("consumer",)), ("KafkaShares", ())],
+)
+def test_java_clients_on_three_brokers(tmp_path: Path, name: str, arguments: tuple[str, ...]) -> None:
+    program = [*compile_java(NEWEST_JARS, tmp_path, "Checks", name), name]
+    with Cluster(brokers=3, group_initial_rebalance_delay_ms=0) as cluster:
+
+        def replace_all(_: str) -> None:
+            for broker in cluster.brokers:
+                cluster.kill(broker)
+                cluster.restart(broker)
+                cluster.wait_until_in_sync()
+
+        results = run_checks_at([*program, cluster.address, *arguments], replace_all)
+    assert results == dict.fromkeys(declared_checks(JAVA / f"{name}.java"), "ok")

@@ -1,0 +1,65 @@
+"""Brokers of Apache Kafka and of Corral form one cluster, and replace each other while it is used."""
+
+from __future__ import annotations
+
+import signal
+from typing import TYPE_CHECKING
+
+import pytest
+
+from corral.testing import Server
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S
+from tests.support.interop.kafka_cluster import KafkaCluster
+from tests.support.interop.kafka_load import Copying, Writing, everything
+from tests.support.interop.kazoo_clients import wait_until
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+PARTITIONS = 6
+SESSION_TIMEOUT_MS = 10_000
+"""On a busy machine, a JVM stands still for some seconds."""
+
+pytestmark = pytest.mark.timeout(1200)
+
+
+def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path) -> None:
+    """Each broker is replaced by the other kind, after a clean stop or a crash. Clients notice nothing."""
+    with (
+        Server(in_process=False) as zookeeper,
+        KafkaCluster(
+            zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL], zookeeper_session_timeout_ms=SESSION_TIMEOUT_MS
+        ) as cluster,
+    ):
+        cluster.create("records", PARTITIONS)
+        cluster.create("copies", PARTITIONS)
+        addresses = cluster.addresses
+        with (
+            Writing(addresses, "records", PARTITIONS, request_timeout_ms=30_000) as writing,
+            Copying(addresses, "records", "copies", "a") as first,
+            Copying(addresses, "records", "copies", "b") as second,
+        ):
+            for number, command, ending in (
+                (1, APACHE, signal.SIGTERM),
+                (2, APACHE, signal.SIGKILL),
+                (0, CORRAL, signal.SIGTERM),
+                (1, CORRAL, signal.SIGKILL),
+                (2, CORRAL, signal.SIGTERM),
+            ):
+                writing.wait_for_more()
+                cluster.replace(number, command, ending)
+            writing.wait_for_more()
+            writing.end()
+            written = sum(len(each) for each in writing.acknowledged.values())
+            wait_until(lambda: first.copied + second.copied >= written, "everything is copied", LIMIT_S)
+            first.end()
+            second.end()
+        writing.check(addresses)
+        records = {
+            partition: [value for _, value in found] for partition, found in everything(addresses, "records").items()
+        }
+        copies = {
+            partition: [value for _, value in found] for partition, found in everything(addresses, "copies").items()
+        }
+        assert copies == records
+        cluster.check_replicas()

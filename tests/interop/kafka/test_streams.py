@@ -1,0 +1,116 @@
+"""Kafka Streams: applications that keep their state in topics, and write results exactly once."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import time
+from collections import Counter, defaultdict
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+import pytest
+from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from corral.testing import Server
+from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker, compile_java
+from tests.support.interop.peers import KAFKA_JARS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
+LINE: Final = "to be or not to be that is the question"
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture
+def broker(tmp_path: Path) -> Iterator[KafkaBroker]:
+    limits = {f"group_streams_{limit}session_timeout_ms": 6000 for limit in ("", "min_")}
+    limits |= {f"group_streams_{limit}heartbeat_interval_ms": 1000 for limit in ("", "min_")}
+    with (
+        Server(in_process=False) as zookeeper,
+        KafkaBroker(
+            CORRAL, f"{zookeeper.address}{tmp_path}", tmp_path, group_streams_num_standby_replicas=1, **limits
+        ) as made,
+    ):
+        yield made
+
+
+class Results:
+    """What a reader of committed records sees of the counts of each word, in order."""
+
+    def __init__(self, broker: KafkaBroker) -> None:
+        self.counts: defaultdict[str, list[int]] = defaultdict(list)
+        settings = {"group.id": "results", "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+        self._consumer = Consumer({"bootstrap.servers": broker.address, **settings})
+        self._consumer.subscribe(["counts"])
+
+    def read_until(self, condition: Callable[[], bool]) -> None:
+        limit = time.monotonic() + LIMIT_S
+        while not condition():
+            assert time.monotonic() < limit, self.counts
+            for message in self._consumer.consume(500, 0.2):
+                assert not message.error(), message.error()
+                self.counts[message.key().decode()].append(int(message.value()))
+
+    def close(self) -> None:
+        self._consumer.close()
+
+
+class Instance:
+    """One process of the application."""
+
+    def __init__(self, program: list[str], broker: KafkaBroker, directory: Path, protocol: str) -> None:
+        with (directory / "output").open("ab") as output:
+            command = [*program, "KafkaWords", broker.address, str(directory / "state"), protocol]
+            self._process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
+
+    def end(self, number: signal.Signals) -> None:
+        self._process.send_signal(number)
+        self._process.wait(LIMIT_S)
+
+
+@pytest.mark.parametrize("protocol", ["classic", "streams"])
+def test_an_application_with_an_instance_that_is_killed(broker: KafkaBroker, tmp_path: Path, protocol: str) -> None:
+    """Each word is counted once, also if another instance takes over. Then the application can be reset."""
+    classes = tmp_path / "classes"
+    classes.mkdir()
+    program = compile_java(NEWEST_JARS, classes, "KafkaWords")
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    for created in admin.create_topics([NewTopic(name, 2, 1) for name in ("lines", "counts")]).values():
+        created.result(LIMIT_S)
+    producer = Producer({"bootstrap.servers": broker.address})
+    expected: Counter[str] = Counter()
+
+    def write(lines: int) -> None:
+        for number in range(lines):
+            producer.produce("lines", LINE, str(number))
+            expected.update(LINE.split())
+        assert producer.flush(LIMIT_S) == 0
+
+    instances = []
+    with closing(Results(broker)) as results:
+        try:
+            for name in ("first", "second"):
+                (tmp_path / name).mkdir()
+                instances.append(Instance(program, broker, tmp_path / name, protocol))
+            write(300)
+            results.read_until(lambda: bool(results.counts))
+            instances[0].end(signal.SIGKILL)
+            write(300)
+            results.read_until(lambda: {word: len(found) for word, found in results.counts.items()} == expected)
+            assert results.counts == {word: [*range(1, count + 1)] for word, count in expected.items()}
+        finally:
+            for instance in instances:
+                instance.end(signal.SIGTERM)
+
+    made = {name for name in admin.list_topics(timeout=LIMIT_S).topics if name.startswith("words-")}
+    assert made == {"words-words-repartition", "words-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog"}
+    reset = ["org.apache.kafka.tools.StreamsResetter", "--bootstrap-server", broker.address, "--force"]
+    arguments = ["--application-id", "words", "--input-topics", "lines"]
+    subprocess.run([*program, *reset, *arguments], check=True, timeout=LIMIT_S)
+    assert made.isdisjoint(admin.list_topics(timeout=LIMIT_S).topics)

@@ -1,0 +1,68 @@
+"""Transactions of Apache's Java clients, old and new, at both kinds of broker."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+from typing import TYPE_CHECKING, Final
+
+import pytest
+
+from corral.testing import Server
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker, compile_java
+from tests.support.interop.peers import KAFKA_JARS
+from tests.support.interop.programs import declared_checks
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from pathlib import Path
+
+CHECKS: Final = declared_checks(JAVA / "KafkaTransactions.java")
+NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture(scope="module")
+def zookeeper() -> Iterator[Server]:
+    with Server(in_process=False) as server:
+        yield server
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "jars"),
+    [
+        pytest.param(APACHE, APACHE, KAFKA_JARS, id="apache"),
+        pytest.param(CORRAL, CORRAL, KAFKA_JARS, id="corral"),
+        pytest.param(CORRAL, CORRAL, NEWEST_JARS, id="corral-newest-client"),
+        pytest.param(APACHE, CORRAL, KAFKA_JARS, id="apache-then-corral"),
+        pytest.param(CORRAL, APACHE, KAFKA_JARS, id="corral-then-apache"),
+    ],
+)
+def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], then: Sequence[str], jars: Path) -> None:
+    """The broker is replaced in the middle of a transaction; Corral's is killed when it replaces itself."""
+    classes = tmp_path / "classes"
+    classes.mkdir()
+    program = [*compile_java(jars, classes, "Checks", "KafkaTransactions"), "KafkaTransactions"]
+    results = {}
+    with KafkaBroker(first, f"{zookeeper.address}{tmp_path}", tmp_path) as broker:
+        errors = (tmp_path / "errors").open("w")
+        with (
+            errors,
+            subprocess.Popen(
+                [*program, broker.address], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True
+            ) as process,
+        ):
+            assert process.stdin is not None
+            assert process.stdout is not None
+            for line in process.stdout:
+                if line == "? restart\n":
+                    broker.end(signal.SIGKILL if first is then is CORRAL else signal.SIGTERM)
+                    broker.command = then
+                    broker.start()
+                    process.stdin.write("done\n")
+                    process.stdin.flush()
+                elif line.startswith(("ok ", "failed ")):
+                    outcome, _, check = line.strip().partition(" ")
+                    results[check] = outcome
+    assert results == dict.fromkeys(CHECKS, "ok"), (tmp_path / "errors").read_text()[-5000:]

@@ -1,0 +1,170 @@
+"""Changes over HTTP: each of them once for a program that remembers the last number."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from corral.mysql.core.checks import check_task
+from corral.mysql.core.errors import ConflictError
+from corral.mysql.core.selection import Selection
+from corral.mysql.core.settings import TaskSettings, Webhook
+from corral.mysql.errors import UnreachableError
+from tests.support.interop.databases import Database
+from tests.support.interop.peers import LOOPBACK
+from tests.support.interop.replicated import LIMIT_S, Task
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+
+class Receiver:
+    """Builds tables from what it gets, and answers as ``faults`` says: None is a lost answer."""
+
+    def __init__(self) -> None:
+        self.rows: dict[str, dict[Any, Any]] = {}
+        self.requests: list[tuple[int, list[str]]] = []
+        self.last = 0
+        self.repeated = 0
+        self.faults: list[int | None] = []
+        self.refuses = ""
+        self.url = ""
+        self.keys: set[str] = set()
+
+    def take(self, body: dict[str, Any]) -> int | None:
+        fault = self.faults.pop(0) if self.faults else 200
+        if fault not in (None, 200):
+            return fault
+        if self.refuses and self.refuses in json.dumps(body):
+            return 422
+        changes = body["changes"]
+        self.requests.append((body["number"], [change["op"] for change in changes]))
+        if body["number"] <= self.last:
+            self.repeated += 1
+            return fault
+        self.last = body["number"]
+        for change in changes:
+            table = self.rows.setdefault(change["table"], {})
+            key = change["key"]["id"]
+            if change["op"] == "d":
+                del table[key]
+            else:
+                assert change["op"] == "r" or (key in table) == (change["op"] == "u"), change
+                table[key] = change["after"]
+        return fault
+
+
+@contextmanager
+def receiving() -> Iterator[Receiver]:
+    receiver = Receiver()
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_POST(self) -> None:
+            body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            assert self.headers["Authorization"] == "Bearer secret"
+            assert self.headers["Idempotency-Key"] == f"search-{body['number']}"
+            status = receiver.take(body)
+            if status is None:
+                self.close_connection = True
+                return
+            self.send_response(status)
+            self.send_header("Content-Length", "8")
+            self.end_headers()
+            self.wfile.write(b"too long")
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with HTTPServer((LOOPBACK, 0), Handler) as server:
+        receiver.url = f"http://{LOOPBACK}:{server.server_port}/changes?from=db"
+        thread = threading.Thread(target=server.serve_forever, args=(0.05,))
+        thread.start()
+        try:
+            yield receiver
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+class Memory:
+    """Notes of which some are lost, as when the replicator is killed."""
+
+    def __init__(self) -> None:
+        self.stored = ""
+
+    def read(self) -> str:
+        return self.stored
+
+    def write(self, text: str, *, now: bool) -> None:
+        if now:
+            self.stored = text
+
+
+def until(condition: Callable[[], bool], task: Task) -> None:
+    limit = time.monotonic() + LIMIT_S
+    while not condition():
+        assert task.error is None, task.error
+        assert time.monotonic() < limit
+        time.sleep(0.05)
+
+
+@pytest.fixture
+def source(tmp_path: Path) -> Iterator[Database]:
+    with Database("mysql-8.0", tmp_path / "s", 7) as database:
+        yield database
+
+
+def test_each_change_comes_once(source: Database) -> None:
+    def rows(table: str) -> dict[int, Any]:
+        return {number: {"id": number, "word": text} for number, text in source.run(f"SELECT id, v FROM shop.{table}")}
+
+    def is_same() -> bool:
+        return all(receiver.rows.get(f"shop.{table}", {}) == rows(table) for table in ("t", "u"))
+
+    source.run(
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(20))",
+        "CREATE TABLE shop.u LIKE shop.t",
+        f"INSERT INTO shop.t VALUES {', '.join(f'({number}, 1)' for number in range(100))}",
+    )
+    with receiving() as receiver:
+        task = Task(source, source, "search")
+        task.notes = Memory()
+        webhook = Webhook(receiver.url, {"Authorization": "Bearer secret"}, rows=30)
+        names = {"shop.t.v": "word", "shop.u.v": "word"}
+        task.settings = TaskSettings(
+            "search", task.settings.source, task.settings.target, Selection(("shop",), renamed=names), webhook=webhook
+        )
+        assert check_task(task.settings) == []
+        with task:
+            until(is_same, task)
+            receiver.faults = [503, None, 200]
+            source.run("UPDATE shop.t SET v = 2 WHERE id < 10", "INSERT INTO shop.u SELECT * FROM shop.t")
+            until(is_same, task)
+        assert receiver.repeated
+        # The answer to a request was lost, and then the replicator. What comes next was not in it.
+        source.run("INSERT INTO shop.u VALUES (200, 3)", "DELETE FROM shop.t WHERE id > 50")
+        source.run("USE shop", "XA START 'x'", "INSERT INTO t VALUES (300, 'xa')", "XA END 'x'", "XA PREPARE 'x'")
+        receiver.faults = [200, *[None] * 4]
+        with task, pytest.raises(UnreachableError, match="does not take changes now"):
+            task.fail()
+        source.run("INSERT INTO shop.t VALUES (201, 'bad')", "INSERT INTO shop.t VALUES (202, 4)", "XA COMMIT 'x'")
+        receiver.refuses = "bad"
+        with task, pytest.raises(ConflictError, match=r"422 Unprocessable .*: too long"):
+            task.fail()
+        # Everything before was taken. A person leaves out the one that was refused.
+        assert 200 in receiver.rows["shop.u"]
+        with task.skipping():
+            until(lambda: 300 in receiver.rows["shop.t"], task)
+        assert set(rows("t")) - set(receiver.rows["shop.t"]) == {201}
+        assert all(len(operations) <= 30 for _, operations in receiver.requests)
+    assert any("no connection to http" in finding.problem for finding in check_task(task.settings))

@@ -1,0 +1,128 @@
+"""Clients at Apache's server and at Corral's, with right and with wrong passwords and certificates.
+
+Debian's C client can do neither TLS nor SASL; its digests are tried with its other checks.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
+
+import pytest
+from click.testing import CliRunner
+from kazoo.client import KazooClient
+from kazoo.exceptions import AuthFailedError, ConnectionClosedError, NoAuthError
+from kazoo.security import make_acl
+
+import corral
+from corral.cli.shell.entry import shell
+from tests.support.certificates import stranger, write_pem, write_trust
+from tests.support.interop.peers import APACHE_JARS, GO_MODULES, HERE, QUIET_JVM, SERVERS, Server, class_path
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+MODULE: Final = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+PROVIDER: Final = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+DATA: Final = b"for alice alone"
+
+
+@pytest.fixture(scope="module", params=SERVERS)
+def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    directory = tmp_path_factory.mktemp("sasl")
+    jaas = directory / "server.jaas"
+    jaas.write_text(f'Server {{ {MODULE} user_alice="s3cret" user_root="r00t"; }};')
+    jaas.chmod(0o600)
+    config = {
+        "client.portUnification": "true",
+        "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        "ssl.keyStore.location": str(write_pem(directory / "server.pem", "CN=server")),
+        "ssl.trustStore.location": str(write_trust(directory / "ca.pem")),
+    }
+    properties = {
+        "java.security.auth.login.config": jaas,
+        "zookeeper.fips-mode": "false",
+        "zookeeper.superUser": "root",
+        "zookeeper.authProvider.1": PROVIDER,
+        "zookeeper.authProvider.x509": "org.apache.zookeeper.server.auth.X509AuthenticationProvider",
+    }
+    with SERVERS[request.param](directory / "data", config, properties=properties) as running:
+        with connected(running, "alice", "s3cret") as client:
+            client.create("/closed", DATA, acl=[make_acl("sasl", "alice", all=True)])
+            client.create("/open", b"for everybody")
+        yield running
+
+
+@contextmanager
+def connected(server: Server, user: str = "", password: str = "") -> Iterator[KazooClient]:
+    """Without a user the client does not log in."""
+    options = {"mechanism": "DIGEST-MD5", "username": user, "password": password} if user else None
+    client = KazooClient(server.address, sasl_options=options, connection_retry={"max_tries": 1})
+    try:
+        client.start(20)
+        yield client
+    finally:
+        client.stop()
+        client.close()
+
+
+def test_kazoo(server: Server) -> None:
+    for user, password in (("alice", "s3cret"), ("root", "r00t")):
+        with connected(server, user, password) as client:
+            assert client.get("/closed")[0] == DATA
+    for user in ("alice", "mallory"):
+        with connected(server, user, "wrong") as client, pytest.raises((AuthFailedError, ConnectionClosedError)):
+            client.get("/closed")
+    with connected(server) as client, pytest.raises(NoAuthError):
+        client.get("/closed")
+
+
+def test_apaches_shell(server: Server, tmp_path: Path) -> None:
+    def read_closed(password: str) -> str:
+        jaas = tmp_path / "client.jaas"
+        jaas.write_text(f'Client {{ {MODULE} username="alice" password="{password}"; }};')
+        flags = (f"-Djava.security.auth.login.config={jaas}", "-Dzookeeper.fips-mode=false")
+        java = ["java", *QUIET_JVM, *flags, "-cp", class_path(APACHE_JARS, HERE / "java")]
+        command = [*java, "org.apache.zookeeper.ZooKeeperMain", "-server", server.address, "get", "/closed"]
+        return subprocess.run(command, check=False, capture_output=True, text=True, timeout=120).stdout
+
+    assert DATA.decode() in read_closed("s3cret")
+    assert DATA.decode() not in read_closed("wrong")
+
+
+def test_corrals_client_and_shell(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    trust, own = write_trust(tmp_path / "ca.pem"), write_pem(tmp_path / "alice.pem", "CN=alice")
+    foreign = write_pem(tmp_path / "foreign.pem", "CN=alice", stranger())
+    secured = {"client.secure": "true", "ssl.trustStore.location": str(trust)}
+    jaas = tmp_path / "client.jaas"
+    jaas.write_text(f'Client {{ {MODULE} username="alice" password="s3cret"; }};')
+    login = {"java.security.auth.login.config": str(jaas)}
+    for properties in (login, {**login, **secured, "ssl.keyStore.location": str(own)}):
+        with corral.sync.connect(server.address, properties=properties) as client:
+            assert client.get("/closed").data == DATA
+    with pytest.raises(corral.AuthFailedError, match="refuses the name or the password"):
+        corral.sync.connect(server.address, login=corral.Login("alice", "wrong")).start()
+    refused = {**secured, "ssl.keyStore.location": str(foreign)}
+    with pytest.raises(corral.ConnectionLoss):
+        corral.sync.connect(server.address, properties=refused, connect_timeout=2).start()
+    monkeypatch.setenv("CORRAL_PASSWORD", "s3cret")
+    options = ["--server", server.address, "--ca", str(trust), "--certificate", str(own), "--user", "alice"]
+    assert DATA.decode() in CliRunner().invoke(shell, [*options, "get", "/closed"]).output
+
+
+def test_go_client(server: Server, tmp_path: Path) -> None:
+    program = tmp_path / "secured"
+    environment = {**os.environ, "GOMODCACHE": str(GO_MODULES), "GOFLAGS": "-mod=readonly", "GOPROXY": "off"}
+    build = ["go", "build", "-o", str(program), "./secured"]
+    subprocess.run(build, cwd=HERE / "go", env=environment, check=True, timeout=200)
+    trust = write_trust(tmp_path / "ca.pem")
+
+    def read(own: Path) -> str:
+        command = [str(program), server.address, str(trust), str(own)]
+        return subprocess.run(command, check=False, capture_output=True, text=True, timeout=60).stdout
+
+    assert read(write_pem(tmp_path / "alice.pem", "CN=alice")) == "read: for everybody\n"
+    assert "refused" in read(write_pem(tmp_path / "foreign.pem", "CN=alice", stranger()))

@@ -1,0 +1,154 @@
+"""ShareFetch and ShareAcknowledge at a whole broker: sessions, and records of a client that goes away."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
+from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
+from corral.kafka.protocol.messages.share_groups import (
+    AcknowledgePartition,
+    AcknowledgeTopic,
+    AlterShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic,
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+    ShareAcknowledgement,
+    ShareAcknowledgeRequest,
+    ShareFetchPartition,
+    ShareFetchRequest,
+    ShareFetchTopic,
+    ShareGroupHeartbeatRequest,
+)
+from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
+
+
+class Worker:
+    """A member of the share group ``g`` that reads the topic ``t``."""
+
+    def __init__(self, client: KafkaConnection, member_id: str, topic_id: bytes) -> None:
+        self.client = client
+        self.member_id = member_id
+        self.topic_id = topic_id
+
+    async def fetch(self, epoch: int, max_wait_ms: int = 0) -> Any:
+        topics = [ShareFetchTopic(topic_id=self.topic_id, partitions=[ShareFetchPartition(partition_index=0)])]
+        request = ShareFetchRequest(
+            group_id="g",
+            member_id=self.member_id,
+            share_session_epoch=epoch,
+            max_wait_ms=max_wait_ms,
+            min_bytes=1,
+            max_records=500,
+            batch_size=500,
+            topics=topics if epoch == 0 else [],
+        )
+        return await self.client.ask(request, 2)
+
+    async def accept(self, epoch: int, first: int, last: int, *, renews: bool = False) -> Any:
+        batch = ShareAcknowledgement(first_offset=first, last_offset=last, acknowledge_types=[4 if renews else 1])
+        partition = AcknowledgePartition(partition_index=0, acknowledgement_batches=[batch])
+        request = ShareAcknowledgeRequest(
+            group_id="g",
+            member_id=self.member_id,
+            share_session_epoch=epoch,
+            is_renew_ack=renews,
+            topics=[AcknowledgeTopic(topic_id=self.topic_id, partitions=[partition])],
+        )
+        return await self.client.ask(request, 2)
+
+
+def acquired(response: Any) -> list[tuple[int, int, int]]:
+    return [
+        (piece.first_offset, piece.last_offset, piece.delivery_count)
+        for topic in response.responses
+        for partition in topic.partitions
+        for piece in partition.acquired_records
+    ]
+
+
+def test_records_of_a_lost_client_go_to_the_next(tmp_path: Path) -> None:
+    async def test() -> None:
+        small = {"offsets_topic_num_partitions": 1, "share_coordinator_state_topic_num_partitions": 1}
+        async with running_broker(tmp_path, **small) as services, await KafkaConnection.open(services) as producer:
+            await producer.create_topic("t")
+            described = await producer.ask(MetadataRequest(topics=[MetadataRequestTopic(name="t")]), 12)
+            topic_id = described.topics[0].topic_id
+            join = ShareGroupHeartbeatRequest(group_id="g", member_id="a", subscribed_topic_names=["t"])
+            await producer.ask(FindCoordinatorRequest(key="g"), 1)
+            while (await producer.ask(join, 1)).error_code:  # until the coordinator is ready
+                await asyncio.sleep(0.01)
+
+            lost = Worker(await KafkaConnection.open(services), "a", topic_id)
+            async with await KafkaConnection.open(services) as connection:
+                other = Worker(connection, "b", topic_id)
+                assert (await other.fetch(1)).error_code == ErrorCode.SHARE_SESSION_NOT_FOUND
+                for worker in (lost, other):
+                    while (await worker.fetch(0)).responses:  # until the state of the group can be read
+                        await asyncio.sleep(0.01)
+                await producer.produce("t", b"1", b"2", b"3")
+                assert acquired(await lost.fetch(1)) == [(0, 2, 1)]
+                assert acquired(await other.fetch(1)) == []
+                assert (await other.fetch(1)).error_code == ErrorCode.INVALID_SHARE_SESSION_EPOCH
+                assert (await lost.accept(2, 0, 0)).responses[0].partitions[0].error_code == ErrorCode.NONE
+                refused = await other.accept(2, 1, 1)
+                assert refused.responses[0].partitions[0].error_code == ErrorCode.INVALID_RECORD_STATE
+
+                renewed = await lost.accept(3, 1, 1, renews=True)
+                assert renewed.responses[0].partitions[0].error_code == ErrorCode.NONE
+                await services.broker.member.entity_configs.write(
+                    "groups/g", {"share.renew.acknowledge.enable": "false"}
+                )
+                refused = await lost.accept(4, 1, 1, renews=True)
+                assert refused.responses[0].partitions[0].error_code == ErrorCode.INVALID_RECORD_STATE
+
+                waiting = asyncio.ensure_future(other.fetch(3, max_wait_ms=15_000))
+                await asyncio.sleep(0.05)
+                assert not waiting.done()
+                lost.client.writer.close()
+                assert acquired(await waiting) == [(1, 2, 2)]
+
+    run(test())
+
+
+def test_a_group_begins_where_an_administrator_says(tmp_path: Path) -> None:
+    small = {"offsets_topic_num_partitions": 1, "share_coordinator_state_topic_num_partitions": 1}
+    describe = DescribeShareGroupOffsetsRequest(
+        groups=[DescribeShareGroupOffsetsRequestGroup(group_id="new", topics=None)]
+    )
+
+    async def ask(client: KafkaConnection, request: Any) -> Any:
+        await client.ask(FindCoordinatorRequest(key="new"), 1)
+        while (response := await client.ask(request, 0)).error_code in (14, 15, 16):  # until the coordinator is ready
+            await asyncio.sleep(0.01)
+        return response
+
+    def alter(topic: str) -> AlterShareGroupOffsetsRequest:
+        partition = AlterShareGroupOffsetsRequestPartition(partition_index=0, start_offset=2)
+        topics = [AlterShareGroupOffsetsRequestTopic(topic_name=topic, partitions=[partition])]
+        return AlterShareGroupOffsetsRequest(group_id="new", topics=topics)
+
+    async def set_offsets() -> None:
+        async with running_broker(tmp_path, **small) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t")
+            await client.produce("t", b"1", b"2", b"3")
+            refused = await ask(client, alter("unknown"))
+            assert refused.responses[0].partitions[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            described = await client.ask(describe, 0)
+            assert described.groups[0].error_code == ErrorCode.GROUP_ID_NOT_FOUND
+            altered = await ask(client, alter("t"))
+            assert (altered.error_code, altered.responses[0].partitions[0].error_code) == (0, 0)
+
+    async def read_offsets() -> None:
+        async with running_broker(tmp_path, **small) as services, await KafkaConnection.open(services) as client:
+            await client.ask(FindCoordinatorRequest(key="new"), 1)
+            while not (group := (await client.ask(describe, 0)).groups[0]).topics:  # until the broker is ready
+                await asyncio.sleep(0.01)
+            assert (group.error_code, group.topics[0].partitions[0].start_offset) == (0, 2)
+
+    run(set_offsets())
+    run(read_offsets())

@@ -1,0 +1,265 @@
+"""Committed offsets: stored before they are confirmed, kept while they are needed, whole or absent in transactions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from corral.kafka.groups.offsets.committed import CommittedOffset
+from corral.kafka.groups.offsets.records import OffsetReader, encode_offsets
+from corral.kafka.groups.ports import Caller
+from corral.kafka.groups.records import decode_record
+from corral.kafka.groups.stored import OffsetCommitKey, OffsetCommitValue
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.groups import DescribeGroupsRequest, LeaveGroupRequest
+from corral.kafka.protocol.messages.offsets import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetDeleteRequest,
+    OffsetDeleteRequestPartition,
+    OffsetDeleteRequestTopic,
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopic,
+    OffsetFetchRequestTopics,
+)
+from corral.kafka.protocol.messages.transactions import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.batch import CONTROL, TRANSACTIONAL, Record, build_batch
+from tests.support.kafka.groups import Groups, Topics
+
+SUBSCRIPTION = bytes.fromhex("0000 00000001 000174 ffffffff")
+DAY_MS = 86_400_000
+
+
+def commit_request(offset: int, *, topic: str = "t", partition: int = 0, **fields: Any) -> OffsetCommitRequest:
+    one = OffsetCommitRequestPartition(partition_index=partition, committed_offset=offset, committed_metadata="m")
+    by_id = Topics.topic_id(topic) if fields.pop("by_id", False) else bytes(16)
+    topics = [OffsetCommitRequestTopic(name="" if any(by_id) else topic, topic_id=by_id, partitions=[one])]
+    return OffsetCommitRequest(group_id="g", topics=topics, **fields)
+
+
+def commit(groups: Groups, offset: int, *, version: int = 9, **fields: Any) -> int:
+    answer = groups.call("commit_offsets", commit_request(offset, **fields), version)
+    return int(answer.topics[0].partitions[0].error_code)
+
+
+def fetch(groups: Groups, topic: str = "t", partition: int = 0, *, stable: bool = False) -> Any:
+    """Offset, or the error code."""
+    topics = [OffsetFetchRequestTopics(name=topic, partition_indexes=[partition])]
+    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=topics)], require_stable=stable)
+    found = groups.coordinator.fetch_offsets(request, Caller("c", "127.0.0.1", 9)).groups[0].topics[0].partitions[0]
+    return ErrorCode(found.error_code) if found.error_code else found.committed_offset
+
+
+def test_an_offset_shows_when_it_is_replicated() -> None:
+    groups = Groups()
+    groups.journal.is_slow = True
+    answers = groups.start("commit_offsets", commit_request(5), 9)
+    assert not answers
+    assert fetch(groups) == -1
+    groups.journal.finish()
+    assert answers[0].topics[0].partitions[0].error_code == 0
+    assert fetch(groups) == 5
+    groups.restart()
+    assert fetch(groups) == 5
+
+
+def test_a_failed_write_leaves_the_old_offset() -> None:
+    groups = Groups()
+    assert commit(groups, 5) == 0
+    groups.journal.error = ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert commit(groups, 6) == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert fetch(groups) == 5
+
+
+@pytest.mark.parametrize("version", range(11))
+def test_every_version_finds_what_was_committed(version: int) -> None:
+    groups = Groups()
+    assert commit(groups, 7, version=version, by_id=version >= 10) == 0
+    if version < 8:
+        topics = [OffsetFetchRequestTopic(name="t", partition_indexes=[0, 1])]
+        request = OffsetFetchRequest(group_id="g", topics=topics)
+    else:
+        by_id = Topics.topic_id("t") if version >= 10 else bytes(16)
+        named = OffsetFetchRequestTopics(name="" if version >= 10 else "t", topic_id=by_id, partition_indexes=[0, 1])
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=[named])])
+    response = groups.coordinator.fetch_offsets(request, Caller("c", "127.0.0.1", version))
+    response = type(response).decode(bytes(response.encode(version)), version)
+    topic = response.topics[0] if version < 8 else response.groups[0].topics[0]
+    assert [(one.committed_offset, one.metadata) for one in topic.partitions] == [(7, "m"), (-1, "")]
+
+
+def test_who_may_commit() -> None:
+    groups = Groups(group_initial_rebalance_delay_ms=0, offset_metadata_max_bytes=3)
+    assert commit(groups, 1, generation_id_or_member_epoch=4, member_id="x") == ErrorCode.ILLEGAL_GENERATION
+    assert commit(groups, 1, topic="missing") == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    assert commit(groups, 1) == ErrorCode.NONE
+    member = groups.form(1, metadata=SUBSCRIPTION)[0]
+    me = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation_id}
+    assert commit(groups, 2, **me) == ErrorCode.NONE
+    assert commit(groups, 3) == ErrorCode.UNKNOWN_MEMBER_ID
+    assert commit(groups, 3, **(me | {"generation_id_or_member_epoch": 9})) == ErrorCode.ILLEGAL_GENERATION
+    groups.join(member.member_id, metadata=SUBSCRIPTION)
+    assert commit(groups, 3, **(me | {"generation_id_or_member_epoch": 2})) == ErrorCode.REBALANCE_IN_PROGRESS
+    request = commit_request(1)
+    request.topics[0].partitions[0].committed_metadata = "long"
+    answer = Groups(offset_metadata_max_bytes=3).call("commit_offsets", request)
+    assert answer.topics[0].partitions[0].error_code == ErrorCode.OFFSET_METADATA_TOO_LARGE
+
+
+@pytest.mark.parametrize("is_committed", [True, False])
+@pytest.mark.parametrize("is_restarted", [True, False])
+def test_offsets_of_a_transaction_count_when_it_is_committed(*, is_committed: bool, is_restarted: bool) -> None:
+    groups = Groups()
+    commit(groups, 1)
+    one = TxnOffsetCommitRequestPartition(partition_index=0, committed_offset=9, committed_metadata="")
+    request = TxnOffsetCommitRequest(
+        transactional_id="x",
+        group_id="g",
+        producer_id=5,
+        producer_epoch=0,
+        topics=[TxnOffsetCommitRequestTopic(name="t", partitions=[one])],
+    )
+    groups.journal.is_slow = True
+    answers = groups.start("commit_transactional_offsets", request, 3)
+    assert fetch(groups, stable=True) == ErrorCode.UNSTABLE_OFFSET_COMMIT
+    assert not answers
+    groups.journal.finish()
+    groups.journal.is_slow = False
+    assert answers[0].topics[0].partitions[0].error_code == 0
+    if is_restarted:
+        groups.restart()
+    assert fetch(groups) == 1
+    assert fetch(groups, stable=True) == ErrorCode.UNSTABLE_OFFSET_COMMIT
+    key = bytes([0, 0, 0, is_committed])
+    marker = build_batch([Record(0, 0, key, bytes(6))], attributes=CONTROL | TRANSACTIONAL, producer_id=5)
+    groups.journal.append_batch(0, marker, lambda error: None)
+    groups.coordinator.complete_transaction(0, 5, is_committed=is_committed)
+    assert fetch(groups, stable=True) == (9 if is_committed else 1)
+    groups.restart()
+    assert fetch(groups, stable=True) == (9 if is_committed else 1)
+
+
+def delete(groups: Groups, topic: str = "t") -> tuple[int, int]:
+    partitions = [OffsetDeleteRequestPartition(partition_index=0)]
+    request = OffsetDeleteRequest(group_id="g", topics=[OffsetDeleteRequestTopic(name=topic, partitions=partitions)])
+    answers: list[Any] = []
+    groups.coordinator.delete_offsets(request, answers.append)
+    topics = answers[0].topics
+    return answers[0].error_code, topics[0].partitions[0].error_code if topics else 0
+
+
+def state(groups: Groups) -> str:
+    described = groups.coordinator.describe_groups(DescribeGroupsRequest(groups=["g"]), Caller("c", "127.0.0.1", 5))
+    return str(described.groups[0].group_state)
+
+
+def test_offsets_are_deleted_unless_a_member_reads_the_topic() -> None:
+    groups = Groups(group_initial_rebalance_delay_ms=0)
+    assert delete(groups) == (ErrorCode.GROUP_ID_NOT_FOUND, 0)
+    commit(groups, 1)
+    commit(groups, 1, topic="u")
+    member = groups.form(1, metadata=SUBSCRIPTION)[0]
+    assert delete(groups) == (0, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC)
+    assert delete(groups, "u") == (0, 0)
+    assert (fetch(groups), fetch(groups, "u")) == (1, -1)
+    groups.call("leave_group", LeaveGroupRequest(group_id="g", member_id=member.member_id), 2)
+    assert delete(groups) == (0, 0)
+    assert state(groups) == "Dead"
+    groups.restart()
+    assert state(groups) == "Dead"
+
+
+def test_offsets_go_with_their_topic() -> None:
+    groups = Groups()
+    commit(groups, 1)
+    commit(groups, 2, topic="u")
+    groups.coordinator.topics_deleted(["t"])
+    assert (fetch(groups), fetch(groups, "u")) == (-1, 2)
+    groups.coordinator.topics_deleted(["u"])
+    assert state(groups) == "Dead"
+
+
+def test_offsets_expire_a_week_after_the_last_member_has_left() -> None:
+    groups = Groups(group_initial_rebalance_delay_ms=0)
+    member = groups.form(1, metadata=SUBSCRIPTION, session_timeout_ms=1_800_000)[0]
+    me = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation_id}
+    commit(groups, 1, **me)
+    commit(groups, 1, topic="u", **me)
+    for _ in range(8 * 48):
+        groups.pass_time(DAY_MS // 48 - 1)
+        assert groups.beat(member) == 0
+    assert (fetch(groups), fetch(groups, "u")) == (1, -1)
+    groups.call("leave_group", LeaveGroupRequest(group_id="g", member_id=member.member_id), 2)
+    groups.pass_time(6 * DAY_MS)
+    groups.restart()
+    assert fetch(groups) == 1
+    groups.pass_time(DAY_MS + 3_600_000)
+    assert fetch(groups) == -1
+    assert state(groups) == "Dead"
+
+
+@pytest.mark.parametrize("jump_ms", [-3_600_000, 3_600_000])
+def test_a_clock_that_is_set_neither_expires_members_nor_keeps_them(jump_ms: int) -> None:
+    groups = Groups(group_initial_rebalance_delay_ms=0)
+    member = groups.form(1, session_timeout_ms=10_000)[0]
+    groups.ahead_ms = jump_ms
+    groups.pass_time(5000)
+    assert groups.beat(member) == 0
+    groups.pass_time(9999)
+    assert state(groups) == "Stable"
+    groups.pass_time(1)
+    assert state(groups) == "Empty"
+
+
+def test_an_explicit_retention_wins() -> None:
+    groups = Groups()
+    commit(groups, 1, retention_time_ms=1000, version=2)
+    groups.restart()
+    groups.pass_time(700_000)
+    assert fetch(groups) == -1
+
+
+def test_large_commits_are_written_in_several_batches() -> None:
+    groups = Groups(Topics(t=12_000))
+    partitions = [OffsetCommitRequestPartition(partition_index=n, committed_metadata="") for n in range(12_000)]
+    topics = [OffsetCommitRequestTopic(name="t", partitions=partitions)]
+    answer = groups.call("commit_offsets", OffsetCommitRequest(group_id="g", topics=topics))
+    assert {one.error_code for one in answer.topics[0].partitions} == {0}
+    assert len(groups.journal.batches) == 3
+    assert all(len(batch) < 1 << 20 for batch in groups.journal.batches)
+
+
+def test_other_brokers_groups_are_refused() -> None:
+    groups = Groups()
+    groups.coordinator.unload(0)
+    assert commit(groups, 1) == ErrorCode.NOT_COORDINATOR
+    groups.coordinator.start_loading(0, 2)
+    assert commit(groups, 1) == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+
+
+@pytest.mark.parametrize("expire_timestamp", [-1, 99])
+def test_records_of_offsets_are_those_of_the_schema(expire_timestamp: int) -> None:
+    committed = CommittedOffset(5, 3 if expire_timestamp < 0 else -1, "mé", 77, expire_timestamp)
+    ((key, value), (_, deletion)) = encode_offsets("g", [("tü", 4, committed), ("tü", 5, None)])
+    assert deletion is None
+    assert decode_record(key, value) == (
+        OffsetCommitKey(group="g", topic="tü", partition=4),
+        OffsetCommitValue(
+            offset=5,
+            leader_epoch=committed.leader_epoch,
+            metadata="mé",
+            commit_timestamp=77,
+            expire_timestamp=expire_timestamp,
+        ),
+    )
+    assert OffsetReader().read(key, value, 0) == ("g", "tü", 4, committed)
+    with pytest.raises(ProtocolError):
+        OffsetReader().read(key, value[:9], 0)

@@ -1,0 +1,284 @@
+"""The compiled module against the Python code, for the records of the broker: same requests, same files and answers."""
+
+from __future__ import annotations
+
+import random
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from corral.kafka.log import partition_log, time_search
+from corral.kafka.log.cleaner import compaction
+from corral.kafka.log.cleaner.key_offsets import KeyOffsets
+from corral.kafka.log.config import LogConfig
+from corral.kafka.log.errors import AppendError
+from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages import data as messages
+from corral.kafka.records.batch import HEADER_BYTES, Record, build_batch, checksum
+from corral.kafka.records.budget import Budget
+from corral.kafka.records.compression import Codec, compress
+from corral.kafka.replication.partition import Partition
+from corral.kafka.server.metrics.requests import RequestMetrics
+from corral.kafka.server.produce import codec as produce_codec
+from corral.kafka.server.produce import handler as produce
+from corral.system.native import NATIVE
+from tests.kafka.log import test_compaction as compacted
+from tests.support.kafka.record_batches import batch, from_producer, marker
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+pytestmark = pytest.mark.skipif(NATIVE is None, reason="there is no compiled module")
+
+CONFIGS = [
+    LogConfig(segment_bytes=20_000, index_interval_bytes=500),
+    LogConfig(segment_bytes=3000, index_interval_bytes=150, segment_index_bytes=64),
+    LogConfig(max_message_bytes=300),
+    LogConfig(cleanup_policy="compact"),
+]
+
+
+class Batches:
+    """Random batches, most of them good. Each producer mostly goes on where it was."""
+
+    def __init__(self, chance: random.Random) -> None:
+        self.chance = chance
+        self.sequences: dict[int, int] = {}
+        self.epochs: dict[int, int] = {}
+
+    def draw(self) -> bytes:
+        chance = self.chance
+        values = [chance.randbytes(chance.choice((0, 5, 50, 100))) for _ in range(chance.choice((1, 1, 2, 10)))]
+        kind = chance.random()
+        if kind < 0.4:
+            codec = chance.choice((Codec.NONE, Codec.NONE, Codec.GZIP, Codec.LZ4, Codec.ZSTD, Codec.SNAPPY))
+            key = chance.choice((None, b"k"))
+            out = batch(*values, timestamp=chance.choice((1000, 1000, 2000, 999)), key=key, codec=codec)
+        elif kind < 0.95:
+            producer = chance.randrange(3)
+            if chance.random() < 0.03:
+                self.epochs[producer] = self.epochs.get(producer, 0) + chance.choice((1, 1, -1))
+                self.sequences[producer] = 0
+            sequence = self.sequences.get(producer, 0)
+            if chance.random() < 0.1:
+                sequence += chance.choice((1, -1, -len(values)))
+            else:
+                self.sequences[producer] = sequence + len(values)
+            in_transaction = chance.random() < 0.03
+            epoch = self.epochs.get(producer, 0)
+            out = from_producer(sequence, *values, producer=producer, epoch=epoch, in_transaction=in_transaction)
+        else:
+            out = marker(commit=True, producer=chance.randrange(3))
+        return self._damage(out) if chance.random() < 0.15 else out
+
+    def _damage(self, good: bytes) -> bytes:
+        chance = self.chance
+        out = bytearray(good)
+        for _ in range(chance.randrange(1, 4)):
+            position = chance.randrange(len(out))
+            if chance.random() < 0.8:
+                out[position] = chance.choice((0, 1, 0x7F, 0x80, 0xFF, chance.randrange(256)))
+            elif chance.random() < 0.5:
+                out.insert(position, chance.randrange(256))
+            else:
+                del out[position]
+        if len(out) > 61 and chance.random() < 0.8:
+            # Damage that no checksum shows.
+            out[8:12] = (len(out) - 12).to_bytes(4)
+            out[17:21] = checksum(out).to_bytes(4)
+        return bytes(out)
+
+
+def state_of(log: PartitionLog) -> Any:
+    """What the log holds, in memory and on the disk."""
+    log.flush()
+    producers = {
+        key: (each.epoch, each.last_timestamp, each.transaction_start, each.batches) for key, each in log.producers
+    }
+    segments = [(each.base_offset, each.size, each.largest_timestamp, each.first_timestamp) for each in log.segments]
+    files = {path.name: path.read_bytes() for path in log.directory.iterdir()}
+    return log.end_offset, log.high_watermark, producers, segments, files
+
+
+def append_all(directory: Path, config: LogConfig, batches: list[tuple[bytes, int]]) -> list[Any]:
+    log = PartitionLog.open(directory, config, now_ms=0)
+    results: list[Any] = []
+    for each, epoch in batches:
+        try:
+            results.append(log.append(bytearray(each), leader_epoch=epoch, now_ms=5000))
+        except AppendError as error:
+            results.append((error.code, error.message))
+    results.append(state_of(log))
+    log.close()
+    return results
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_the_same_batches_make_the_same_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    chance = random.Random(seed)
+    source = Batches(chance)
+    batches = [(source.draw(), step // 100) for step in range(400)]
+    config = CONFIGS[seed % len(CONFIGS)]
+    compiled = append_all(tmp_path / "compiled-0", config, batches)
+    monkeypatch.setattr(partition_log, "_append", None)
+    in_python = append_all(tmp_path / "python-0", config, batches)
+    for index, (one, other) in enumerate(zip(compiled, in_python, strict=True)):
+        assert one == other, index
+
+
+class Producer:
+    """What ``produce`` needs of a broker and a connection; the partitions are real."""
+
+    def __init__(self, directory: Path, partitions: int) -> None:
+        self.partitions = [
+            Partition("t", index, bytes(16), PartitionLog.open(directory / f"t-{index}", now_ms=0), 1)
+            for index in range(partitions)
+        ]
+        for each in self.partitions:
+            each.leader = 1
+            each.leader_epoch = 0
+            each.replicas = each.isr = (1,)
+        topics = {"t": dict(enumerate(self.partitions))}
+        self.broker: Any = SimpleNamespace(
+            throttling=SimpleNamespace(is_active=False),
+            authorizer=None,
+            replicas=SimpleNamespace(topics=topics, find=lambda topic, index: topics.get(topic, {}).get(index)),
+            clock=SimpleNamespace(wall_ms=lambda: 5000),
+            batch_work=SimpleNamespace(budget=Budget()),
+            request_times=RequestMetrics(),
+        )
+        self.connection: Any = SimpleNamespace(patterns={}, pattern_ends=[])
+
+    def learn(self, frame: bytes, version: int) -> None:
+        payload = memoryview(frame)[4:]
+        request = produce_codec.read_request(payload, REQUEST_HEADER_BYTES[version >= 9], version)
+        found = produce_codec.find_pattern(payload, request, version)
+        assert found is not None
+        position, pattern = found
+        self.connection.patterns[bytes(payload[produce.PATTERN_START : position])] = pattern._replace(topic="t")
+        if position not in self.connection.pattern_ends:
+            self.connection.pattern_ends.append(position)
+
+    def produce(self, sent: bytes) -> tuple[int, bytes]:
+        """The answers to the first requests that are like earlier ones, and where the first other one begins."""
+        data = memoryview(bytearray(sent))
+        position, answers = 0, b""
+        while len(sent) - position >= 4:
+            done, answer = produce.produce_run(self.broker, self.connection, data, position, len(sent))
+            position, answers = done, answers + (answer or b"")
+            size = int.from_bytes(sent[position : position + 4])
+            if not 12 < size <= len(sent) - position - 4 or sent[position + 4 : position + 6] != b"\0\0":
+                break
+            again = produce.produce_again(self.broker, self.connection, data, position + 4, position + 4 + size)
+            if not isinstance(again, bytes):
+                break
+            answers += again
+            position += 4 + size
+        return position, answers
+
+
+REQUEST_HEADER_BYTES = {False: 8 + 2 + 1, True: 8 + 2 + 1 + 1}
+"""API key, version, correlation id, client id; since version 9 with tags."""
+
+
+def make_request(version: int, partition: int, records: bytes, correlation_id: int) -> bytes:
+    request = messages.ProduceRequest(
+        transactional_id=None,
+        acks=-1,
+        timeout_ms=1000,
+        topic_data=[
+            messages.TopicProduceData(
+                name="" if version >= 13 else "t",
+                topic_id=bytes(16),
+                partition_data=[messages.PartitionProduceData(index=partition, records=records)],
+            )
+        ],
+    )
+    head = b"\0\0" + version.to_bytes(2) + correlation_id.to_bytes(4) + b"\0\1c" + b"\0" * (version >= 9)
+    payload = head + request.encode(version)
+    return len(payload).to_bytes(4) + payload
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_the_same_requests_get_the_same_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    chance = random.Random(seed)
+    source = Batches(chance)
+    version = (8, 9, 12)[seed % 3]
+    chunks = []
+    for step in range(80):
+        chunk = b"".join(
+            make_request(version, chance.randrange(3), source.draw(), step) for _ in range(chance.choice((1, 2, 20)))
+        )
+        if chance.random() < 0.2:
+            damaged = bytearray(chunk)
+            damaged[chance.randrange(len(damaged))] = chance.randrange(256)
+            chunk = bytes(damaged[: chance.randrange(len(damaged)) + 1])
+        chunks.append(chunk)
+
+    def run(directory: Path) -> list[Any]:
+        producer = Producer(directory, partitions=2)
+        for partition in range(3):
+            producer.learn(make_request(version, partition, batch(b"x"), 0), version)
+        for partition in producer.partitions:
+            partition.append(batch(b"x"), 0)
+        return [producer.produce(chunk) for chunk in chunks] + [state_of(each.log) for each in producer.partitions]
+
+    compiled = run(tmp_path / "compiled")
+    monkeypatch.setattr(partition_log, "_append", None)
+    monkeypatch.setattr(produce, "_produce", None)
+    in_python = run(tmp_path / "python")
+    for index, (one, other) in enumerate(zip(compiled, in_python, strict=True)):
+        assert one == other, index
+    assert sum(position for position, _ in compiled[: len(chunks)])
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4, Codec.GZIP])
+def test_every_record_of_a_batch_is_checked(tmp_path: Path, codec: Codec) -> None:
+    good = batch(*[b"value"] * 40)
+    plain = bytearray(good[HEADER_BYTES:])
+    plain[-7] += 2  # the length of the last record's value
+    bad = bytearray(good[:HEADER_BYTES] + compress(codec, bytes(plain)))
+    bad[22] = codec
+    bad[8:12] = (len(bad) - 12).to_bytes(4)
+    bad[17:21] = checksum(bad).to_bytes(4)
+    log = PartitionLog.open(tmp_path / "t-0", now_ms=0)
+    for before in (0, 40):
+        with pytest.raises(AppendError) as caught:
+            log.append(bad, leader_epoch=0, now_ms=0)
+        assert caught.value.code == ErrorCode.INVALID_RECORD
+        assert log.end_offset == before
+        log.append(bytearray(good), leader_epoch=0, now_ms=0)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_compaction_and_search_find_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    def run(directory: Path) -> list[Any]:
+        chance = random.Random(seed)
+        log = compacted.opened(directory, segment_bytes=5000)
+        for _ in range(60):
+            records = [
+                Record(
+                    at,
+                    1000 + chance.randrange(300),
+                    b"key%d" % chance.randrange(30) * chance.choice((1, 10)),
+                    None if chance.random() < 0.1 else chance.randbytes(30),
+                )
+                for at in range(chance.randrange(1, 20))
+            ]
+            codec = chance.choice((Codec.NONE, Codec.ZSTD))
+            log.append(build_batch(records, codec=codec), leader_epoch=0, now_ms=0)
+        found: list[Any] = [log.offset_for_time(each, log.end_offset - 5) for each in range(990, 1310, 7)]
+        compacted.compact(log)
+        found.append(compacted.batches(log))
+        compacted.compact(log, now_ms=1000)
+        found.append(compacted.batches(log))
+        return found
+
+    compiled = run(tmp_path / "compiled")
+    monkeypatch.setattr(time_search, "_find_since", None)
+    monkeypatch.setattr(compaction, "make_key_offsets", KeyOffsets)
+    in_python = run(tmp_path / "python")
+    for index, (one, other) in enumerate(zip(compiled, in_python, strict=True)):
+        assert one == other, index

@@ -1,0 +1,338 @@
+"""Tiered storage of a whole broker, with a folder as the store."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NoReturn
+
+import pytest
+from click.testing import CliRunner
+
+from corral.cli.main import corral as command
+from corral.cli.servers.broker import Services
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
+from corral.kafka.protocol.messages.configs import (
+    IncrementalAlterConfigsAlterableConfig,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource,
+)
+from corral.kafka.protocol.messages.data import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsTopic,
+)
+from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
+from corral.kafka.protocol.messages.share_groups import ShareGroupHeartbeatRequest
+from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
+from corral.kafka.tiers.marker import MARKER
+from corral.kafka.tiers.stores import Folder, StoreError
+from tests.kafka.groups.e2e.test_share_fetch import Worker, acquired
+from tests.support.kafka.running_broker import KafkaConnection, run, running_broker, values_of
+
+TIERED = {
+    "remote_storage_enable": "true",
+    "segment_bytes": 1000,
+    "local_retention_ms": 1,
+    "retention_ms": -1,
+    "file_delete_delay_ms": 0,
+}
+RECORDS = [(offset, b"%d" % offset * 100) for offset in range(40)]
+
+
+def tiered_broker(directory: Path, **settings: object) -> Any:
+    store = directory / "store"
+    store.mkdir(parents=True, exist_ok=True)
+    return running_broker(
+        directory / "broker",
+        **{
+            "remote_log_storage_system_enable": "true",
+            "remote_log_storage_location": store.as_uri(),
+            "remote_log_manager_task_interval_ms": 50,
+            "log_retention_check_interval_ms": 50,
+            "log_initial_task_delay_ms": 0,
+            **settings,
+        },
+    )
+
+
+async def until(is_true: Callable[[], object]) -> None:
+    async with asyncio.timeout(90):
+        while not is_true():
+            await asyncio.sleep(0.02)
+
+
+def partition_of(services: Services) -> Any:
+    assert services.broker is not None
+    partition = services.broker.replicas.find("t", 0)
+    assert partition is not None
+    return partition
+
+
+async def fill(client: KafkaConnection, services: Services, **configs: object) -> Any:
+    """Forty records, of which at least thirty are only in the store afterwards. Returns the log."""
+    await client.create_topic("t", **{**TIERED, **configs})
+    for offset, value in RECORDS:
+        await client.produce("t", value, timestamp=1000 * offset)
+    log = partition_of(services).log
+    await until(lambda: log.start_offset == log.segments[-1].base_offset >= 30)
+    return log
+
+
+async def read_all(client: KafkaConnection, offset: int = 0, end: int = 40) -> list[tuple[int, bytes | None]]:
+    found: list[tuple[int, bytes | None]] = []
+    async with asyncio.timeout(90):
+        while offset < end:
+            fetched = await client.fetch("t", offset, max_wait_ms=500)
+            if fetched.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                # An error of the store counts for a moment, and clients try again.
+                await asyncio.sleep(0.1)
+                continue
+            assert fetched.error_code == 0
+            values = [each for each in values_of(fetched) if each[0] >= offset]
+            found += values
+            offset = values[-1][0] + 1 if values else offset
+    return found
+
+
+async def look_up(client: KafkaConnection, time: int) -> tuple[int, int]:
+    wanted = ListOffsetsPartition(partition_index=0, timestamp=time)
+    request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name="t", partitions=[wanted])])
+    (result,) = (await client.ask(request, 11)).topics[0].partitions
+    return result.error_code, result.offset
+
+
+async def delete_before(client: KafkaConnection, offset: int) -> tuple[int, int]:
+    wanted = DeleteRecordsTopic(name="t", partitions=[DeleteRecordsPartition(partition_index=0, offset=offset)])
+    answer = await client.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=60_000), 2)
+    (result,) = answer.topics[0].partitions
+    return result.error_code, result.low_watermark
+
+
+async def configure(client: KafkaConnection, **changes: str) -> tuple[int, str | None]:
+    configs = [
+        IncrementalAlterConfigsAlterableConfig(name=name.replace("_", "."), value=value)
+        for name, value in changes.items()
+    ]
+    resource = IncrementalAlterConfigsResource(resource_type=2, resource_name="t", configs=configs)
+    (result,) = (await client.ask(IncrementalAlterConfigsRequest(resources=[resource]), 1)).responses
+    return result.error_code, result.error_message
+
+
+def test_old_records_are_read_from_the_store_also_after_a_restart(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            log = await fill(client, services)
+            assert await read_all(client) == RECORDS
+            assert await look_up(client, -2) == (0, 0)
+            assert await look_up(client, -4) == (0, log.start_offset)
+            assert await look_up(client, -5) == (0, log.copied_end - 1)
+            assert await look_up(client, -6) == (0, log.copied_end)
+            assert await look_up(client, 12_000) == (0, 12)
+            assert await look_up(client, 38_500) == (0, 39)
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            assert partition_of(services).log.start_offset >= 30
+            assert await read_all(client) == RECORDS
+            assert await delete_before(client, 12) == (0, 12)
+            assert await look_up(client, -2) == (0, 12)
+            assert (await client.fetch("t", 11)).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+        # The next leader knows it, and has deleted what nobody can read.
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            assert await look_up(client, -2) == (0, 12)
+            assert await read_all(client, 12) == RECORDS[12:]
+            await until(lambda: min(each.end_offset for each in partition_of(services).old_records.segments) > 12)
+            # Total retention counts what is in the store, too.
+            assert await configure(client, retention_ms="1") == (0, None)
+            await until(lambda: partition_of(services).start_offset == 40)
+            await until(lambda: not list((tmp_path / "store").rglob("*.log")))
+            await client.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=60_000), 4)
+            await until(lambda: [path.name for path in (tmp_path / "store").iterdir()] == [MARKER])
+
+    run(test())
+
+
+def test_a_store_that_fails_or_loses_something(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    store, away = tmp_path / "store", tmp_path / "away"
+
+    async def test() -> None:
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            log = await fill(client, services)
+            # Nobody else waits for a slow store.
+            answers, get = threading.Event(), Folder.get
+            monkeypatch.setattr(Folder, "get", lambda *arguments: answers.wait(60) and get(*arguments))
+            slow = await client.fetch("t", 0, max_wait_ms=100)
+            assert (slow.error_code, values_of(slow)) == (0, [])
+            assert values_of(await client.fetch("t", log.start_offset))[0] == RECORDS[log.start_offset]
+            answers.set()
+            assert values_of(await until_answered(client, 0))[0] == RECORDS[0]
+            store.rename(away)
+            for offset, value in RECORDS:
+                assert (await client.produce("t", value, timestamp=1000 * offset)).error_code == 0
+            # Nothing is deleted that is not copied, and new records are served.
+            start = log.start_offset
+            await until(lambda: services.broker.tiers.context.copy_failures > 2)
+            assert log.start_offset == start
+            assert (await read_all(client, start, 80))[0] == RECORDS[start]
+            assert (await until_answered(client, 20)).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+            away.rename(store)
+            await until(lambda: log.start_offset >= 70)
+            assert len(await read_all(client, 0, 80)) == 80
+        # A damaged object and a lost one: the client hears that the records are missing, not that there are others.
+        first, second, *_ = sorted(store.rglob("*.log"))
+        content = bytearray(first.read_bytes())
+        content[200] ^= 1
+        first.write_bytes(content)
+        second.unlink()
+        # What a killed broker has left of a copy.
+        half = first.with_name(first.name.replace(first.name[-12:-4], "00000000"))
+        half.write_bytes(b"half")
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            await until(lambda: not half.exists())
+            for offset in (0, int(second.name[:20])):
+                assert (await until_answered(client, offset)).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+            third = int(second.name[21:41])
+            assert (await read_all(client, third))[: 40 - third] == RECORDS[third:]
+            # The way out is to delete them.
+            assert await delete_before(client, third) == (0, third)
+            assert (await until_answered(client, 0)).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+    run(test())
+
+
+async def until_answered(client: KafkaConnection, offset: int) -> Any:
+    async with asyncio.timeout(90):
+        while True:
+            fetched = await client.fetch("t", offset, max_wait_ms=500)
+            if fetched.error_code or fetched.records:
+                return fetched
+
+
+def test_a_broker_with_an_empty_disk_goes_on_after_the_records_in_the_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def unreachable(*_: object) -> NoReturn:
+        raise StoreError("out of reach")
+
+    async def test() -> None:
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            log = await fill(client, services)
+            directory, end = log.directory.parent, log.copied_end
+        shutil.rmtree(directory)
+        monkeypatch.setattr(Folder, "objects", unreachable)
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            refused = await client.produce("t", b"new")
+            assert refused.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            monkeypatch.undo()
+            await until(lambda: partition_of(services).is_leader)
+            assert (await client.produce("t", b"new")).base_offset == end
+            assert await read_all(client, 0, end + 1) == [*RECORDS[:end], (end, b"new")]
+            await until(lambda: list((tmp_path / "store").rglob("topic.json")))
+        # Nothing is left but the store.
+        shutil.rmtree(tmp_path / "broker")
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            properties = tmp_path / "server.properties"
+            properties.write_text(
+                f"zookeeper.connect=127.0.0.1:{services.coordination.port}\n"
+                f"remote.log.storage.system.enable=true\nremote.log.storage.location={(tmp_path / 'store').as_uri()}\n"
+            )
+            assert "t: restored, partitions: 1" in await corral("tiers", "restore", str(properties))
+            assert "t: exists already" in await corral("tiers", "restore", str(properties), "t")
+            assert f" {end} " in await corral("tiers", "list", (tmp_path / "store").as_uri())
+            await until(lambda: services.broker.replicas.find("t", 0) and partition_of(services).is_leader)
+            assert await read_all(client, 0, end) == RECORDS[:end]
+            assert (await client.produce("t", b"newer")).base_offset == end
+            await until(lambda: partition_of(services).log.config.local_retention_ms == 1)
+
+    run(test())
+
+
+async def corral(*arguments: str) -> str:
+    result = await asyncio.to_thread(CliRunner().invoke, command, arguments)
+    assert not result.exit_code, result.output
+    return result.output
+
+
+def test_a_queue_gets_old_records(tmp_path: Path) -> None:
+    async def test() -> None:
+        small = {"offsets_topic_num_partitions": 1, "share_coordinator_state_topic_num_partitions": 1}
+        async with tiered_broker(tmp_path, **small) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t", **TIERED)
+            described = await client.ask(MetadataRequest(topics=[MetadataRequestTopic(name="t")]), 12)
+            await client.ask(FindCoordinatorRequest(key="g"), 1)
+            join = ShareGroupHeartbeatRequest(group_id="g", member_id="a", subscribed_topic_names=["t"])
+            while (await client.ask(join, 1)).error_code:  # until the coordinator is ready
+                await asyncio.sleep(0.01)
+            async with await KafkaConnection.open(services) as connection:
+                worker = Worker(connection, "a", described.topics[0].topic_id)
+                while (await worker.fetch(0)).responses:  # until the state of the group can be read
+                    await asyncio.sleep(0.01)
+                for _, value in RECORDS:
+                    await client.produce("t", value)
+                await until(lambda: partition_of(services).log.start_offset >= 30)
+                found: list[int] = []
+                for epoch in range(1, 200):
+                    for first, last, _ in acquired(await worker.fetch(epoch, max_wait_ms=500)):
+                        found += range(first, last + 1)
+                    if len(found) == len(RECORDS):
+                        break
+                assert found == [offset for offset, _ in RECORDS]
+
+    run(test())
+
+
+def test_settings_that_do_not_go_together_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    put, describing, may_describe, has_described = Folder.put, *(threading.Event() for _ in range(3))
+
+    def put_slowly(store: Folder, name: str, content: Any) -> None:
+        if not name.endswith("/topic.json"):
+            put(store, name, content)
+            return
+        describing.set()
+        assert may_describe.wait(90)
+        put(store, name, content)
+        has_described.set()
+
+    monkeypatch.setattr(Folder, "put", put_slowly)
+
+    async def test() -> None:
+        async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t", retention_ms=1000)
+            for changes, reason in (
+                ({"cleanup_policy": "compact", "remote_storage_enable": "true"}, "cleanup.policy=delete"),
+                ({"local_retention_ms": "1001", "remote_storage_enable": "true"}, "retention.ms is 1000"),
+                ({"local_retention_ms": "-1", "remote_storage_enable": "true"}, "retention.ms is 1000"),
+                (
+                    {"local_retention_ms": "1", "remote_log_copy_disable": "true", "remote_storage_enable": "true"},
+                    "must be the same",
+                ),
+            ):
+                code, message = await configure(client, **changes)
+                assert (code, reason in str(message)) == (ErrorCode.INVALID_CONFIG, True), message
+            assert await configure(client, remote_storage_enable="true", retention_ms="-1") == (0, None)
+            code, message = await configure(client, remote_storage_enable="false")
+            assert (code, "remote.log.delete.on.disable=true" in str(message)) == (ErrorCode.INVALID_CONFIG, True)
+            await configure(client, segment_bytes="1000")
+            for _ in range(5):
+                await client.produce("t", b"x" * 500)
+            await until(describing.is_set)
+            assert list((tmp_path / "store").rglob("*.json"))
+            changes = {"remote_storage_enable": "false", "remote_log_delete_on_disable": "true"}
+            assert await configure(client, **changes) == (0, None)
+            await until(lambda: not list((tmp_path / "store").rglob("*.json")))
+            # What was under way then does not stay.
+            may_describe.set()
+            await until(has_described.is_set)
+            await until(lambda: not list((tmp_path / "store").rglob("*.json")))
+        async with running_broker(tmp_path / "other") as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t")
+            code, message = await configure(client, remote_storage_enable="true")
+            assert (code, "remote.log.storage.system.enable" in str(message)) == (ErrorCode.INVALID_CONFIG, True)
+
+    run(test())

@@ -1,0 +1,287 @@
+"""A move says what is missing: replaced topics, silent brokers, and a copier that is wrong."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+
+import pytest
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+
+from corral.kafka.records.batch import Record, build_batch
+from corral.move import consuming, fetching, reading, status
+from corral.move.endpoints import Endpoint, PartitionError
+from corral.move.estate import change_settings
+from corral.move.links import with_links
+from corral.move.progress import write_notes
+from corral.move.worker import Worker
+from corral.move.writing import produce
+from corral.testing import Broker
+from tests.support.kafka.random_cluster import (
+    LIMIT_S,
+    MONTH_AGO_MS,
+    command,
+    create_group,
+    delete_records,
+    heartbeat,
+    producer_of,
+    settings_of,
+    wait_until,
+)
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with Broker(log_retention_ms=-1, log_cleaner_backoff_ms=50) as source, Broker() as target:
+        yield source, target
+
+
+def move(brokers, name, *arguments, status=0):
+    ends = ["--from", brokers[0].address, "--to", brokers[1].address, "--name", name, "--topic", f"{name}*"]
+    return command("move", *arguments, *ends, status=status)
+
+
+def write(broker, topic, numbers, producer=None):
+    producer = producer or producer_of(broker, **{"linger.ms": 1000})
+    for number in numbers:
+        producer.produce(topic, str(number), str(number), 0, timestamp=MONTH_AGO_MS)
+    assert producer.flush(LIMIT_S) == 0
+
+
+def endpoint(broker):
+    return Endpoint({"bootstrap.servers": broker.address})
+
+
+def delete_topic(broker, topic):
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    admin.delete_topics([topic], operation_timeout=LIMIT_S)[topic].result()
+    wait_until(lambda: topic not in broker.topics())
+
+
+def lag(brokers, name):
+    (row,) = [json.loads(line) for line in move(brokers, name, "status", "--json").splitlines() if line[0] == "{"]
+    return row["lag"], row["lag_is_exact"]
+
+
+def test_checkpoints_do_not_apply_to_a_topic_that_was_created_again(brokers):
+    source, target = brokers
+    for topic in ("again-source", "again-target", "again-other"):
+        source.create_topic(topic)
+        write(source, topic, range(10))
+    move(brokers, "again", "run", "--once")
+    delete_topic(source, "again-source")
+    source.create_topic("again-source")
+    write(source, "again-source", range(100, 125))
+    create_group(source, "classic", "late", ("again-source", 0), 5)
+    delete_topic(target, "again-target")
+    write(source, "again-other", range(3))
+    output = move(brokers, "again", "run", "--once", status=1)
+    assert "again-source cannot continue from its checkpoints: the topic was deleted and created again" in output
+    assert f"again-target cannot continue from its checkpoints: {target.address} does not have the topic" in output
+    assert "3 records copied" in output
+    assert "again-target" not in target.topics()
+    assert "created again" in move(brokers, "again", "cutover", "late", status=1)
+    assert "created again" in move(brokers, "again", "status")
+    output = move(brokers, "again", "verify", status=1)
+    assert "again-source-0: DIFFERENT, 25 and 0 records; the target lacks 25, at the source's offsets 0 to 24" in output
+    assert "again-target-0: DIFFERENT, 10 and 0 records; the target does not have this partition" in output
+    assert "again-other-0: the same, 13 and 13 records" in output
+
+
+def test_a_following_run_suspends_time_rules_and_refuses_records_of_a_new_topic(brokers):
+    source, target = brokers
+    source.create_topic("live")
+    write(source, "live", range(10))
+    change_settings(endpoint(source), "live", {"message.timestamp.before.max.ms": "60000"})
+    worker = Worker(endpoint(source), endpoint(target), "live", ["live"], refresh_s=3600)
+
+    def replace_topic():
+        wait_until(lambda: worker.counts.records["live"] == 10)
+        assert settings_of(target, "live")["message.timestamp.before.max.ms"] != "60000"
+        delete_topic(source, "live")
+        source.create_topic("live")
+        write(source, "live", range(100, 125))
+        wait_until(lambda: any(copier.failed for copier in list(worker._copiers.values())))
+
+    async def follow():
+        running = asyncio.create_task(worker.run())
+        with ThreadPoolExecutor(1) as pool:
+            try:
+                await asyncio.get_running_loop().run_in_executor(pool, replace_topic)
+            finally:
+                worker.stop()
+                await running
+
+    asyncio.run(follow())
+    assert worker.missing() == [f"live-0: the topic was deleted and created again at {source.address}"]
+    assert len(target.records("live")) == 10
+    wait_until(lambda: settings_of(target, "live")["message.timestamp.before.max.ms"] == "60000")
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, policy):
+    name, decode = f"silent-{policy}", fetching.decode_fetch
+    brokers[0].create_topic(name, cleanup_policy=policy)
+    write(brokers[0], name, range(10))
+
+    def withhold(*arguments):
+        response = decode(*arguments)
+        for topic in response.responses:
+            if topic.topic == name:
+                topic.partitions[0].records = b""
+        return response
+
+    for module in (fetching, reading):
+        monkeypatch.setattr(module, "decode_fetch", withhold)
+    monkeypatch.setattr(fetching, "_SUSPECT_S", 0)
+    monkeypatch.setattr(fetching, "STALL_S", 0.1)
+    assert "has not sent offsets 0 to 9" in move(brokers, name, "run", "--once", status=1)
+
+
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+def test_only_a_compacted_log_may_end_with_offsets_without_batches(brokers, monkeypatch, policy):
+    """The broker's responses are changed to claim two more offsets, as after compaction of the last batches."""
+    source, place, decode = endpoint(brokers[0]), (f"tail-{policy}", 0), fetching.decode_fetch
+    brokers[0].create_topic(place[0], cleanup_policy=policy)
+    write(brokers[0], place[0], range(3))
+
+    def lengthen(*arguments):
+        response = decode(*arguments)
+        data = response.responses[0].partitions[0]
+        data.high_watermark = data.last_stable_offset = 5
+        return response
+
+    for module in (fetching, reading):
+        monkeypatch.setattr(module, "decode_fetch", lengthen)
+    for module in (fetching, consuming):
+        monkeypatch.setattr(module, "STALL_S", LIMIT_S if policy == "compact" else 0)
+    monkeypatch.setattr(fetching, "_SUSPECT_S", 0)
+    monkeypatch.setattr(reading, "_WAIT_MS", 1)
+    monkeypatch.setattr(consuming, "COMPACTED_STALL_S", 0.5)
+
+    async def read():
+        async with reading.reading(source, {place: 3}, reading.ReadOptions({place: 5})) as reader:
+            while (await reader.next(LIMIT_S))[0].position < 5:
+                pass
+
+    def consume():
+        with consuming.PlainConsumer(source, 0) as consumer:
+            assert not list(consumer.records(place, range(3, 5), is_compacted=policy == "compact"))
+
+    for attempt in (lambda: asyncio.run(read()), lambda: fetching.find_other(source, place, 3, 5, bool), consume):
+        with nullcontext() if policy == "compact" else pytest.raises(PartitionError, match="offsets 3 to 4"):
+            attempt()
+
+
+def test_header_names_that_are_not_utf8_pass_unchanged(brokers):
+    source, target = brokers
+    source.create_topic("odd", message_timestamp_type="LogAppendTime")
+
+    async def send(links):
+        batch = build_batch([Record(0, MONTH_AGO_MS, b"k", b"v", (("\udcff", b"1"),))])
+        return await produce(links, await links.leaders(["odd"]), ("odd", 0), batch)
+
+    async def names(links):
+        return [record.headers[0][0] async for _, record in fetching.walk(links, "odd", 0)]
+
+    assert not with_links(endpoint(source), send).error_code
+    move(brokers, "odd", "run", "--once")
+    assert with_links(endpoint(target), names) == ["\udcff"]
+    assert "the same, 1 and 1 records" in move(brokers, "odd", "verify")
+
+
+def test_a_throttled_remote_log_is_read_to_its_end(brokers, tmp_path):
+    tiers = {
+        "remote_log_storage_system_enable": "true",
+        "remote_log_storage_location": tmp_path.as_uri(),
+        "remote_log_manager_task_interval_ms": 50,
+        "remote_log_manager_fetch_max_bytes_per_second": 4000,
+        "remote_log_manager_fetch_quota_window_num": 2,
+        "log_retention_check_interval_ms": 50,
+        "log_initial_task_delay_ms": 0,
+    }
+    with Broker(log_retention_ms=-1, **tiers) as source:
+        source.create_topic("slow", remote_storage_enable="true", local_retention_ms=1, segment_bytes=3000)
+        write(source, "slow", range(1000), producer_of(source, **{"batch.size": 1000}))
+        wait_until(lambda: len(list(tmp_path.rglob("*.log"))) >= 4)
+        assert "1,000 records copied" in move((source, brokers[1]), "slow", "run", "--once")
+        assert "the same, 1000 and 1000 records" in move((source, brokers[1]), "slow", "verify")
+
+
+def test_verify_trusts_neither_the_copier_nor_its_checkpoints(brokers, monkeypatch):
+    source, target = brokers
+    source.create_topic("wrong")
+    write(source, "wrong", range(10))
+    assert "the target lacks 10" in move(brokers, "wrong", "verify", status=1)
+    select = reading.select
+    monkeypatch.setattr(
+        reading, "select", lambda data, first, *more, **options: select(data, first + 4, *more, **options)
+    )
+    assert "6 records copied" in move(brokers, "wrong", "run", "--once")
+    assert "the target lacks 4, at the source's offsets 0 to 3" in move(brokers, "wrong", "verify", status=1)
+    change_settings(endpoint(target), "wrong", {"retention.bytes": "1000000"})
+    wait_until(lambda: "deletes records earlier at the target (retention.bytes" in move(brokers, "wrong", "plan"))
+
+
+def test_lag_counts_records(brokers, monkeypatch):
+    source, _ = brokers
+    source.create_topic("lag")
+    producer = producer_of(source, **{"transactional.id": "lag"})
+    producer.init_transactions()
+    for end in (producer.commit_transaction, producer.abort_transaction, producer.commit_transaction):
+        producer.begin_transaction()
+        write(source, "lag", range(10), producer)
+        end()
+    monkeypatch.setattr(status, "_COUNTING_S", LIMIT_S)
+    wait_until(lambda: lag(brokers, "lag") == (20, True))
+    monkeypatch.setattr(status, "_COUNTED_OFFSETS", 10)
+    assert "at most 33" in move(brokers, "lag", "status")
+
+
+def test_kept_offsets_with_deleted_records(brokers):
+    source, target = brokers
+    source.create_topic("kept")
+    write(source, "kept", range(10))
+    delete_records(source, ("kept", 0), 4)
+    move(brokers, "kept", "run", "--once", "--keep-offsets")
+    write(source, "kept", range(10, 20))
+    delete_records(source, ("kept", 0), 15)
+    assert "the source deleted offsets 10 to 14" in move(brokers, "kept", "run", "--once", status=1)
+    assert [record.offset for record in target.records("kept")] == [*range(4, 10), *range(15, 20)]
+    assert "the source deleted offsets 10 to 14" in move(brokers, "kept", "status")
+
+
+def test_a_streams_group_moves_with_its_settings_once_it_is_empty(brokers):
+    source, target = brokers
+    source.create_topic("__app")
+    write(source, "__app", range(10))
+    create_group(source, "streams", "app", ("__app", 0), 7)
+    entry = ConfigEntry("streams.num.standby.replicas", "1", incremental_operation=AlterConfigOpType.SET)
+    resource = ConfigResource(ConfigResource.Type.GROUP, "app", incremental_configs=[entry])
+    admin = AdminClient({"bootstrap.servers": source.address})
+    admin.incremental_alter_configs([resource])[resource].result()
+    assert "10 records copied" in move(brokers, "__app", "run", "--once")
+    heartbeat(source, "streams", "app", "__app", 0)
+    assert "app has members" in move(brokers, "__app", "cutover", "app", status=1)
+    heartbeat(source, "streams", "app", "__app", -1)
+    move(brokers, "__app", "cutover", "app")
+    heartbeat(target, "streams", "app", "__app", 0)
+    assert target.groups()["app"].offsets == {("__app", 0): 7}
+    wait_until(lambda: settings_of(target, "app", ConfigResource.Type.GROUP)["streams.num.standby.replicas"] == "1")
+
+
+def test_a_newer_format_is_refused(brokers):
+    brokers[0].create_topic("format")
+    move(brokers, "format", "run", "--once")
+
+    def set_version(version):
+        with_links(endpoint(brokers[1]), lambda links: write_notes(links, {("format",): {"version": version}}))
+
+    set_version(2)
+    try:
+        for arguments in (["run", "--once"], ["status"], ["plan"]):
+            assert "has format 2" in move(brokers, "format", *arguments, status=1)
+    finally:
+        set_version(1)

@@ -1,0 +1,170 @@
+"""Tasks of the replicator: who runs them, and what people do with them. The copying itself is scripted here."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from corral import client
+from corral.mysql.tasks import core
+from corral.mysql.tasks.registry import Registry, UnknownTaskError
+from corral.mysql.tasks.runner import HopelessError
+from corral.mysql.tasks.secrets import HIDDEN, Vault
+from corral.mysql.tasks.states import State
+from corral.system.settings.errors import ConfigError
+from corral.testing import Server
+from tests.support.zookeeper.scripted_replication import PATIENCE_S, SETTINGS, Scene
+
+
+def play(server: Server, key_file: Path, scenario: Callable[[Scene], Awaitable[None]]) -> None:
+    @asynccontextmanager
+    async def scene() -> AsyncIterator[Scene]:
+        made = Scene(server.address, key_file)
+        async with client.connect(server.address) as zk:
+            made.registry = Registry(zk, made.vault, "ann")
+            yield made
+            for worker in list(made.workers):
+                await made.end(worker)
+
+    async def run() -> None:
+        async with scene() as made:
+            await scenario(made)
+
+    asyncio.run(run())
+
+
+@pytest.fixture(autouse=True)
+def workers_come_back_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(core, "_REST_S", 0.1)
+
+
+@pytest.fixture
+def server() -> Any:
+    with Server() as running:
+        yield running
+
+
+def test_a_task_is_run_once_and_taken_over(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        await scene.registry.create("shop", SETTINGS)
+        with pytest.raises(ConfigError, match="already"):
+            await scene.registry.create("shop", SETTINGS, "group")
+        task = await scene.registry.get("shop")
+        assert task.state is State.NO_WORKER
+        assert task.settings["source"]["password"] == HIDDEN
+        await scene.start("one")
+        task = await scene.until("shop", lambda task: task.state is State.RUNNING)
+        assert (task.workers, task.report.position, task.report.lag_s) == (("one",), "1", 0.5)
+        await scene.start("two")
+        await scene.until("shop", lambda task: task.workers == ("one", "two"))
+        assert scene.copying.runs == [("one", "shop", SETTINGS, None)]
+
+        assert await scene.registry.move("shop") == "one"
+        await scene.until("shop", lambda task: task.state is State.RUNNING and task.workers[0] == "two")
+        await scene.until("shop", lambda task: task.workers == ("two", "one"))
+        await scene.end("two")
+        await scene.until("shop", lambda task: task.state is State.RUNNING and task.workers == ("one",))
+        assert [worker for worker, *_ in scene.copying.runs] == ["one", "two", "one"]
+        assert scene.copying.notes == ["", "from one", "from two"]
+
+    play(server, tmp_path / "key", scenario)
+
+
+def test_people_pause_rewind_change_and_stop(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        registry = scene.registry
+        await registry.create("shop", SETTINGS)
+        await scene.start("one")
+        await scene.until("shop", lambda task: task.state is State.RUNNING)
+        await registry.pause("shop")
+        task = await scene.until("shop", lambda task: task.state is State.PAUSED)
+        assert task.control.by == "ann"
+        assert scene.copying.active["shop"] == 0
+        await registry.rewind("shop", "77")
+        await registry.start("shop")
+        await scene.until("shop", lambda task: task.state is State.RUNNING)
+        await registry.rewind("shop", "78")
+        await scene.until("shop", lambda task: task.report.position == "78" and task.state is State.RUNNING)
+        shown = (await registry.get("shop")).settings
+        await registry.change("shop", shown | {"target": {"host": "c"}})
+        async with asyncio.timeout(PATIENCE_S):
+            while scene.copying.runs[-1][2]["target"] != {"host": "c"}:
+                await asyncio.sleep(0.02)
+        assert scene.copying.runs[-1][2]["source"]["password"] == "geheim"
+        await registry.stop("shop")
+        await scene.until("shop", lambda task: task.state is State.STOPPED)
+        await scene.end("one")
+        assert (await registry.get("shop")).state is State.STOPPED
+        await registry.delete("shop")
+        with pytest.raises(UnknownTaskError):
+            await registry.get("shop")
+        assert await registry.all() == []
+
+    play(server, tmp_path / "key", scenario)
+
+
+def test_a_task_that_cannot_succeed_waits_for_a_person(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        scene.copying.fault = HopelessError("the log was purged")
+        await scene.registry.create("shop", SETTINGS)
+        await scene.start("one")
+        task = await scene.until("shop", lambda task: task.state is State.FAILED)
+        assert task.report.reason == "the log was purged"
+        # The next worker does not try in vain.
+        await scene.start("two")
+        await scene.until("shop", lambda task: len(task.workers) == 2)
+        await scene.end("one")
+        await scene.until("shop", lambda task: task.report.worker == "two")
+        assert (await scene.registry.get("shop")).state is State.FAILED
+        assert len(scene.copying.runs) == 1
+        scene.copying.fault = None
+        await scene.registry.start("shop")
+        await scene.until("shop", lambda task: task.state is State.RUNNING)
+
+    play(server, tmp_path / "key", scenario)
+
+
+def test_workers_of_a_group_share_its_tasks(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        names = [f"t{number}" for number in range(30)]
+        await asyncio.gather(*[scene.registry.create(name, SETTINGS, "eu") for name in names])
+        await scene.registry.create("other", SETTINGS, "us")
+
+        async def until(*shares: int) -> None:
+            """Wait until each worker runs its number of tasks. Running one twice fails in the script."""
+            found: Counter[str] = Counter()
+            async with asyncio.timeout(2 * PATIENCE_S):
+                while sorted(found.values()) != list(shares):
+                    await asyncio.sleep(0.1)
+                    tasks = await scene.registry.all()
+                    found = Counter(task.workers[0] for task in tasks if task.state is State.RUNNING)
+
+        await scene.start("one", names=(), groups=["eu"])
+        await until(30)
+        await scene.start("two", names=(), groups=["eu"])
+        await scene.start("three", names=(), groups=["eu"], capacity=4)
+        await until(4, 13, 13)
+        await scene.end("two")
+        await until(4, 26)
+        assert {each.name: each.group for each in await scene.registry.all()} == dict.fromkeys(names, "eu") | {
+            "other": "us"
+        }
+        # Its group has no workers.
+        assert (await scene.registry.get("other")).state is State.NO_WORKER
+
+    play(server, tmp_path / "key", scenario)
+
+
+def test_another_key_cannot_read_the_passwords(tmp_path: Path) -> None:
+    stored = Vault.open(tmp_path / "key").encrypt(SETTINGS)
+    assert "geheim" not in str(stored)
+    assert Vault.open(tmp_path / "key").decrypt(stored) == SETTINGS
+    with pytest.raises(ConfigError, match="another key"):
+        Vault.open(tmp_path / "other").decrypt(stored)
+    assert (tmp_path / "key").stat().st_mode & 0o077 == 0

@@ -1,0 +1,163 @@
+"""A backup that is called intact restores, and any other one says what it lacks."""
+
+from __future__ import annotations
+
+import stat
+
+import pytest
+from confluent_kafka.admin import AdminClient
+from kazoo.client import KazooClient
+from kazoo.security import make_acl, make_digest_acl
+
+from corral.cli.backup import records
+from corral.cli.backup.archive import Archive
+from corral.cli.backup.saving import Backup
+from corral.move.endpoints import Endpoint
+from corral.move.estate import change_settings
+from corral.testing import Broker, Server
+from tests.support.kafka.random_cluster import (
+    LIMIT_S,
+    MONTH_AGO_MS,
+    command,
+    delete_records,
+    producer_of,
+    settings_of,
+    wait_until,
+)
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with Broker(log_cleaner_enable="false") as source, Broker(log_cleaner_enable="false") as target:
+        yield source, target
+
+
+def fill(broker, topic, values, **options):
+    producer = producer_of(broker)
+    for value in values:
+        producer.produce(topic, str(value), **options)
+    assert producer.flush(LIMIT_S) == 0
+
+
+def values(broker, topic):
+    return [record.value.decode() for record in broker.records(topic)]
+
+
+def begin_backup(broker, topic, folder):
+    """As if the command were killed after it has written the plan."""
+    Backup(str(folder), Endpoint({"bootstrap.servers": broker.address}), None, [topic], LIMIT_S)
+
+
+def test_records_that_are_deleted_during_a_backup_are_named(brokers, tmp_path):
+    source, target = brokers
+    source.create_topic("short")
+    fill(source, "short", range(100))
+    begin_backup(source, "short", tmp_path)
+    delete_records(source, ("short", 0), 10)
+    output = command("backup", tmp_path, "-b", source.address, status=3)
+    assert "Saved 90 records" in output
+    assert "Missing: short-0: offsets 0 to 9 were deleted before they were saved" in output
+    assert "intact" not in output
+    assert "offsets 0 to 9" in command("restore", tmp_path, "-b", target.address, "--yes", status=3)
+    assert values(target, "short") == [str(number) for number in range(10, 100)]
+
+
+def test_a_backup_does_not_continue_with_another_log(brokers, tmp_path):
+    source, target = brokers
+    for broker in brokers:
+        broker.create_topic("twice")
+        fill(broker, "twice", range(10))
+    begin_backup(source, "twice", tmp_path)
+    assert "another cluster" in command("backup", tmp_path, "-b", target.address, status=1)
+    admin = AdminClient({"bootstrap.servers": source.address})
+    admin.delete_topics(["twice"], operation_timeout=LIMIT_S)["twice"].result()
+    wait_until(lambda: "twice" not in source.topics())
+    source.create_topic("twice")
+    fill(source, "twice", range(25))
+    assert "created again" in command("backup", tmp_path, "-b", source.address, status=1)
+
+
+def test_records_that_their_topic_would_refuse_today_are_restored(brokers, tmp_path):
+    source, target = brokers
+    source.create_topic("__strict", retention_ms=86_400_000)
+    fill(source, "__strict", ["x" * 5000, "y"], timestamp=MONTH_AGO_MS)
+    rules = {"max.message.bytes": "1000", "cleanup.policy": "compact", "message.timestamp.before.max.ms": "1000"}
+    change_settings(Endpoint({"bootstrap.servers": source.address}), "__strict", rules)
+    wait_until(lambda: rules.items() <= settings_of(source, "__strict").items())
+    folder = tmp_path / "daily" / "1"
+    assert "intact" in command("backup", folder, "-b", source.address)
+    assert {stat.S_IMODE(path.stat().st_mode) for path in tmp_path.rglob("*")} == {0o600, 0o700}
+    restore = ["restore", folder, "-b", target.address, "--topic", "__strict"]
+    assert "older than its retention" in command(*restore, "--dry-run", "--config", "cleanup.policy=delete")
+    assert "no setting retension.ms" in command(*restore, "--config", "retension.ms=1", status=1)
+    command(*restore, "--yes")
+    assert target.records("__strict") == source.records("__strict")
+    wait_until(lambda: (rules | {"retention.ms": "86400000"}).items() <= settings_of(target, "__strict").items())
+
+
+def test_resume_refuses_a_topic_with_other_records(brokers, tmp_path):
+    for broker, numbers in zip(brokers, (range(10), range(5, 8)), strict=True):
+        broker.create_topic("mixed")
+        fill(broker, "mixed", numbers)
+    command("backup", tmp_path, "-b", brokers[0].address, "--topic", "mixed")
+    assert "other records" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
+
+
+def test_a_restore_repeats_no_record_after_errors(brokers, tmp_path):
+    source, target = brokers
+    source.create_topic("retried", max_message_bytes=2000)
+    expected = [f"{number:01000}" for number in range(30)]
+    producer = producer_of(source, **{"batch.num.messages": 1})
+    for value in expected:
+        producer.produce("retried", value)
+    producer.flush()
+    command("backup", tmp_path, "-b", source.address, "--topic", "retried")
+    target.fail_next("Produce", 2, error="NOT_LEADER_OR_FOLLOWER")
+    target.fail_next("Produce", 2)
+    command("restore", tmp_path, "-b", target.address, "--yes")
+    assert values(target, "retried") == expected
+
+
+@pytest.mark.parametrize("fault", ["lost", "changed", "cut"])
+def test_the_check_finds_what_would_stop_a_restore(brokers, tmp_path, monkeypatch, fault):
+    source, _ = brokers
+    source.create_topic(fault)
+    fill(source, fault, range(10))
+    put, put_batches = Archive.put, records.PartitionSaver._put
+
+    def put_badly(archive, name, data):
+        if fault != "lost" or not name.startswith("records/"):
+            put(archive, name, data[:-1] if fault == "changed" and name.startswith("records/") else data)
+
+    monkeypatch.setattr(Archive, "put", put_badly)
+    if fault == "cut":
+        monkeypatch.setattr(
+            records.PartitionSaver, "_put", lambda saver, name, data: put_batches(saver, name, data[:-1])
+        )
+    output = command("backup", tmp_path, "-b", source.address, "--topic", fault, status=1)
+    assert {"lost": "ends at offset 0, not 10", "changed": "differs", "cut": "ends within a batch"}[fault] in output
+    assert not (tmp_path / "complete.json").exists()
+
+
+def test_znodes_that_the_client_cannot_see_completely(tmp_path):
+    acl = [make_digest_acl("ada", "secret", all=True), make_acl("world", "anyone", read=True)]
+    with Server() as old, Server() as new:
+        client = KazooClient(old.address, auth_data=[("digest", "ada:secret")])
+        client.start()
+        client.create("/secret", b"s", acl[:1])
+        client.create("/public", b"p", acl)
+        client.create("/public/child", b"c")
+        client.stop()
+        client.close()
+        output = command("backup", tmp_path, "--coordination", old.address, status=3)
+        assert "Missing: the znode /secret and its subtree" in output
+        assert "Missing: the password hashes in the ACL of /public" in output
+        assert "intact" not in output
+        for options, expected in (([], "ada:"), (["--acl", "world:anyone:r"], "anyone")):
+            new.clear()
+            command("restore", tmp_path, "--coordination", new.address, "--yes", *options, status=3)
+            assert {"/public": b"p", "/public/child": b"c"}.items() <= new.tree().items()
+            output = command("shell", "--server", new.address, "getAcl", "/public")
+            assert expected in output
+            assert "'ip" not in output
+            command("shell", "--server", new.address, "set", "/public", "changed", status=1)

@@ -1,0 +1,57 @@
+"""The rules of CI fail a run that would otherwise pass by accident."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.paths import REPOSITORY
+
+FAILS_ONCE = """
+def test_fails_once(seen=[]):
+    seen.append(1)
+    assert len(seen) == 2
+"""
+REPEATABLE = "@pytest.mark.interop\n@pytest.mark.repeat_once('the peer is moody')"
+
+
+def run(directory, tests, conftest=""):
+    (directory / "test_it.py").write_text(f"import pytest\n{tests}")
+    (directory / "conftest.py").write_text(f"{conftest}\npytest_plugins = ['tests.ci_rules']")
+    (directory / "pytest.ini").write_text("[pytest]\nmarkers = interop")
+    environment = {**os.environ, "CI": "true", "PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment["CORRAL_NATIVE"] = "1" if conftest else "0"
+    command = [sys.executable, "-m", "pytest", "-p", "rerunfailures", "-q"]
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("tests", "message"),
+    [
+        ("def test_a(): pytest.skip('no time')", "not in ALLOWED_SKIPS of tests/ci_rules.py: no time"),
+        ("pytest.importorskip('no_such_module')", "not in ALLOWED_SKIPS"),
+        ("@pytest.mark.xfail\ndef test_a(): assert False", "not in ALLOWED_SKIPS"),
+        (FAILS_ONCE, "1 failed"),
+        (f"@pytest.mark.flaky{FAILS_ONCE}", "use repeat_once"),
+        (f"@pytest.mark.repeat_once('a race'){FAILS_ONCE}", "for interop tests only"),
+        (f"{REPEATABLE}\n@pytest.mark.parametrize('n', range(16))\ndef test_a(n): pass", "at most 15"),
+    ],
+)
+def test_a_run_fails(tmp_path, tests, message):
+    status, output = run(tmp_path, tests)
+    assert status != 0
+    assert message in output
+
+
+def test_a_run_without_the_c_extension_fails(tmp_path):
+    status, output = run(tmp_path, "def test_a(): pass", "import sys\nsys.modules['corral._native'] = None")
+    assert status != 0
+    assert "CI needs the C extension" in output
+
+
+def test_a_marked_test_is_repeated_and_named(tmp_path):
+    status, output = run(tmp_path, REPEATABLE + FAILS_ONCE)
+    assert status == 0
+    assert "test_it.py::test_fails_once: the peer is moody" in output

@@ -1,0 +1,104 @@
+"""The commands of the pages on clusters and on topics run in their order, and print what the pages say."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.support.paths import REPOSITORY
+from tests.support.zookeeper.raw import wait_until
+
+if TYPE_CHECKING:
+    from corral.testing import BrokerAddress
+
+pytestmark = pytest.mark.slow
+
+DOCS = REPOSITORY / "docs"
+PAGE = (DOCS / "cluster.md").read_text(encoding="utf-8")
+PATIENCE_S = 120.0
+
+
+def steps(page: str) -> list[tuple[str, list[str]]]:
+    """The commands of a page, each with the lines that it prints."""
+    found: list[tuple[str, list[str]]] = []
+    for block in re.findall(r"^```console\n(.*?)^```", page, re.DOTALL | re.MULTILINE):
+        for line in block.splitlines():
+            if line.startswith("$ "):
+                found.append((line[2:], []))
+            elif line and line != "...":
+                found[-1][1].append(line)
+    return found
+
+
+def test_the_commands_of_the_page(tmp_path: Path) -> None:
+    environment = {
+        **os.environ,
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+    }
+
+    def run(command: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["bash", "-c", command],
+            cwd=tmp_path,
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+            check=False,
+        )
+
+    try:
+        for command, expected in steps(PAGE):
+            if " hosts" in command:
+                # Several machines: tests/interop/kafka/test_cluster_ssh.py.
+                continue
+            # The page uses Kafka's usual port, which may be taken here.
+            command = command.replace(" --base-port 9092", "")
+            fixed = [line for line in expected if "127.0.0.1:" not in line]
+
+            def prints_it(command: str = command, fixed: list[str] = fixed) -> bool:
+                done = run(command)
+                if match := re.search(r"Connect: +(.*)", done.stdout):
+                    environment["CORRAL_BOOTSTRAP"] = match[1]
+                is_expected_to_fail = any(line.startswith("DEGRADED") for line in fixed)
+                assert done.returncode == is_expected_to_fail, f"{command}: {done.stdout}{done.stderr}"
+                # Columns are as wide as the ports.
+                printed = {" ".join(line.split()) for line in done.stdout.splitlines()}
+                return printed.issuperset(" ".join(line.split()) for line in fixed)
+
+            # A broker that was killed is missed a moment later.
+            wait_until(prints_it, f"{command} prints {fixed}", PATIENCE_S)
+    finally:
+        run("corral cluster stop shop")
+
+
+def test_the_commands_of_the_page_on_topics(kafka_shared: BrokerAddress) -> None:
+    typed = ["two apples", "2 pears"]
+    environment = {
+        **os.environ,
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+        "CORRAL_BOOTSTRAP": kafka_shared,
+    }
+    for command, expected in steps((DOCS / "topics.md").read_text(encoding="utf-8")):
+        done = subprocess.run(
+            ["bash", "-c", command],
+            env=environment,
+            input="".join(f"{line}\n" for line in typed),
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+            check=False,
+        )
+        assert done.returncode == 0, f"{command}: {done.stderr}"
+        if "produce orders" in command:
+            # The prompt is for terminals only, and shows what was typed.
+            expected = [line for line in expected if line not in typed and "Ctrl-D" not in line]
+        printed = (done.stdout + done.stderr).splitlines()
+        assert set(expected) <= set(printed), f"{command}: {printed}"
+    assert {each.value for each in kafka_shared.broker.records("copy")} == {line.encode() for line in typed}

@@ -1,0 +1,74 @@
+"""The rooms of the package import one way only, as pyproject.toml says."""
+
+from __future__ import annotations
+
+import ast
+import subprocess
+import sys
+import tomllib
+
+from tests.support.paths import REPOSITORY
+
+
+def test_the_contract_holds() -> None:
+    # In a process of its own: the linter reconfigures logging for everybody.
+    command = "from importlinter.cli import lint_imports_command as main; main()"
+    done = subprocess.run(
+        [sys.executable, "-c", command, "--no-cache"], cwd=REPOSITORY, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_every_room_is_in_the_contract() -> None:
+    config = tomllib.loads((REPOSITORY / "pyproject.toml").read_text(encoding="utf-8"))
+    contracts = config["tool"]["importlinter"]["contracts"]
+    named = {
+        layer.split(".")[1]
+        for contract in contracts
+        for layers in contract.get("layers", ())
+        for layer in layers.split(" : ")
+    }
+    rooms = {path.parent.name for path in (REPOSITORY / "src" / "corral").glob("*/__init__.py")}
+    old_names = {"server"}
+    joins_two_rooms = {"services"}
+    assert named == rooms - old_names | joins_two_rooms
+
+
+def test_the_core_computes_and_touches_nothing() -> None:
+    """The language and the tree know no clock, no chance, no loop, no thread, no socket and no file."""
+    forbidden = {"asyncio", "socket", "threading", "time", "random", "os", "io", "selectors", "subprocess"}
+    found = {
+        (str(path.relative_to(REPOSITORY)), name)
+        for room in ("jute", "zookeeper/tree")
+        for path in sorted((REPOSITORY / "src" / "corral" / room).rglob("*.py"))
+        for name in _imported(ast.parse(path.read_text(encoding="utf-8")))
+        if name.split(".")[0] in forbidden
+    }
+    assert found == set()
+
+
+def _imported(module: ast.Module) -> set[str]:
+    names: set[str] = set()
+    for node in ast.walk(module):
+        if isinstance(node, ast.Import):
+            names.update(alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module is not None and node.level == 0:
+            names.add(node.module)
+    return names
+
+
+def test_a_member_does_without_what_it_has_no_use_for() -> None:
+    """Each of them would cost every server a megabyte, and a good part of its time to start."""
+    modules = "corral.cli.main, corral.cli.servers.server, corral.zookeeper.quorum.peer"
+    heavy = ("http", "xml", "email", "rich", "prompt_toolkit", "multiprocessing", "corral.client", "corral.recipes")
+    command = f"import sys, {modules}; print(*(name for name in {heavy} if name in sys.modules))"
+    done = subprocess.run([sys.executable, "-c", command], cwd=REPOSITORY, capture_output=True, text=True, check=True)
+    assert done.stdout.split() == []
+
+
+def test_the_list_of_commands_imports_none_of_them() -> None:
+    program = "import sys, corral.cli.main as program; sys.argv[1:] = ['--help']\n"
+    program += "try: program.main()\nfinally: print(*(name for name in sys.modules if name.startswith('corral.cli.')))"
+    done = subprocess.run([sys.executable, "-c", program], cwd=REPOSITORY, capture_output=True, text=True, check=True)
+    assert "replicator" in done.stdout
+    assert done.stdout.splitlines()[-1] == "corral.cli.main"

@@ -1,0 +1,163 @@
+"""MariaDB and MySQL servers for tests: each a child process with a directory of its own, on a free port of loopback."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Self
+
+import pymysql
+
+from tests.support.interop.peers import DATABASES, LOOPBACK, START_LIMIT_S, STOP_LIMIT_S, free_port
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from types import TracebackType
+
+PASSWORD: Final = "secret of the tests"
+_QUICK: Final = ("--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--innodb-buffer-pool-size=32M")
+
+
+def _template(kind: str) -> Path:
+    """An initialised data directory, which new servers copy. It is made once for all processes of the tests."""
+    template = Path(tempfile.gettempdir()) / f"corral-databases-{os.getuid()}" / kind
+    if template.exists():
+        return template
+    template.parent.mkdir(exist_ok=True)
+    new = Path(tempfile.mkdtemp(prefix=f"{kind}-", dir=template.parent))
+    data = new / "data"
+    if kind == "mariadb":
+        command = [
+            "mariadb-install-db",
+            "--no-defaults",
+            f"--datadir={data}",
+            "--auth-root-authentication-method=normal",
+            "--skip-test-db",
+            "--user=root",
+        ]
+    else:
+        command = [str(DATABASES[kind]), "--no-defaults", "--initialize-insecure", f"--datadir={data}", "--user=root"]
+    done = subprocess.run(command, check=False, capture_output=True, timeout=START_LIMIT_S)
+    assert done.returncode == 0, f"{command} ended with {done.returncode}: {done.stderr.decode()[-2000:]}"
+    (data / "auto.cnf").unlink(missing_ok=True)
+    with suppress(OSError):  # Another process was faster.
+        data.rename(template)
+    shutil.rmtree(new, ignore_errors=True)
+    return template
+
+
+class Database:
+    """A server. Start it with ``with``; it can be killed and started again on the same port."""
+
+    def __init__(
+        self,
+        kind: str,
+        directory: Path,
+        server_id: int,
+        options: Iterable[str] = (),
+        *,
+        host: str = LOOPBACK,
+        within: Iterable[str] = (),
+    ) -> None:
+        """``host`` is its address, and ``within`` the command that runs it in a network of its own."""
+        self.host = host
+        self._within = list(within)
+        self.kind = kind
+        self.is_mariadb = kind == "mariadb"
+        self.directory = directory
+        self.port = free_port()
+        self._server_id = server_id
+        self._options = list(options)
+        self._process: subprocess.Popen[bytes] | None = None
+        # The path of a socket must be short.
+        self._run = Path(tempfile.mkdtemp(prefix="corral-db-"))
+
+    def __enter__(self) -> Self:
+        shutil.copytree(_template(self.kind), self.directory)
+        try:
+            self.start()
+            with self.connect(password="") as connection, connection.cursor() as cursor:
+                cursor.execute("SET sql_log_bin=0")
+                cursor.execute(f"CREATE USER 'corral'@'%' IDENTIFIED BY '{PASSWORD}'")
+                cursor.execute("GRANT ALL ON *.* TO 'corral'@'%' WITH GRANT OPTION")
+        except BaseException:
+            self.kill()
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.kill()
+        shutil.rmtree(self._run)
+        shutil.rmtree(self.directory)
+
+    def start(self) -> None:
+        """Return when it takes connections."""
+        command = [
+            *self._within,
+            str(DATABASES[self.kind]),
+            "--no-defaults",
+            f"--datadir={self.directory}",
+            f"--socket={self._run / 's'}",
+            f"--port={self.port}",
+            f"--bind-address={self.host}",
+            f"--server-id={self._server_id}",
+            "--user=root",
+            "--log-bin=binlog",
+            "--binlog-format=ROW",
+            # The name that MySQL 8.0 and later have is not known to the others.
+            f"--log-{'replica' if self.kind in ('mysql-8.4', 'mysql-9') else 'slave'}-updates=ON",
+            "--character-set-server=utf8mb4",
+            "--max-allowed-packet=64M",
+            *_QUICK,
+        ]
+        if self.is_mariadb:
+            command += ["--binlog-row-metadata=FULL", "--gtid-strict-mode=ON"]
+        else:
+            command += ["--gtid-mode=ON", "--enforce-gtid-consistency=ON"]
+            command += ["--binlog-row-metadata=FULL", "--mysqlx=OFF"] if self.kind != "mysql-5.7" else []
+        with (self._run / "log").open("ab") as log:
+            self._process = subprocess.Popen([*command, *self._options], stdout=log, stderr=log)
+        limit = time.monotonic() + START_LIMIT_S
+        while not self._is_up():
+            log_end = (self._run / "log").read_text(errors="replace")[-2000:]
+            assert self._process.poll() is None, f"{self.kind} ended: {log_end}"
+            assert time.monotonic() < limit, f"{self.kind} does not start: {log_end}"
+            time.sleep(0.05)
+
+    def _is_up(self) -> bool:
+        # The port is open a moment before the socket of the file system is there.
+        with socket.socket() as probe:
+            return (self._run / "s").exists() and probe.connect_ex((self.host, self.port)) == 0
+
+    def kill(self) -> None:
+        """End it as a power failure of the process would."""
+        if self._process is not None:
+            self._process.send_signal(signal.SIGKILL)
+            self._process.wait(STOP_LIMIT_S)
+            self._process = None
+
+    def connect(self, password: str = PASSWORD, **options: Any) -> pymysql.Connection[Any]:
+        """A connection with all rights that commits each statement."""
+        user = "corral" if password else "root"
+        place: dict[str, Any] = {"host": self.host, "port": self.port} if password else {}
+        if not password:
+            place = {"unix_socket": str(self._run / "s")}
+        settings = {"user": user, "password": password, "autocommit": True, "charset": "utf8mb4", **place, **options}
+        return pymysql.connect(**settings)
+
+    def run(self, *statements: str) -> Any:
+        """Run statements. Returns the rows of the last one."""
+        connection = self.connect()
+        with connection, connection.cursor() as cursor:
+            for statement in statements:
+                cursor.execute(statement)
+            return cursor.fetchall()

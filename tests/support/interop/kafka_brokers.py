@@ -1,0 +1,140 @@
+"""A broker of Apache Kafka or of Corral as a child process, both started from the same properties."""
+
+from __future__ import annotations
+
+import re
+import signal
+import socket
+import subprocess
+import sys
+from typing import TYPE_CHECKING, Final, Self
+
+from tests.support.interop.kazoo_clients import wait_until
+from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+    from types import TracebackType
+
+LIMIT_S: Final = 240.0
+SESSION_TIMEOUT_MS: Final = 4000
+_TOO_EARLY: Final = "KeeperErrorCode = NodeExists"
+"""What Apache's broker says when it ends because the session of its last life, which was killed, has not expired."""
+JAVA: Final = HERE / "java"
+
+LOGGING: Final = f"-Dlog4j.configuration=file:{JAVA / 'log4j.properties'}"
+APACHE: Final = ("java", *QUIET_JVM, LOGGING, "-cp", class_path(KAFKA_JARS), "kafka.Kafka")
+CORRAL: Final = (sys.executable, "-m", "corral", "broker")
+
+
+class KafkaBroker:
+    """The only broker of a cluster; its coordination service runs elsewhere."""
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        zookeeper: str,
+        directory: Path,
+        *,
+        host: str = LOOPBACK,
+        within: Sequence[str] = (),
+        **settings: object,
+    ) -> None:
+        """Each of ``settings`` is a key of ``server.properties`` with underscores for dots.
+
+        ``within`` is a command that runs the broker's command where ``host`` is.
+        """
+        self.host = host
+        self.port = free_port()
+        self.address = f"{host}:{self.port}"
+        self.within = tuple(within)
+        self.logs = directory / "logs"
+        self.command = command
+        """Another one can take over the data while the broker is stopped."""
+        self._output = directory / "output"
+        self.properties = directory / "server.properties"
+        own = {
+            "broker.id": 0,
+            "listeners": f"PLAINTEXT://{self.address}",
+            "log.dirs": self.logs,
+            "zookeeper.connect": zookeeper,
+            "zookeeper.session.timeout.ms": SESSION_TIMEOUT_MS,
+            "offsets.topic.replication.factor": 1,
+            "offsets.topic.num.partitions": 3,
+            "transaction.state.log.replication.factor": 1,
+            "transaction.state.log.min.isr": 1,
+            "transaction.state.log.num.partitions": 3,
+            "group.initial.rebalance.delay.ms": 0,
+            "log.cleaner.dedupe.buffer.size": 2097152,
+            **{key.replace("_", "."): value for key, value in settings.items()},
+        }
+        self.properties.write_text("".join(f"{key}={value}\n" for key, value in own.items()))
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, value: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if value is not None:
+            print("--- broker", self._output.read_text(errors="replace")[-5000:], sep="\n")
+        self.end(signal.SIGKILL)
+
+    def add_listener(self, name: str) -> str:
+        """Listen at another port from the next start on. Returns its address."""
+        address = f"{self.host}:{free_port()}"
+        text = self.properties.read_text()
+        self.properties.write_text(re.sub(r"(?m)^listeners=.*", rf"\g<0>,{name}://{address}", text))
+        return address
+
+    def start(self) -> None:
+        """Return once it answers."""
+        self._begin()
+        wait_until(self._answers, "the broker answers", LIMIT_S)
+
+    def _begin(self) -> None:
+        with self._output.open("ab") as output:
+            self._process = subprocess.Popen(
+                [*self.within, *self.command, str(self.properties)], stdout=output, stderr=subprocess.STDOUT
+            )
+
+    def _answers(self) -> bool:
+        assert self._process is not None
+        if self._process.poll() is not None:
+            said = self._output.read_text(errors="replace")[-5000:]
+            assert _TOO_EARLY in said, said
+            self._begin()
+            return False
+        try:
+            socket.create_connection((self.host, self.port), timeout=1).close()
+        except OSError:
+            return False
+        return True
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the process has not ended."""
+        return self._process is not None and self._process.poll() is None
+
+    def signal(self, number: signal.Signals) -> None:
+        """Pause the process, or let it go on."""
+        assert self._process is not None
+        self._process.send_signal(number)
+
+    def end(self, number: signal.Signals) -> None:
+        """Send a signal, and wait until the process has ended."""
+        if self._process is not None:
+            self._process.send_signal(number)
+            self._process.wait(LIMIT_S)
+            self._process = None
+
+
+def compile_java(jars: Path, classes: Path, *names: str) -> list[str]:
+    """Compile programs from ``java/``. Returns the command that runs them, without the name of the main class."""
+    sources = [str(JAVA / f"{name}.java") for name in names]
+    lint = "-Xlint:all,-classfile"
+    subprocess.run(["javac", "-d", str(classes), "-cp", class_path(jars), lint, *sources], check=True)
+    return ["java", *QUIET_JVM, "-cp", class_path(jars, classes)]

@@ -1,0 +1,39 @@
+"""A broker of Kafka 4, which keeps its metadata itself and needs no ZooKeeper."""
+
+from __future__ import annotations
+
+import subprocess
+from typing import TYPE_CHECKING, Final
+
+from tests.support.interop.kafka_brokers import KafkaBroker
+from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+JAVA: Final = ("java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS.with_name("kafka-4")))
+_CLUSTER: Final = "a3Jha2VuLWNsdXN0ZXItMQ"
+
+
+class KraftBroker(KafkaBroker):
+    """The only broker of a cluster, and its controller."""
+
+    def __init__(self, directory: Path) -> None:
+        controller = f"{LOOPBACK}:{free_port()}"
+        super().__init__(
+            (*JAVA, "kafka.Kafka"),
+            "",
+            directory,
+            process_roles="broker,controller",
+            node_id=0,
+            controller_quorum_voters=f"0@{controller}",
+            controller_listener_names="CONTROLLER",
+            share_coordinator_state_topic_replication_factor=1,
+            share_coordinator_state_topic_min_isr=1,
+        )
+        text = self.properties.read_text().replace(
+            f"listeners=PLAINTEXT://{self.address}", f"listeners=PLAINTEXT://{self.address},CONTROLLER://{controller}"
+        )
+        self.properties.write_text(text)
+        prepare = (*JAVA, "kafka.tools.StorageTool", "format", "-t", _CLUSTER, "-c", str(self.properties))
+        subprocess.run(prepare, check=True, capture_output=True)

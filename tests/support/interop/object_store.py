@@ -1,0 +1,61 @@
+"""An object store that speaks S3, for one test: SeaweedFS."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from tests.support.interop.kazoo_clients import wait_until
+from tests.support.interop.peers import PEERS, free_port
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    import pytest
+
+WEED = PEERS / "seaweedfs/bin/weed"
+KEY = {"accessKey": "test-key", "secretKey": "test-secret"}
+
+
+@contextmanager
+def empty_bucket(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """A bucket. The environment says how to reach it, as for AWS's tools."""
+    import boto3
+    from botocore.exceptions import BotoCoreError, ClientError
+
+    users = tmp_path / "users.json"
+    users.write_text(json.dumps({"identities": [{"name": "test", "credentials": [KEY], "actions": ["Admin"]}]}))
+    data = tmp_path / "store"
+    data.mkdir()
+    port = free_port()
+    ports = [f"-{part}.port={free_port()}" for part in ("master", "volume", "filer")]
+    command = [str(WEED), "server", f"-dir={data}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", *ports]
+    with (tmp_path / "log").open("wb") as log:
+        process = subprocess.Popen(
+            [*command, "-s3", f"-s3.port={port}", f"-s3.config={users}"], stdout=log, stderr=subprocess.STDOUT
+        )
+    for variable, value in {
+        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}",
+        "AWS_ACCESS_KEY_ID": KEY["accessKey"],
+        "AWS_SECRET_ACCESS_KEY": KEY["secretKey"],
+        "AWS_DEFAULT_REGION": "us-east-1",
+    }.items():
+        monkeypatch.setenv(variable, value)
+
+    def create() -> bool:
+        try:
+            boto3.client("s3").create_bucket(Bucket=name)
+        except (BotoCoreError, ClientError):
+            return False
+        return True
+
+    try:
+        wait_until(create, "the store takes a bucket", 60)
+        yield name
+    finally:
+        process.send_signal(signal.SIGKILL)
+        process.wait()

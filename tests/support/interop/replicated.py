@@ -1,0 +1,145 @@
+"""A task of the replicator between two databases, in a thread of the test."""
+
+from __future__ import annotations
+
+import threading
+import time
+from typing import TYPE_CHECKING, Any, Self
+
+import pymysql
+
+from corral.mysql.binlog.gtids import GtidSet
+from corral.mysql.binlog.positions import Position
+from corral.mysql.core.replication import Replication, Status
+from corral.mysql.core.selection import Selection
+from corral.mysql.core.settings import TaskSettings
+from corral.mysql.servers import Address
+from tests.support.interop.databases import PASSWORD
+
+if TYPE_CHECKING:
+    from types import TracebackType
+
+    from tests.support.interop.databases import Database
+
+LIMIT_S = 120.0
+
+
+def address(database: Database) -> Address:
+    return Address(database.host, database.port, "corral", PASSWORD)
+
+
+class Task:
+    """Runs while the ``with`` block does. It can be started again."""
+
+    def __init__(self, source: Database, target: Database, name: str, **options: Any) -> None:
+        self.source, self.target = source, target
+        selection = Selection(**options)
+        self.settings = TaskSettings(name, address(source), address(target), selection)
+        self.status: Status | None = None
+        self.error: Exception | None = None
+        self._start: Position | None = None
+        self._skips = False
+        self.notes: Any = None
+
+    def starting_at(self, position: Position) -> Self:
+        """Continue from another position."""
+        self._start = position
+        return self
+
+    def skipping(self) -> Self:
+        """Leave out the next transaction."""
+        self._skips = True
+        return self
+
+    def __enter__(self) -> Self:
+        self.error = None
+        self._replication = Replication(self.settings, self._report, self._start, self.notes, skips=self._skips)
+        self._start, self._skips = None, False
+        self._thread = threading.Thread(target=self._run)
+        self._thread.start()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._replication.stop()
+        self._thread.join(LIMIT_S)
+
+    def _report(self, status: Status) -> None:
+        self.status = status
+
+    def _run(self) -> None:
+        try:
+            self._replication.run()
+        except Exception as error:
+            self.error = error
+
+    def catch_up(self) -> None:
+        """Wait until all that the source has now is at the target."""
+        variable = "@@gtid_binlog_pos" if self.source.is_mariadb else "@@GLOBAL.gtid_executed"
+        ((wanted,),) = self.source.run(f"SELECT {variable}")
+        limit = time.monotonic() + LIMIT_S
+        while True:
+            if self.error is not None:
+                raise self.error
+            if self._is_there(wanted.replace("\n", "")):
+                return
+            assert time.monotonic() < limit, f"not there yet: {wanted}, {self.status}"
+            time.sleep(0.05)
+
+    def fail(self) -> None:
+        """Wait until the task has stopped, and raise the reason."""
+        limit = time.monotonic() + LIMIT_S
+        while self.error is None:
+            assert time.monotonic() < limit, f"still running: {self.status}"
+            time.sleep(0.05)
+        raise self.error
+
+    def _is_there(self, wanted: str) -> bool:
+        name = self.settings.name
+        try:
+            ((position, left),) = self.target.run(
+                f"SELECT JSON_UNQUOTE(JSON_EXTRACT(position, '$.gtids')),"
+                f" (SELECT COUNT(*) FROM corral_replicator.copies WHERE task = '{name}' AND state <> 'done')"
+                f" FROM corral_replicator.tasks WHERE name = '{name}'"
+            )
+        except (pymysql.ProgrammingError, pymysql.OperationalError, ValueError):
+            return False
+        return position is not None and _has_reached(position, wanted) and not left
+
+
+def _has_reached(position: str, wanted: str) -> bool:
+    """Whether a position has everything that is wanted. It may have more, because tasks write to the log as well."""
+    if ":" in wanted:
+        return GtidSet(wanted) <= GtidSet(position)
+    reached, asked = (
+        {gtid.split("-")[0]: int(gtid.split("-")[2]) for gtid in each.split(",") if gtid} for each in (position, wanted)
+    )
+    return all(reached.get(domain, 0) >= number for domain, number in asked.items())
+
+
+def difference(source: Database, target: Database, *tables: str) -> list[str]:
+    """What differs between tables of both sides, byte for byte."""
+    found = []
+    for table in tables:
+        rows = []
+        for database in (source, target):
+            schema, _, name = table.partition(".")
+            columns = database.run(
+                "SELECT column_name, data_type FROM information_schema.columns"
+                f" WHERE table_schema = '{schema}' AND table_name = '{name}' ORDER BY ordinal_position"
+            )
+            assert columns, f"{database.kind} has no table {table}"
+            values = ", ".join(
+                f"`{column}` + 0e0" if kind == "float" else f"HEX(`{column}`)" if "char" in kind else f"`{column}`"
+                for column, kind in columns
+            )
+            content = database.run("SET time_zone='+00:00'", f"SELECT {values} FROM {table}")
+            rows.append([columns, sorted(map(repr, content))])
+        if rows[0][0] != rows[1][0]:
+            found.append(f"{table}: columns {rows[0][0]} became {rows[1][0]}")
+        missing = set(rows[0][1]) - set(rows[1][1])
+        added = set(rows[1][1]) - set(rows[0][1])
+        if missing or added or len(rows[0][1]) != len(rows[1][1]):
+            found.append(f"{table}: missing {sorted(missing)[:3]}, added {sorted(added)[:3]}")
+    return found

@@ -1,0 +1,153 @@
+"""The transport of secured connections, with clients that are slow, large, sudden, or gone."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from typing import TYPE_CHECKING
+
+import pytest
+import uvloop
+
+from corral.system.tls.transport import TlsTransport, shake_hands
+from tests.support.certificates import client_context, write_pem
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Coroutine
+    from pathlib import Path
+
+LARGE = bytes(range(256)) * 20_000
+
+
+class Echo(asyncio.Protocol):
+    """Sends everything back, and pauses while the client does not take it."""
+
+    def __init__(self) -> None:
+        self.lost = asyncio.Event()
+        self.pauses = 0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, TlsTransport)
+        self.transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        self.transport.write(data)
+
+    def pause_writing(self) -> None:
+        self.pauses += 1
+        self.transport.pause_reading()
+
+    def resume_writing(self) -> None:
+        assert self.transport.get_write_buffer_size() == 0
+        self.transport.resume_reading()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.lost.set()
+
+
+class BufferedEcho(Echo, asyncio.BufferedProtocol):
+    def get_buffer(self, sizehint: int) -> bytearray:
+        self.buffer = bytearray(100_000)
+        return self.buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.transport.write(memoryview(self.buffer)[:nbytes])
+        self.buffer[:nbytes] = bytes(nbytes)  # what is not sent yet must be a copy
+
+
+async def connections(directory: Path, protocol: type[Echo]) -> AsyncIterator[tuple[Echo, socket.socket]]:
+    """One connection after the other: the server's protocol, and the client's socket, which does not block."""
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(write_pem(directory / "server.pem", "CN=server"))
+    while True:
+        one, other = socket.socketpair()
+        one.setblocking(False)
+        other.setblocking(False)
+        trusting = client_context(directory)
+        secured = trusting.wrap_socket(other, server_hostname="localhost", do_handshake_on_connect=False)
+
+        def greet(secured: ssl.SSLSocket = secured) -> None:
+            secured.setblocking(True)
+            secured.do_handshake()
+
+        greeting = asyncio.create_task(asyncio.to_thread(greet))
+        served = protocol()
+        TlsTransport(await shake_hands(one, context, 30), served, 1)
+        await greeting
+        yield served, secured
+
+
+def receive(client: socket.socket, size: int) -> bytes:
+    received = bytearray()
+    while len(received) < size and (data := client.recv(1 << 20)):
+        received += data
+    return bytes(received)
+
+
+@pytest.fixture(params=[asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def run(request: pytest.FixtureRequest) -> Callable[[Coroutine[object, object, None]], None]:
+    return request.param
+
+
+@pytest.mark.parametrize("protocol", [Echo, BufferedEcho])
+def test_everything_arrives_in_order(
+    run: Callable[[Coroutine[object, object, None]], None], tmp_path: Path, protocol: type[Echo]
+) -> None:
+    async def test() -> None:
+        made = connections(tmp_path, protocol)
+        served, client = await anext(made)
+        for size in (1, 16_384, 16_385, 100_000):
+            await asyncio.to_thread(client.sendall, LARGE[:size])
+            assert await asyncio.to_thread(receive, client, size) == LARGE[:size]
+        # A client that first sends everything, and then reads.
+        served.transport.set_write_buffer_limits(1 << 30)
+        await asyncio.to_thread(client.sendall, LARGE)
+        assert await asyncio.to_thread(receive, client, len(LARGE)) == LARGE
+        # What was written before the end arrives, and so does the end.
+        served.transport.set_write_buffer_limits(0)
+        served.transport.write(LARGE)
+        assert served.pauses
+        served.transport.close()
+        served.transport.write(b"too late")
+        assert await asyncio.to_thread(receive, client, len(LARGE) + 1) == LARGE
+        client.close()
+        await asyncio.wait_for(served.lost.wait(), 30)
+
+        served, client = await anext(made)
+        client.close()
+        await asyncio.wait_for(served.lost.wait(), 30)
+
+        # One that neither reads nor leaves.
+        served, client = await anext(made)
+        served.transport.write(LARGE)
+        served.transport.close()
+        await asyncio.wait_for(served.lost.wait(), 30)
+        client.close()
+
+        served, client = await anext(made)
+        served.transport.abort()
+        await asyncio.wait_for(served.lost.wait(), 30)
+        client.close()
+        await made.aclose()
+
+    run(test())
+
+
+def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Path) -> None:
+    async def main() -> None:
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        context.load_cert_chain(write_pem(tmp_path / "server.pem", "CN=server"))
+        with (
+            socket.create_server(("127.0.0.1", 0)) as listening,
+            socket.create_connection(listening.getsockname()) as one,
+        ):
+            accepted, _ = listening.accept()
+            accepted.setblocking(False)
+            trusting = client_context(tmp_path)
+            greeting = asyncio.create_task(asyncio.to_thread(trusting.wrap_socket, one, server_hostname="localhost"))
+            with await shake_hands(accepted, context, 30) as secured:
+                (await greeting).close()
+                assert secured.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+    asyncio.run(main())

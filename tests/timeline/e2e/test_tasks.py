@@ -1,0 +1,254 @@
+"""Topics rolled up by real processes, which are killed now and then."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+import runpy
+import subprocess
+import sys
+import threading
+import time
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import pytest
+import requests
+from click.testing import CliRunner
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from corral.cli.timeline import timeline
+from corral.testing import Broker
+from corral.timeline.catalog import Catalog, UnknownDataSetError
+from corral.timeline.engine import connect
+from corral.timeline.specification.short import read_short
+from corral.timeline.tasks.task import Limits, Task
+from tests.support.paths import REPOSITORY
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+LIMIT_S: Final = 120
+EXAMPLE: Final = REPOSITORY / "examples" / "timeline.py"
+
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as running:
+        yield running
+
+
+def create(broker: Broker, topic: str, partitions: int = 1) -> None:
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    for future in admin.create_topics([NewTopic(topic, partitions, 1)]).values():
+        future.result()
+
+
+def write(broker: Broker, topic: str, values: list[Any], transactional_id: str = "", *, aborts: bool = False) -> None:
+    settings: dict[str, Any] = {"bootstrap.servers": broker.address}
+    producer = Producer(settings | ({"transactional.id": transactional_id} if transactional_id else {}))
+    if transactional_id:
+        producer.init_transactions()
+        producer.begin_transaction()
+    for number, value in enumerate(values):
+        data = value if value is None or isinstance(value, bytes) else json.dumps(value).encode()
+        producer.produce(topic, data, f"k{number}", headers={"env": "test"})
+        producer.poll(0)
+    producer.flush()
+    if transactional_id:
+        producer.abort_transaction() if aborts else producer.commit_transaction()
+
+
+def run(home: Path, *arguments: str, status: int = 0) -> str:
+    result = CliRunner().invoke(timeline, [*arguments, "--data-dir", str(home)], catch_exceptions=False)
+    assert result.exit_code == status, result.output
+    return result.output
+
+
+def ask(home: Path, name: str, select: str) -> list[tuple[Any, ...]]:
+    catalog = Catalog(home)
+    with connect() as connection:
+        rows: list[tuple[Any, ...]] = connection.execute(
+            f"{select} FROM ({catalog.rows(catalog.manifest(name))})"
+        ).fetchall()
+    return rows
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    limit = time.monotonic() + LIMIT_S
+    while not condition():
+        assert time.monotonic() < limit
+        time.sleep(0.05)
+
+
+def test_each_record_counts_once_whenever_the_task_is_killed(broker: Broker, tmp_path: Path) -> None:
+    create(broker, "clicks", 3)
+    specification = tmp_path / "clicks.toml"
+    specification.write_text(f"""
+        topic = "clicks"
+        servers = "{broker.address}"
+        time = "at"
+        dimensions = ["region"]
+        [measures]
+        clicks = "count"
+        numbers = "sum(number) as long"
+    """)
+    home = tmp_path / "data"
+    command = [sys.executable, "-m", "corral", "timeline", "run", str(specification)]
+    command += ["--data-dir", str(home), "--every", "0.01"]
+    chance = random.Random(1)
+    written = 0
+
+    def processed() -> int:
+        try:
+            return Catalog(home).manifest("clicks").counters.get("processed", 0)
+        except UnknownDataSetError:
+            return 0
+
+    limit_s = time.monotonic() + LIMIT_S
+    for _ in range(3):
+        before = processed()
+        process = subprocess.Popen(command, stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+        try:
+            while process.poll() is None and (written == 0 or processed() == before or chance.random() < 0.9):
+                values = [
+                    {"at": 1767225600000 + number * 1000, "region": "ab"[number % 2], "number": number}
+                    for number in range(written, written + 500)
+                ]
+                write(broker, "clicks", values, "t")
+                write(broker, "clicks", values[:10], "t", aborts=True)
+                written += 500
+                assert time.monotonic() < limit_s
+            assert process.poll() is None
+        finally:
+            process.kill()
+            process.wait(LIMIT_S)
+    run(home, "run", str(specification), "--once")
+    assert ask(home, "clicks", "SELECT sum(clicks), sum(numbers)") == [(written, sum(range(written)))]
+    status = json.loads(run(home, "status", "clicks", "--json"))
+    assert (status["processed"], status["unparseable"], status["running"]) == (written, 0, False)
+
+
+@contextmanager
+def serving(home: Path, *, is_killed: bool = False) -> Iterator[str]:
+    """The address for supervisors of a process of its own."""
+    command = [sys.executable, "-m", "corral", "timeline", "serve", "--port", "0", "--every", "0.1"]
+    with subprocess.Popen([*command, "--data-dir", str(home)], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout is not None
+            yield f"{process.stdout.readline().split()[-1]}/druid/indexer/v1/supervisor"
+        finally:
+            process.kill() if is_killed else process.terminate()
+            process.wait(LIMIT_S)
+    assert is_killed or process.returncode == 0
+
+
+def test_a_submitted_specification_goes_on_after_a_restart(broker: Broker, tmp_path: Path) -> None:
+    create(broker, "orders")
+    schema: dict[str, Any] = {
+        "dataSource": "shop",
+        "timestampSpec": {"column": "at", "missingValue": "2026-01-01"},
+        "dimensionsSpec": {"dimensions": ["region"]},
+        "metricsSpec": [{"type": "count", "name": "orders"}],
+    }
+    source = {
+        "topic": "orders",
+        "useEarliestOffset": True,
+        "inputFormat": {"type": "json"},
+        "consumerProperties": {"bootstrap.servers": str(broker.address)},
+    }
+    given = {"type": "kafka", "spec": {"dataSchema": schema, "ioConfig": source}}
+
+    def post(path: str = "", body: Any = None) -> None:
+        requests.post(address + path, json=body, timeout=LIMIT_S).raise_for_status()
+
+    def get(path: str) -> Any:
+        return requests.get(f"{address}/shop/{path}", timeout=LIMIT_S).json()
+
+    def wait_for(orders: int) -> None:
+        wait_until(lambda: ask(tmp_path, "shop", "SELECT sum(orders)") == [(orders,)])
+
+    write(broker, "orders", [{"region": "a"}] * 3 + [b"nonsense"])
+    with serving(tmp_path, is_killed=True) as address:
+        post(body=given)
+        wait_for(3)
+        assert get("status")["payload"]["state"] == "RUNNING"
+        assert get("stats")["0"]["shop"]["totals"]["buildSegments"]["unparseable"] == 1
+        assert get("parseErrors")[0]["input"] == "nonsense"
+        write(broker, "orders", [{"region": "a"}] * 4)
+    with serving(tmp_path) as address:
+        wait_for(7)
+        schema["dimensionsSpec"] = {"dimensions": ["region", "size"]}
+        post(body=given)
+        write(broker, "orders", [{"region": "a", "size": "xl"}])
+        wait_for(8)
+        assert set(ask(tmp_path, "shop", "SELECT DISTINCT size")) == {(None,), ("xl",)}
+        post("/shop/suspend")
+        write(broker, "orders", [{}] * 2)
+    with serving(tmp_path) as address:
+        assert get("status")["payload"]["state"] == "SUSPENDED"
+        wait_for(8)
+        post("/shop/resume")
+        wait_for(10)
+        post("/shop/taskGroups/handoff", {"taskGroupIds": [0]})
+        post("/shop/reset")
+        wait_for(20)
+        post("/shop/terminate")
+        assert requests.get(address, timeout=LIMIT_S).json() == []
+
+
+def test_the_example_asks_while_records_arrive(broker: Broker, capfd: pytest.CaptureFixture[str]) -> None:
+    runpy.run_path(str(EXAMPLE))["main"](str(broker.address), 2)
+    assert len(re.findall(r"^/\w*: \d+ of \d+", capfd.readouterr().out, re.MULTILINE)) == 2
+
+
+def test_a_broker_that_is_away_does_not_end_the_task(tmp_path: Path) -> None:
+    given = {"topic": "clicks", "measures": {"clicks": "count"}}
+    stopped = threading.Event()
+    with Broker() as broker:
+        create(broker, "clicks")
+        write(broker, "clicks", [{}] * 5)
+        settings = {"bootstrap.servers": str(broker.address), "reconnect.backoff.max.ms": 500}
+        task = Task(read_short(given, tmp_path), settings, tmp_path, stopped, limits=Limits(commit_s=0.1))
+        thread = threading.Thread(target=task.run)
+        thread.start()
+        try:
+            wait_until(lambda: task.counts.processed == 5)
+            broker.stop()
+            broker.start()
+            write(broker, "clicks", [{}, None, b"nonsense"])
+            wait_until(lambda: task.counts.processed == 6)
+            assert task.state == "RUNNING"
+        finally:
+            stopped.set()
+            thread.join()
+    assert ask(tmp_path, "clicks", "SELECT sum(clicks)") == [(6,)]
+    assert "clicks-0 at offset 7: not JSON" in run(tmp_path, "errors", "clicks")
+
+
+def test_records_that_are_gone(broker: Broker, tmp_path: Path) -> None:
+    specification = tmp_path / "short-lived.toml"
+    specification.write_text(f'topic = "short-lived"\nservers = "{broker.address}"')
+    command = ("run", str(specification), "--once")
+    create(broker, "short-lived")
+    write(broker, "short-lived", [{}] * 3)
+    run(tmp_path, *command)
+    write(broker, "short-lived", [{}] * 5)
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    for future in admin.delete_records([TopicPartition("short-lived", 0, 6)]).values():
+        future.result()
+    assert "2 records stored" in run(tmp_path, *command)
+    assert ask(tmp_path, "short-lived", "SELECT sum(count)") == [(5,)]
+
+    for future in admin.delete_topics(["short-lived"]).values():
+        future.result()
+    wait_until(lambda: "short-lived" not in admin.list_topics().topics)
+    create(broker, "short-lived")
+    write(broker, "short-lived", [{}])
+    assert "If the topic was created again, delete the data set" in run(tmp_path, *command, status=1)

@@ -1,0 +1,107 @@
+"""TLS and logins between members: strangers stay out, and new certificates need no restart."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+import corral
+from corral.zookeeper.program import make_peer
+from corral.zookeeper.server.config import from_properties
+from tests.support.certificates import stranger, write_pem, write_trust
+from tests.zookeeper.quorum.e2e.test_peers import Members
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    import pytest
+
+LOGINS = """
+QuorumServer {{ org.apache.zookeeper.server.auth.DigestLoginModule required user_member="m-secret"; }};
+QuorumLearner {{ org.apache.zookeeper.server.auth.DigestLoginModule required username="member" password="{}"; }};
+"""
+SETTINGS = {"tickTime": "200", "initLimit": "100", "syncLimit": "100"}
+
+
+class ConfiguredMembers(Members):
+    """Members whose configuration names the ensemble, as a file does."""
+
+    def make(self, sid: int) -> None:
+        directory = self.directory / str(sid)
+        directory.mkdir(exist_ok=True)
+        (directory / "myid").write_text(str(sid))
+        lines = dict(line.split("=") for line in self.ensemble.to_text().splitlines())
+        lines.pop("version", None)
+        places = {
+            "dataDir": str(directory),
+            "clientPort": str(self.ports[sid]),
+            "clientPortAddress": "127.0.0.1",
+            "maxSessionTimeout": "20000",
+        }
+        self.peers[sid] = make_peer(from_properties({**places, **lines, **SETTINGS, **self.settings}))
+
+    async def start(self, *sids: int) -> None:
+        for sid in sids:
+            self.make(sid)
+            await self.peers[sid].start()
+
+
+def test_only_members_get_in(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    def settings(key: Path, password: str = "m-secret") -> dict[str, str]:
+        logins = tmp_path / ("wrong.conf" if password == "wrong" else "jaas.conf")
+        logins.write_text(LOGINS.format(password))
+        return {
+            "sslQuorum": "true",
+            "ssl.quorum.keyStore.location": str(key),
+            "ssl.quorum.trustStore.location": str(write_trust(tmp_path / "trust.pem")),
+            "java.security.auth.login.config": str(logins),
+            "quorum.auth.enableSasl": "true",
+            "quorum.auth.learnerRequireSasl": "true",
+            "quorum.auth.serverRequireSasl": "true",
+        }
+
+    async def logged(text: str) -> None:
+        while text not in caplog.text:
+            await asyncio.sleep(0.02)
+
+    async def main() -> None:
+        own = write_pem(tmp_path / "own.pem", "CN=server")
+        them = ConfiguredMembers(tmp_path, 3)
+        try:
+            them.settings = settings(own)
+            await them.start(1, 2)
+            async with corral.connect(them.hosts(1, 2), session_timeout=15) as zk:
+                await zk.create("/a")
+                # Each of these asks for a vote and must not get an answer.
+                them.settings = settings(write_pem(tmp_path / "foreign.pem", "CN=server", stranger()))
+                await them.start(3)
+                await logged("its certificate is refused (unable to get local issuer certificate)")
+                await them.stop(3)
+                them.settings = settings(write_pem(tmp_path / "old.pem", "CN=server", days=-1))
+                await them.start(3)
+                await logged("its certificate is refused (certificate has expired)")
+                await them.stop(3)
+                them.settings = settings(own, "wrong")
+                await them.start(3)
+                await logged("the password of user 'member' is wrong")
+                assert them.peers[3].server is None
+                await them.stop(3)
+                # The others take a new certificate of another authority without a restart.
+                for name in ("trust.pem", "own.pem"):
+                    (tmp_path / name).unlink()
+                write_pem(own, "CN=server", stranger())
+                them.settings = settings(own)
+                write_trust(tmp_path / "trust.pem", stranger())
+                await them.start(3)
+                while them.peers[3].server is None:
+                    await asyncio.sleep(0.02)
+                await zk.set("/a", b"all the while")
+            assert "m-secret" not in caplog.text
+        finally:
+            await them.stop(*them.peers)
+
+    async def limited() -> None:
+        async with asyncio.timeout(60):
+            await main()
+
+    asyncio.run(limited())

@@ -1,35 +1,58 @@
-"""Computes the pauses between attempts to connect."""
+"""Exponential backoff between retries."""
 
 from __future__ import annotations
 
+import math
+import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from random import Random
 
 
 class Backoff:
-    """Pauses that double, and vary at random: the clients of a failed server must not all reconnect at the same
-    moment."""
+    """Computes pauses that double from ``first`` to ``longest`` seconds. The caller does the waiting.
 
-    def __init__(self, first: float, longest: float, random: Random) -> None:
+    ``rng`` adds jitter, so that the clients of a failed server do not all retry at the same moment. ``timeout_s`` sets
+    a deadline on ``clock``. Code that runs in the simulator must pass its event loop's ``time`` as the clock.
+    """
+
+    def __init__(
+        self,
+        first: float,
+        longest: float,
+        rng: Random | None = None,
+        *,
+        timeout_s: float = math.inf,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
         self._first = first
         self._longest = longest
-        self._random = random
+        self._rng = rng
+        self._clock = clock
+        self._deadline = clock() + timeout_s
         self._pause = 0.0
 
     def __repr__(self) -> str:
         return f"<Backoff, the last was at most {self._pause:g} s>"
 
+    @property
+    def expired(self) -> bool:
+        """Whether the deadline has passed, so that the caller should stop retrying."""
+        return self._clock() >= self._deadline
+
     def next(self) -> float:
-        """The next pause in seconds. The first is between 0 and ``first``; each later one is between half of its length
-        and all."""
-        if not self._pause:
-            self._pause = min(self._first, self._longest)
-            return self._random.uniform(0, self._pause)
-        self._pause = min(self._longest, self._pause * 2)
-        return self._random.uniform(self._pause / 2, self._pause)
+        """The next pause in seconds. It never ends after the deadline.
+
+        Jitter shortens the first pause by up to its whole length, and later pauses by up to half.
+        """
+        shortest_share = 0.5 if self._pause else 0.0
+        pause = self._pause = min(self._pause * 2 or self._first, self._longest)
+        if self._rng is not None:
+            pause = self._rng.uniform(pause * shortest_share, pause)
+        return max(0.0, min(pause, self._deadline - self._clock()))
 
     def reset(self) -> None:
-        """Start again with the first pause, after a successful attempt."""
+        """Start again with the first pause, after a successful attempt. The deadline stays."""
         self._pause = 0.0

@@ -35,3 +35,14 @@ def test_pauses_are_spread() -> None:
         for pause, bound in zip(pauses[1:], (2, 4, 8, 8), strict=True):
             assert bound / 2 <= pause <= bound
     assert len(first) == 100
+
+
+def test_without_an_rng_there_is_no_jitter_and_no_pause_passes_the_deadline():
+    now = 0.0
+    backoff = Backoff(1.0, 4.0, timeout_s=13.0, clock=lambda: now)
+    pauses = []
+    while not backoff.expired:
+        pauses.append(backoff.next())
+        now += pauses[-1]
+    assert pauses == [1, 2, 4, 4, 2]
+    assert backoff.next() == 0

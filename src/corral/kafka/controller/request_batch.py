@@ -30,8 +30,10 @@ if TYPE_CHECKING:
     from corral.kafka.controller.cluster import Partition, Topic
 
 SECURITY_PROTOCOLS: Final = {"PLAINTEXT": 0, "SSL": 1, "SASL_PLAINTEXT": 2, "SASL_SSL": 3}
-_PARTITIONS_MAX: Final = 32
-"""Partitions in one LeaderAndIsr or StopReplica: a broker creates or deletes their logs before it serves a client."""
+_ROLES_MAX: Final = 32
+"""Partitions in one LeaderAndIsr message. A broker handles a message before it serves another client."""
+_LOGS_MAX: Final = 8
+"""Partitions in a message that makes a broker create or delete their logs."""
 _NO_STATE: Final = PartitionState(NO_LEADER, 0, (), 0)
 
 TopicPartition = tuple[str, int]
@@ -185,11 +187,12 @@ class Announcements:
         elif roles and self._are_brokers_new:
             # Apache's broker does not follow a leader that it does not know.
             yield Delivery(broker, self._update_metadata(live.epoch, []))
-        for some in slices(roles.items(), _PARTITIONS_MAX):
+        size = _LOGS_MAX if any(role.is_new for role in roles.values()) else _ROLES_MAX
+        for some in slices(roles.items(), size):
             yield Delivery(broker, self._leader_and_isr(live.epoch, dict(some)))
         if not is_newcomer and (news or (self._are_brokers_new and not roles)):
             yield Delivery(broker, metadata)
-        for stops in slices(self._stops.get(broker, {}).items(), _PARTITIONS_MAX):
+        for stops in slices(self._stops.get(broker, {}).items(), _LOGS_MAX):
             yield Delivery(broker, self._stop_replica(live.epoch, dict(stops)))
 
     def _leader_and_isr(

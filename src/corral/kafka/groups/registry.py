@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from corral.kafka.groups.config import GroupConfig
@@ -73,6 +74,10 @@ class GroupRegistry:
         for shard in self.shards.values():
             if not shard.is_loading:
                 yield from shard.groups.values()
+
+    def all_ids(self) -> list[str]:
+        """The ids of :meth:`all_groups`."""
+        return list(chain.from_iterable(shard.groups for shard in self.shards.values() if not shard.is_loading))
 
     def next_order(self) -> int:
         """A number that grows with each write of offsets."""

@@ -5,14 +5,15 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
+from corral.kafka.groups.committed_offsets import CommittedOffset, TopicAndPartition
 from corral.kafka.groups.group import Group, GroupContext, unattended
 from corral.kafka.groups.offsets.committed import TopicAndPartition
 from corral.kafka.groups.offsets.requests import OffsetRequests
 from corral.kafka.groups.registry import GroupRegistry
 from corral.kafka.protocol.errors import ErrorCode
-from corral.system.turns import Steps, Turn
+from corral.system.turns import Steps, Turn, slices
 
 log: Final = logging.getLogger(__name__)
 
@@ -23,6 +24,10 @@ _GROUP_US: Final = 8
 _DELETION_US: Final = 100
 """Estimated time to write the tombstones of a group, apart from the time for each."""
 _TOMBSTONE_US: Final = 10
+_OFFSET_US: Final = 3
+_OFFSETS_AT_ONCE: Final = 250
+
+_Select: TypeAlias = Callable[[Group, TopicAndPartition, CommittedOffset], bool]
 
 
 class OffsetExpiry:
@@ -40,7 +45,7 @@ class OffsetExpiry:
         if not self._context.timers.is_running(_TIMER):
             deadline_ms = now_ms + self._context.config.offsets_retention_check_interval_ms
             self._context.timers.start(
-                _TIMER, deadline_ms, partial(self._take_turn, _TIMER, self._walk(self._expired, _EXPIRED))
+                _TIMER, deadline_ms, partial(self._take_turn, _TIMER, self._walk(self._has_expired, _EXPIRED))
             )
 
     def topics_deleted(self, names: Iterable[str]) -> None:
@@ -56,40 +61,41 @@ class OffsetExpiry:
         elif timer == _TIMER:
             self.start(now_ms)
 
-    def _walk(self, select: Callable[[Group], list[TopicAndPartition] | None], reason: str) -> Steps[None]:
-        """Delete the offsets that ``select`` returns for a group, and the group if it is unused then. None skips it."""
-        for group_id in [group.group_id for group in self._registry.all_groups()]:
+    def _walk(self, select: _Select, reason: str) -> Steps[None]:
+        """Delete the offsets that ``select`` chooses. A group that was only there for them goes, too."""
+        for group_id in self._registry.all_ids():
+            yield _GROUP_US
             group = self._registry.find(group_id)
             if group is None:
                 continue
-            cost_us = _GROUP_US + sum(map(len, group.offsets.by_topic.values())) // 2
-            offsets = select(group)
-            if offsets:
-                log.info("deleting %d committed offsets of group %r: %s", len(offsets), group_id, reason)
-            if offsets or (offsets is not None and group.is_unused):
-                self._forget(group, offsets)
-                cost_us += _DELETION_US + _TOMBSTONE_US * len(offsets)
-            yield cost_us
+            if reason is _EXPIRED and group.is_unused:
+                self.remove_if_unused(group)
+                yield _DELETION_US
+            keys = [(topic, index) for topic, partitions in group.offsets.by_topic.items() for index in partitions]
+            for some in slices(keys, _OFFSETS_AT_ONCE):
+                if self._registry.find(group_id) is not group:
+                    break
+                # The offsets are looked up again, because the group may have committed since the last turn.
+                offsets = [key for key in some if (found := group.offsets.get(*key)) and select(group, key, found)]
+                if offsets:
+                    log.info("deleting %d committed offsets of group %r: %s", len(offsets), group_id, reason)
+                    self._forget(group, offsets)
+                yield _OFFSET_US * len(some) + (_DELETION_US + _TOMBSTONE_US * len(offsets) if offsets else 0)
 
     def _walk_for_deleted(self) -> Steps[None]:
         while self._deleted:
             deleted, self._deleted = self._deleted, {}
-            yield from self._walk(partial(_of_deleted_topics, deleted), _DELETED)
+            yield from self._walk(partial(_is_of_deleted_topic, deleted), _DELETED)
 
-    def _expired(self, group: Group) -> list[TopicAndPartition]:
-        wall_ms = self._context.wall_ms()
-        retention_ms = self._context.config.offsets_retention_minutes * _MINUTE_MS
-        unused_since_ms = group.offsets_expire_from()
-        expired = []
-        for topic, partitions in group.offsets.by_topic.items():
-            if group.has_members and group.is_subscribed_to(topic):
-                continue
-            for partition, committed in partitions.items():
-                since_ms = committed.commit_timestamp if unused_since_ms is None else unused_since_ms
-                expires_ms = committed.expire_timestamp if committed.expire_timestamp >= 0 else since_ms + retention_ms
-                if wall_ms >= expires_ms and group.offsets.is_stable(topic, partition):
-                    expired.append((topic, partition))
-        return expired
+    def _has_expired(self, group: Group, key: TopicAndPartition, committed: CommittedOffset) -> bool:
+        if group.has_members and group.is_subscribed_to(key[0]):
+            return False
+        expires_ms = committed.expire_timestamp
+        if expires_ms < 0:
+            unused_since_ms = group.offsets_expire_from()
+            since_ms = committed.commit_timestamp if unused_since_ms is None else unused_since_ms
+            expires_ms = since_ms + self._context.config.offsets_retention_minutes * _MINUTE_MS
+        return self._context.wall_ms() >= expires_ms and group.offsets.is_stable(*key)
 
     def _forget(self, group: Group, offsets: list[TopicAndPartition]) -> None:
         """Delete offsets, and the group if it was only there for them."""
@@ -108,10 +114,11 @@ class OffsetExpiry:
             self._context.write(group.group_id, group.deletions(), unattended)
 
 
-def _of_deleted_topics(deleted: Mapping[str, int], group: Group) -> list[TopicAndPartition] | None:
+def _is_of_deleted_topic(
+    deleted: Mapping[str, int], _: Group, key: TopicAndPartition, committed: CommittedOffset
+) -> bool:
     """A later commit belongs to a new topic of the same name, and stays."""
-    offsets = [(topic, index) for topic, index, committed in group.offsets if committed.order < deleted.get(topic, 0)]
-    return offsets or None
+    return committed.order < deleted.get(key[0], 0)
 
 
 _TIMER: Final = "expiry of offsets"

@@ -82,7 +82,8 @@ async def create_topics(broker: Broker, request: Request) -> None:
     if not message.validate_only:
         for name in await _without_leaders(broker, created, message.timeout_ms):
             results[name].error_code, results[name].error_message = ErrorCode.REQUEST_TIMED_OUT, _TIMED_OUT
-    request.reply(CreateTopicsResponse(topics=[results[topic.name] for topic in message.topics]))
+    ordered = [results[topic.name] async for topic in in_turns(message.topics, _RESULT_US)]
+    request.reply(CreateTopicsResponse(topics=ordered))
 
 
 def _configs(broker: Broker, topic: CreatableTopic) -> list[CreatableTopicConfigs]:

@@ -13,11 +13,13 @@ from typing import TYPE_CHECKING, Final
 
 from corral.client import State
 from corral.kafka.protocol.errors import ErrorCode
-from corral.system.metrics.exposition import COUNTER, GAUGE, SUMMARY, LazySamples, Metric, Sample
+from corral.system.exposition import COUNTER, GAUGE, SUMMARY, LazySamples, Metric, Sample
+from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+    from corral.kafka.groups.group import Group
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
     from corral.kafka.server.metrics.durations import Durations
@@ -75,7 +77,7 @@ _RUNNING: Final = 3
 
 
 def broker_metrics(broker: Broker, idle_share: float) -> Iterator[Metric]:
-    """All metrics of a running broker. Each may take one pass over partitions or groups, so take them in turns."""
+    """The metrics of a running broker, without those of groups. Each may take a pass over all partitions."""
     yield from _traffic(broker)
     yield from _partitions(broker)
     yield from _logs(broker)
@@ -83,7 +85,6 @@ def broker_metrics(broker: Broker, idle_share: float) -> Iterator[Metric]:
         yield from _tiers(broker.tiers)
     yield from _requests(broker)
     yield from _controller(broker)
-    yield from _groups(broker)
     yield from _disk()
     for name, value in {
         "kafka_server_kafkaserver_brokerstate": _RUNNING,
@@ -129,14 +130,15 @@ def _of_partitions(partitions: Iterable[Partition], value_of: Callable[[Partitio
 def _partitions(broker: Broker) -> Iterator[Metric]:
     led = [partition for partition in broker.replicas if partition.is_leader]
     offline = [directory for directory in broker.logs.directories if directory.failure is not None]
+    yield _gauge("kafka_server_replicamanager_leadercount", len(led))
+    node_id = broker.node_id
     offline_replicas = sum(
-        broker.node_id in state.offline_replicas
+        node_id in state.offline_replicas
         for topic in broker.metadata.topics.values()
         for state in topic.partitions.values()
     )
     for name, value in {
         "partitioncount": sum(map(len, broker.replicas.topics.values())),
-        "leadercount": len(led),
         "offlinereplicacount": offline_replicas,
     }.items():
         yield _gauge(f"kafka_server_replicamanager_{name}", value)
@@ -237,36 +239,38 @@ def _summary(durations: Durations | None, count: int, labels: Mapping[str, str])
 
 
 def _controller(broker: Broker) -> Iterator[Metric]:
+    prefix = "kafka_controller_kafkacontroller_"
     cluster = broker.member.controller.cluster
     topics = [] if cluster is None else list(cluster.topics.values())
-    partitions = [partition for topic in topics for partition in topic.partitions.values()]
-    states = [(each.assignment.replicas, each.state) for each in partitions]
     for name, value in {
         "activecontrollercount": cluster is not None,
         "activebrokercount": 0 if cluster is None else len(cluster.brokers),
         "globaltopiccount": len(topics),
-        "globalpartitioncount": len(partitions),
-        "offlinepartitionscount": sum(state is None or state.leader < 0 for _, state in states),
-        "preferredreplicaimbalancecount": sum(
-            state is not None and state.leader != replicas[0] for replicas, state in states
-        ),
         "topicstodeletecount": sum(topic.is_deleting for topic in topics),
     }.items():
-        yield _gauge(f"kafka_controller_kafkacontroller_{name}", value)
+        yield _gauge(f"{prefix}{name}", value)
+    partitions = [partition for topic in topics for partition in topic.partitions.values()]
+    yield _gauge(f"{prefix}globalpartitioncount", len(partitions))
+    offline = sum(each.state is None or each.state.leader < 0 for each in partitions)
+    yield _gauge(f"{prefix}offlinepartitionscount", offline)
+    away = sum(each.state is not None and each.state.leader != each.assignment.replicas[0] for each in partitions)
+    yield _gauge(f"{prefix}preferredreplicaimbalancecount", away)
     elections, unclean = (0, 0) if cluster is None else (cluster.elections, cluster.unclean_elections)
     yield Metric("kafka_controller_controllerstats_uncleanleaderelections_total", COUNTER, [Sample(unclean)])
     name = "kafka_controller_controllerstats_leaderelectionrateandtimems"
     yield Metric(name, SUMMARY, [Sample(elections, suffix="_count")], "Partitions that got another leader.")
 
 
-def _groups(broker: Broker) -> Iterator[Metric]:
-    groups = list(broker.groups.all_groups())
-    prefix = "kafka_coordinator_group_groupmetadatamanager_num"
-    yield _gauge(f"{prefix}groups", len(groups))
-    yield _gauge(f"{prefix}offsets", sum(len(each) for group in groups for each in group.offsets.by_topic.values()))
-    states = Counter(group.state_name for group in groups)
-    for state in _GROUP_STATES:
-        yield _gauge(f"{prefix}groups{state.lower()}", states[state])
+async def coordinator_metrics(groups: Sequence[Group]) -> list[Metric]:
+    """The numbers of groups and of committed offsets."""
+    offsets = 0
+    states: Counter[str] = Counter()
+    async for group in in_turns(groups, cost_us=3):
+        offsets += sum(map(len, group.offsets.by_topic.values()))
+        states[group.state_name] += 1
+    counts = {"groups": len(groups), "offsets": offsets}
+    counts |= {f"groups{state.lower()}": states[state] for state in _GROUP_STATES}
+    return [_gauge(f"kafka_coordinator_group_groupmetadatamanager_num{name}", count) for name, count in counts.items()]
 
 
 def _disk() -> Iterator[Metric]:

@@ -15,7 +15,8 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from corral.system.metrics.exposition import GAUGE, LazySamples, Metric, Sample
+from corral.kafka.server.metrics.broker_metrics import coordinator_metrics
+from corral.system.exposition import GAUGE, LazySamples, Metric, Sample
 from corral.system.turns import Turn, in_turns
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ async def cluster_metrics(broker: Broker) -> list[Metric]:
         wanted.update(committed)
         await turn.spend(_GROUP_US + len(committed))
     ends = await _find_ends(broker, wanted)
-    return [*_brokers(broker), *_partitions(broker), *_groups(groups, ends)]
+    return [*await coordinator_metrics(groups), *_brokers(broker), *_partitions(broker), *_groups(groups, ends)]
 
 
 def _brokers(broker: Broker) -> Iterator[Metric]:

@@ -34,6 +34,8 @@ PATTERN_START: Final = 8
 """In a request, the position after the correlation id."""
 _PATTERNS_MAX: Final = 256
 _PATTERN_ENDS_MAX: Final = 4
+_REQUESTS_IN_TURN: Final = 4
+"""Requests other than Produce that are handled before other clients are served. One read may bring thousands."""
 _SRVR: Final = int.from_bytes(b"srvr")
 """ZooKeeper's admin command, read as a size. `corral doctor` and the console send it to find out what a port is."""
 
@@ -277,6 +279,7 @@ class Connection(asyncio.BufferedProtocol):
         service = self._service
         needed = _SIZE_BYTES
         is_waiting = False
+        handled = 0
         self._is_handling = True
         if self.pattern_ends and not (pending or self._outgoing or self._is_muted or self._output.is_blocked):
             position, responses = service.produce_run(self, data, position, end)
@@ -319,6 +322,12 @@ class Connection(asyncio.BufferedProtocol):
                     position += needed
                     needed = _SIZE_BYTES
                     continue
+            if not is_produce:
+                if handled == _REQUESTS_IN_TURN:
+                    self._loop.call_soon(self.resume)
+                    is_waiting = True
+                    break
+                handled += 1
             answer = Answer(self, is_produce=is_produce)
             pending.append(answer)
             handle = service.handle if self.gate is None else self.gate

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import importlib
 import logging
 import pkgutil
 import struct
 import time
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from corral.kafka.protocol.apis import APIS
@@ -75,6 +76,7 @@ _DECODED_AT_ONCE_BYTES: Final = 8192
 _HUGE_BYTES: Final = 128 << 10
 _HUGE_AT_ONCE: Final = 2
 """Decoded requests need up to a hundred times their size in memory. So only this many huge ones are in progress."""
+_HUGE_SLOT_S: Final = 10
 
 
 def load_handlers() -> dict[int, Handler]:
@@ -183,13 +185,25 @@ class Dispatcher:
     async def _handle_large(self, responder: Responder, body: bytes) -> None:
         kind = APIS[responder.key].request
         is_control = kind in CONTROL_REQUESTS and self._is_broker(_request(responder, kind(), responder.send))
-        async with self._huge if len(body) > _HUGE_BYTES and not is_control else nullcontext():
+        async with self._huge_slot() if len(body) > _HUGE_BYTES and not is_control else nullcontext():
             reader = Reader(body, 0, CONTROL_ELEMENTS_MAX if is_control else elements_max(kind))
             message = await Turn().run(kind.decode_in_steps(reader, responder.version))
             # The broker may have stopped meanwhile.
             handling = None if responder.connection.is_closed else self._call(responder, message)
             if handling is not None:
                 await handling
+
+    @asynccontextmanager
+    async def _huge_slot(self) -> AsyncIterator[None]:
+        """Wait for a slot. It is free again after some time, because a request may wait as long as its client likes."""
+        await self._huge.acquire()
+        release = functools.cache(self._huge.release)  # only the first call counts
+        timer = asyncio.get_running_loop().call_later(_HUGE_SLOT_S, release)
+        try:
+            yield
+        finally:
+            timer.cancel()
+            release()
 
     def _is_broker(self, request: Request) -> bool:
         authorizer = self._broker.authorizer

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from tests.unit.kafka_cluster import ClusterModel
-from tests.unit.kafka_groups import Groups
-from tests.unit.test_kafka_committed_offsets import commit_request
 
 from corral.kafka.controller import cluster
 from corral.kafka.controller.capacity import Capacity, CapacityError
-from corral.kafka.controller.metadata_cache import LEADER_DURING_DELETE, MetadataCache
-from corral.kafka.groups.subscriptions import read_subscription
+from corral.kafka.groups.classic.subscriptions import read_subscription
+from corral.kafka.metadata.cache import LEADER_DURING_DELETE, MetadataCache
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import ATOMIC_ELEMENTS_MAX
 from corral.kafka.protocol.messages.brokers import (
@@ -19,6 +16,9 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataTopicState,
 )
 from corral.kafka.protocol.primitives import LimitError
+from tests.kafka.groups.test_committed_offsets import commit_request
+from tests.support.kafka.controller_model import ClusterModel
+from tests.support.kafka.groups import Groups
 
 
 def test_offsets_of_a_deleted_topic_go_in_turns_and_those_of_its_successor_stay() -> None:

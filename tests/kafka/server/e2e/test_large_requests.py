@@ -9,8 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.broker_cluster import broker_cluster, until
-from tests.running_broker import KafkaConnection, run, running_broker
 
 from corral.kafka.controller import topics as topic_creation
 from corral.kafka.protocol import schema
@@ -18,9 +16,11 @@ from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import cluster, configs, groups, offsets, topics, transactions
 from corral.kafka.protocol.schema import Message, Struct
-from corral.kafka.server import dispatch
 from corral.kafka.server.handlers import offsets as offset_handlers
-from corral.kafka.server.splitting import SPLITS
+from corral.kafka.server.requests import dispatch
+from corral.kafka.server.requests.splitting import SPLITS
+from tests.support.kafka.broker_cluster import broker_cluster, until
+from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
 
 GROUPS = [f"group-{number}" for number in range(1000)]
 INDEXES = list(range(1600))

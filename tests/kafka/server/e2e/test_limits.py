@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import resource
 import struct
 import subprocess
 import sys
@@ -13,14 +12,21 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.e2e.test_kafka_program import port_in
-from tests.running_broker import PATIENCE_S, KafkaConnection, produce_request, run, running_broker, values_of
 
 from corral.kafka.protocol import limits
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import brokers, cluster, configs, consumer_groups, groups, streams_groups, topics
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest, ListTransactionsRequest
 from corral.kafka.protocol.schema import Message
+from tests.kafka.server.e2e.test_program import port_in
+from tests.support.kafka.running_broker import (
+    PATIENCE_S,
+    KafkaConnection,
+    produce_request,
+    run,
+    running_broker,
+    values_of,
+)
 
 MEMORY_BYTES = 400 << 20
 CPU_S = 120
@@ -28,14 +34,11 @@ CPU_S = 120
 
 @contextmanager
 def capped_broker(directory: Path) -> Iterator[int]:
-    def cap() -> None:
-        resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
-        resource.setrlimit(resource.RLIMIT_CPU, (CPU_S, CPU_S))
-
-    command = [sys.executable, "-u", "-m", "corral", "broker", "--port", "0", "--zookeeper-port", "0"]
-    command += ["--log-level", "warning"]
+    caps = f'ulimit -v {MEMORY_BYTES >> 10} && ulimit -t {CPU_S} && exec "$@"'
+    command = ["sh", "-c", caps, "sh", sys.executable, "-u", "-m", "corral", "broker", "--port", "0"]
+    command += ["--zookeeper-port", "0", "--log-level", "warning"]
     pipes: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-    with subprocess.Popen(command, cwd=directory, preexec_fn=cap, **pipes) as process:
+    with subprocess.Popen(command, cwd=directory, **pipes) as process:
         try:
             yield port_in(process, r"Kafka clients on 127\.0\.0\.1:(\d+)")
             process.terminate()

@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, TypeAlias
 
-from corral.kafka.groups.committed_offsets import CommittedOffset, TopicAndPartition
 from corral.kafka.groups.group import Group, GroupContext, unattended
-from corral.kafka.groups.offsets.committed import TopicAndPartition
+from corral.kafka.groups.offsets.committed import CommittedOffset, TopicAndPartition
 from corral.kafka.groups.offsets.requests import OffsetRequests
 from corral.kafka.groups.registry import GroupRegistry
 from corral.kafka.protocol.errors import ErrorCode

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.client import State
 from corral.kafka.protocol.errors import ErrorCode
-from corral.system.exposition import COUNTER, GAUGE, SUMMARY, LazySamples, Metric, Sample
+from corral.system.metrics.exposition import COUNTER, GAUGE, SUMMARY, LazySamples, Metric, Sample
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:

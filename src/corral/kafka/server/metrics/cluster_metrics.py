@@ -16,7 +16,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsTopic,
 )
 from corral.kafka.server.metrics.broker_metrics import coordinator_metrics
-from corral.system.exposition import GAUGE, LazySamples, Metric, Sample
+from corral.system.metrics.exposition import GAUGE, LazySamples, Metric, Sample
 from corral.system.turns import Turn, in_turns
 
 if TYPE_CHECKING:

@@ -138,6 +138,23 @@ def test_aborted_records_go_and_markers_follow_them(tmp_path: Path) -> None:
     log.close()
 
 
+def test_a_record_whose_abort_marker_is_in_a_later_segment_replaces_nothing(tmp_path: Path) -> None:
+    log = opened(tmp_path, min_cleanable_dirty_ratio=0.0)
+    put(log, ("k", "committed"))
+    put(log, ("k", "aborted"), producer_id=2, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL)
+    log.roll(0)
+    log.append(marker(commit=False, producer=2), leader_epoch=0, now_ms=0, origin=Origin.COORDINATOR)
+    log.flush()
+    log.advance_high_watermark(log.end_offset)
+    candidate = find_candidate(log, 0)
+    assert candidate is not None
+    Cleaning(candidate, in_place, lambda _: None, 0, 1 << 20).start()
+    assert content(log) == {0: ("k", "committed")}
+    compact(log)
+    assert content(log) == {0: ("k", "committed")}
+    log.close()
+
+
 def test_a_marker_may_leave_only_its_header(tmp_path: Path) -> None:
     """It stays as long as the producer has written nothing later."""
     log = opened(tmp_path)

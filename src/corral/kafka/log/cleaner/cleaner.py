@@ -39,6 +39,8 @@ class Candidate(NamedTuple):
     """Where the first segment begins that is left alone."""
     first_dirty: int
     dirty_ratio: float
+    aborted_later: list[tuple[int, int]]
+    """Producer id and first offset of the transactions that begin in these segments and are aborted in a later one."""
 
 
 def find_candidate(partition_log: PartitionLog, now_ms: int) -> Candidate | None:
@@ -73,7 +75,8 @@ def find_candidate(partition_log: PartitionLog, now_ms: int) -> Candidate | None
     is_late = lag != LONG_MAX and oldest_ms is not None and 0 <= oldest_ms < now_ms - lag
     if ratio <= config.min_cleanable_dirty_ratio and not is_late:
         return None
-    return Candidate(partition_log, segments, end_offset, first_dirty, ratio)
+    aborted_later = partition_log.aborted_transactions(end_offset, end_offset - 1)
+    return Candidate(partition_log, segments, end_offset, first_dirty, ratio, aborted_later)
 
 
 def _is_too_young(segment: Segment, lag_ms: int, now_ms: int) -> bool:
@@ -110,6 +113,7 @@ class Cleaning:
             candidate.segments,
             candidate.end_offset,
             candidate.first_dirty,
+            candidate.aborted_later,
             candidate.log.config,
             producers,
             candidate.log.filesystem,

@@ -124,6 +124,7 @@ class Compaction:
         segments: Sequence[Segment],
         end_offset: int,
         first_dirty: int,
+        aborted_later: Sequence[tuple[int, int]],
         config: LogConfig,
         producers: Mapping[int, LastWritten],
         filesystem: FileSystem,
@@ -139,6 +140,8 @@ class Compaction:
             Source(segment, end, segment.path(LOG), segment.size) for segment, end in zip(segments, ends, strict=True)
         ]
         self._first_dirty = first_dirty
+        # The index of a segment has only the transactions whose abort markers are in that segment.
+        self._aborted_later = [AbortedTransaction(*pair, end_offset, end_offset) for pair in aborted_later]
         self._config = config
         self._producers = producers
         self._filesystem = filesystem
@@ -184,6 +187,7 @@ class Compaction:
             if source.segment.has_aborted
             for entry in transaction_index.read(source.segment.path(TRANSACTION_INDEX))
         ]
+        aborted += self._aborted_later
         aborted.sort(key=lambda entry: entry.first_offset)
         self._transactions = Transactions(aborted)
         transactions = Transactions([*aborted])

@@ -10,6 +10,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from corral.kafka.tiers.marker import MARKER
 from corral.kafka.tiers.stores import open_store
 from corral.testing import Broker
 from tests.support.interop.kazoo_clients import wait_until
@@ -61,5 +62,9 @@ def test_clients_read_from_an_object_store(tmp_path: Path, monkeypatch: pytest.M
         admin = AdminClient({"bootstrap.servers": broker.address})
         admin.delete_topics(["t"])["t"].result()
         store = open_store("s3://segments/old")
-        wait_until(lambda: not store.objects(""), "the store has nothing of the topic any more", 60)
+        wait_until(
+            lambda: [stored.name for stored in store.objects("")] == [MARKER],
+            "the store has nothing of the topic any more",
+            60,
+        )
         store.abandon_uploads("", int(time.time() * 1000))

@@ -147,6 +147,7 @@ def test_the_followers_of_a_restored_topic_know_no_old_producers_either(tmp_path
         "remote_log_storage_system_enable": "true",
         "remote_log_storage_location": store.as_uri(),
         "remote_log_manager_task_interval_ms": 50,
+        "log_retention_ms": -1,
     }
 
     def replicas(cluster: BrokerCluster) -> list[Any]:

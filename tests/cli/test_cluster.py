@@ -14,14 +14,14 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner, Result
 
-from corral.cli.clusters.member_commands import reason_not_serving
 from corral.cli.main import corral
 from corral.cli.messaging.replicas import ClusterState, PartitionState
 from corral.kafka.server.config import read
-from corral.ops.cluster import cluster_members
-from corral.ops.cluster.cluster_hosts import plan_files
-from corral.ops.cluster.cluster_report import IF_LOST, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.ops.cluster import brokers as cluster_members
+from corral.ops.cluster.control import reason_not_serving
 from corral.ops.cluster.members import Health
+from corral.ops.cluster.remote_files import plan_files
+from corral.ops.cluster.report import IF_LOST, NO_BROKER_ANSWERS, ClusterReport, Condition
 from corral.ops.processes import diagnosis as trouble
 from corral.ops.processes.diagnosis import Trouble
 from corral.ops.processes.pidfile import PidFile

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from corral.cli.clusters import member_commands as commands
 from corral.cli.main import corral
+from corral.ops.cluster import control as commands
 from corral.zookeeper.server.config import load
 
 FAKE_SSH = """#!/bin/sh

@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from corral.cli.servers.configuration import Request
 from corral.cli.servers.control import program_of
 from corral.ops.processes.background import Program, print_status, start, stop
 from corral.ops.processes.four_letter_words import ask
 from corral.ops.processes.pidfile import PidFile
+from corral.ops.processes.server_arguments import Request
 from corral.ops.processes.server_status import ask_status
 from tests.support.interop.peers import free_port
 

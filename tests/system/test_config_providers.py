@@ -8,10 +8,10 @@ import click
 import pytest
 
 from corral.cli.messaging.client_properties import read_client_properties, translate_client_properties
-from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.client.security import Login, read_security
 from corral.console.messaging.client_security import read_client_security
 from corral.kafka.server.config import ConfigError, Reading, read
+from corral.ops.processes.broker_arguments import BrokerRequest
 from corral.system.settings.providers import ALLOWED_CLASSES, Providers
 from corral.zookeeper.server.config import reading as zoo
 

@@ -11,7 +11,6 @@ import click
 
 from corral import client
 from corral.cli.servers.broker import make_services
-from corral.cli.servers.broker_configuration import BrokerRequest, broker_options
 from corral.cli.servers.foreground import log_to_stderr
 from corral.kafka.controller.topics import TopicError, check_name
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties, read_identities
@@ -21,6 +20,7 @@ from corral.kafka.log.errors import AppendError
 from corral.kafka.metadata.registration import create_persistent_znodes, find_cluster_id
 from corral.kafka.metadata.znodes import BROKERS, CLUSTER_ID, ZnodeDataError, encode_cluster_id
 from corral.kafka.server.log_recovery import Recovery, RecoveryError
+from corral.ops.processes.broker_arguments import BrokerRequest, broker_options
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import replace_file
 from corral.system.disk.lock import DirectoryLock

@@ -13,13 +13,13 @@ from typing import Final
 import click
 
 from corral import client
-from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.client import OPEN, Acl, Client
 from corral.client.addresses import parse_hosts
 from corral.client.results import AccessList
 from corral.jute.paths import ZOOKEEPER
 from corral.kafka.security.znode_acls import BROKER_TREES, broker_acl, read_acls, walk_acls, world_permissions
 from corral.kafka.server.config import BrokerConfig
+from corral.ops.processes.broker_arguments import BrokerRequest
 from corral.system.settings.errors import ConfigError
 
 TOOL_TREES: Final = ("/mysql_replicator", "/corral_move")

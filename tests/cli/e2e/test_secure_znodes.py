@@ -12,12 +12,12 @@ import corral
 from corral.cli.main import corral as command
 from corral.cli.secure_znodes import TOOL_TREES
 from corral.cli.servers.broker import make_services
-from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.client import OPEN, Acl
 from corral.kafka.server.config import read
 from corral.move import sharing
 from corral.mysql.tasks import paths
 from corral.ops.doctor.znode_acls import check_znode_acls
+from corral.ops.processes.broker_arguments import BrokerRequest
 from corral.system.settings.errors import ConfigError
 from corral.testing import Server
 from tests.support.certificates import write_pem, write_trust

@@ -10,7 +10,6 @@ import click
 import pytest
 
 import corral
-from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.kafka.groups.settings import GROUP_KEYS
 from corral.kafka.log.config import TOPIC_KEYS
 from corral.kafka.metadata.topic_configs import BROKER_KEYS
@@ -21,6 +20,7 @@ from corral.kafka.server.config.key_checks import EFFECTIVE
 from corral.kafka.server.config.key_support import IGNORED, KRAFT, NO_EFFECT, RESTRICTED, is_guarded
 from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.model import GROUPS, BrokerConfig, ListenerLimits
+from corral.ops.processes.broker_arguments import BrokerRequest
 from corral.system.settings.declarations import declarations
 from corral.zookeeper.server.config import assembly, from_properties
 from corral.zookeeper.server.config import reading as zoo

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
 from corral.cli.servers.broker import Services, make_services
-from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
@@ -28,6 +27,7 @@ from corral.kafka.protocol.messages.data import (
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from corral.kafka.protocol.schema import Message
 from corral.kafka.records.batch import BatchHeader, Record, build_batch, read_records
+from corral.ops.processes.broker_arguments import BrokerRequest
 
 PATIENCE_S: Final = 90.0
 R = TypeVar("R", bound=Message)

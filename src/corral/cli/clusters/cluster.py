@@ -9,15 +9,6 @@ from typing import Any, Final
 
 import click
 
-from corral.cli.clusters.member_commands import (
-    ask_all,
-    print_members,
-    remote_options,
-    restart_in_turn,
-    start_all,
-    stop_all,
-    target_argument,
-)
 from corral.cli.files.options import print_json
 from corral.cli.messaging.cluster import Cluster, cluster_options
 from corral.cli.messaging.output import print_rows
@@ -28,16 +19,25 @@ from corral.cli.messaging.replicas import (
     without_coming_replicas,
     without_ended_brokers,
 )
-from corral.cli.servers.configuration import Request
 from corral.cli.servers.control import program_of
-from corral.cli.servers.file_kinds import is_broker_file
+from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
 from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster
-from corral.ops.cluster.cluster_hosts import plan_files, write_remotely
-from corral.ops.cluster.cluster_members import await_sync, describe_members, restart_brokers, servers_and_brokers
-from corral.ops.cluster.cluster_report import BROKER_COLUMNS, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.ops.cluster.control import (
+    ask_all,
+    print_members,
+    remote_options,
+    restart_in_turn,
+    start_all,
+    stop_all,
+    target_argument,
+)
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members
 from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_place_errors, in_brackets, place_options
+from corral.ops.cluster.remote_files import plan_files, write_remotely
+from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.ops.processes.file_kinds import is_broker_file
+from corral.ops.processes.server_arguments import Request
 from corral.ops.processes.server_status import place_of
 
 DEFAULT_SIZE: Final = 3

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from corral.cli.clusters.member_commands import (
+from corral.ops.cluster.control import (
     ask_all,
     member_as_json,
     print_members,

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.servers.file_kinds import is_broker_file
 from corral.ops.doctor.coordination import ANSWER_S, ask_member, check_address, check_server, log_in, worst_first
 from corral.ops.doctor.findings import Finding, Level, advice, error
+from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.server_status import ask_status
 from corral.system.settings.errors import ConfigError
 

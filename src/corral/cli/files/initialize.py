@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
-from corral.cli.files.first_data import read_tree, write_tree
-from corral.cli.servers.configuration import Request
+from corral.ops.datadir.initialize import read_tree, write_tree
+from corral.ops.processes.server_arguments import Request
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
 from corral.system.settings.sources import entries_of_file

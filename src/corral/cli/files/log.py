@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import click
 
-from corral.cli.files.log_text import transaction_line, transaction_object
 from corral.cli.files.options import (
     existing_files,
     parse_zxid,
@@ -21,6 +20,7 @@ from corral.cli.files.options import (
     write_line,
 )
 from corral.jute.primitives import JuteError
+from corral.ops.datadir.log_text import transaction_line, transaction_object
 from corral.system.disk.filesystem import REAL, write_fully
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs, list_lookalikes

@@ -12,9 +12,9 @@ from typing import Any
 
 import click
 
-from corral.cli.files.log_text import acl_object
 from corral.cli.files.options import existing_files, print_error, print_json, report_storage_errors, write_line
-from corral.cli.files.snapshot_text import (
+from corral.ops.datadir.log_text import acl_object
+from corral.ops.datadir.snapshot_text import (
     MASK_64,
     Node,
     Snapshot,

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
-from corral.cli.servers.broker_configuration import BrokerRequest, broker_options, is_port_taken
 from corral.cli.servers.foreground import LEVELS, announce_console, log_to_stderr, own_command
 from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.metadata.registration import MembershipError
 from corral.kafka.metadata.znodes import ZnodeDataError
+from corral.ops.processes.broker_arguments import BrokerRequest, broker_options, is_port_taken
 from corral.ops.processes.server_status import place_of
 from corral.services import Services
 from corral.system import program

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING
 import click
 
 from corral.cli.files.initialize import data_directories
-from corral.cli.servers.configuration import Request, configuration_options, listening_place, read_configuration
-from corral.cli.servers.file_kinds import is_broker_file
 from corral.ops.processes import background
 from corral.ops.processes.background import Program
+from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.pidfile import PidFile
+from corral.ops.processes.server_arguments import Request, configuration_options, listening_place, read_configuration
 from corral.ops.processes.server_status import ask_status
 
 if TYPE_CHECKING:
-    from corral.cli.servers.broker_configuration import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerRequest
 
 __all__ = ["restart", "start", "status", "stop"]
 
@@ -64,7 +64,7 @@ def broker_request(request: Request, environment: Mapping[str, str]) -> "BrokerR
         path = None
     elif not is_broker_file(path):
         return None
-    from corral.cli.servers.broker_configuration import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerRequest
 
     return BrokerRequest(path, request.port, request.host, request.data_dir, zookeeper_port=request.zookeeper_port)
 

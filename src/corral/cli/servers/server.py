@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from corral.cli.servers.configuration import Request, configuration_options, reachable, read_configuration
 from corral.cli.servers.foreground import LEVELS, OneLineFormatter, announce_console, log_to_stderr, own_command
+from corral.ops.processes.server_arguments import Request, configuration_options, reachable, read_configuration
 from corral.system import program as system_program
 from corral.system.settings.doubts import comment_hint
 from corral.version import __version__

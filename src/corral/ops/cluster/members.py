@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import click
 
-from corral.cli.servers.configuration import Request
 from corral.cli.servers.control import program_of
-from corral.cli.servers.file_kinds import is_broker_file, is_server_file
 from corral.ops.cluster.ensemble_files import member_configurations
+from corral.ops.processes.file_kinds import is_broker_file, is_server_file
+from corral.ops.processes.server_arguments import Request
 from corral.ops.processes.server_status import ServerStatus
 from corral.system.settings.text_files import text_of
 

@@ -13,16 +13,16 @@ import click
 
 from corral.cli.messaging.cluster import Cluster
 from corral.cli.messaging.replicas import minimums, read_state, without_coming_replicas, without_ended_brokers
-from corral.cli.servers.configuration import reachable
 from corral.kafka.log.dirs.directory import LOCK_FILE
 from corral.kafka.metadata.topic_configs import TopicConfigs
-from corral.ops.cluster.cluster_report import ClusterReport, Condition
+from corral.ops.cluster.report import ClusterReport, Condition
 from corral.ops.doctor import machine
 from corral.ops.doctor.certificates import check_certificates
 from corral.ops.doctor.coordination import ANSWER_S, ask_member, log_in
 from corral.ops.doctor.findings import Finding, Level, advice, error, warning
 from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_file_in
+from corral.ops.processes.server_arguments import reachable
 from corral.system.settings.errors import ConfigError
 from corral.system.tls.key_stores import read_key, read_trusted
 

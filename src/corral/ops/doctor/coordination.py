@@ -10,12 +10,12 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.cli.servers.configuration import listening_place
 from corral.cli.servers.control import pid_file_in
 from corral.ops.doctor import machine
 from corral.ops.doctor.certificates import check_certificates
 from corral.ops.doctor.findings import Finding, advice, error, warning
 from corral.ops.processes.four_letter_words import ask
+from corral.ops.processes.server_arguments import listening_place
 from corral.ops.processes.server_status import place_of
 from corral.system.disk.lock import LOCK_FILE
 from corral.system.settings.errors import ConfigError

@@ -9,12 +9,12 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.servers.configuration import reachable
-from corral.cli.servers.own_port import secure
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.server.config.model import StorageSettings
 from corral.ops.processes.background import Program
+from corral.ops.processes.local_tls import secure
 from corral.ops.processes.pidfile import PidFile
+from corral.ops.processes.server_arguments import reachable
 from corral.ops.processes.server_status import PROBE_S, ServerStatus, place_of
 from corral.system.errors import StorageError
 from corral.system.settings.sources import entries_of_file
@@ -22,8 +22,8 @@ from corral.system.settings.sources import entries_of_file
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from corral.cli.servers.broker_configuration import BrokerRequest
     from corral.kafka.server.config import BrokerConfig
+    from corral.ops.processes.broker_arguments import BrokerRequest
     from corral.system.tls.contexts import TlsSettings
 
 __all__ = ["broker_program"]

@@ -3,7 +3,7 @@
 import socket
 from typing import Final
 
-from corral.cli.servers.own_port import secure
+from corral.ops.processes.local_tls import secure
 from corral.system.tls.contexts import TlsSettings
 
 __all__ = ["ask"]

@@ -11,7 +11,6 @@ from click.testing import CliRunner
 
 from corral.cli.recover import recover
 from corral.cli.servers.broker import make_services
-from corral.cli.servers.broker_configuration import BrokerRequest
 from corral.kafka.controller.member import IdentityError
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.dirs.manager import LogManager
@@ -23,6 +22,7 @@ from corral.kafka.protocol.messages.topics import (
 )
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
+from corral.ops.processes.broker_arguments import BrokerRequest
 from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster, until
 from tests.support.kafka.running_broker import (
     KafkaConnection,

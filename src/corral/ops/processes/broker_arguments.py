@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 import click
 
-from corral.cli.servers.file_kinds import is_server_file
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.kafka.server.config.addresses import parse_protocols
+from corral.ops.processes.file_kinds import is_server_file
 from corral.system.settings.providers import has_reference
 from corral.system.settings.redaction import redact_assignment, redact_value
 from corral.system.settings.sources import Entry, Layer, entries_of_file

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corral.cli.clusters.member_commands import ask_all, member_as_json, reason_not_serving, report
 from corral.ops.cluster.cluster_files import cluster_configurations
-from corral.ops.cluster.cluster_report import IF_LOST, NO_BROKER_ANSWERS, Condition, Finding
+from corral.ops.cluster.control import ask_all, member_as_json, reason_not_serving, report
 from corral.ops.cluster.members import members_of
+from corral.ops.cluster.report import IF_LOST, NO_BROKER_ANSWERS, Condition, Finding
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

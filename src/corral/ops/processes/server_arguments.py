@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from corral.cli.servers.file_kinds import is_broker_file
+from corral.ops.processes.file_kinds import is_broker_file
 from corral.zookeeper.server.config import ConfigError, Entry, Layer, Reading, ServerConfig, read
 
 __all__ = ["Request", "configuration_options", "listening_place", "reachable", "read_configuration"]

@@ -103,6 +103,9 @@ def _steps(broker: Broker, admin_port: int, topic_count: int, partition_count: i
     yield step(transactions.ListTransactionsRequest(), 1)
     yield step(transactions.DescribeTransactionsRequest(transactional_ids=group_ids[::_GROUPS_FOR_PARTITION]), 0)
     yield step(topics.ElectLeadersRequest(topic_partitions=None), 2)
+    in_place = [topics.ReassignablePartition(partition_index=index, replicas=[1]) for index in indexes]
+    moved = [topics.ReassignableTopic(name=name, partitions=in_place) for name in names]
+    yield step(topics.AlterPartitionReassignmentsRequest(topics=moved), 0, "AlterPartitionReassignments, no change")
     yield step(topics.ListPartitionReassignmentsRequest(topics=None), 0)
     yield step(groups.FindCoordinatorRequest(coordinator_keys=group_ids), 4)
     yield step(groups.ListGroupsRequest(), 4)

@@ -10,11 +10,11 @@ import gc
 import sys
 from typing import Final
 
-YOUNG_OBJECTS: Final = 10_000
+YOUNG_OBJECTS: Final = 5000
 """Allocations between two collections of young objects."""
-_MIDDLE_OBJECTS: Final = 10_000
+_MIDDLE_OBJECTS: Final = 5000
 """Survivors of young collections after which the middle generation is collected."""
-_YOUNG_COLLECTIONS: Final = 250
+_YOUNG_COLLECTIONS: Final = 500
 """Young collections after which the middle generation is collected even if it is small."""
 _GROWTH_BLOCKS_MIN: Final = 5_000_000
 """About 400 MB. Less growth is not worth the pause of a full collection."""

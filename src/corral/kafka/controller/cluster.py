@@ -8,6 +8,7 @@ be, so it does not matter in which order changes arrive, or what a controller be
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -19,10 +20,12 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
 from corral.kafka.protocol.messages.brokers import LeaderAndIsrRequest, LeaderAndIsrResponse, StopReplicaResponse
 from corral.kafka.protocol.schema import Message
+from corral.system.turns import Steps
 
 TopicPartition = tuple[str, int]
 
 _NO_END: Final = LogEnd(-1, -1)
+_ANNOUNCEMENT_US: Final = 5
 
 
 class StateWrite(NamedTuple):
@@ -126,12 +129,17 @@ class Cluster:
         self._to_examine: dict[TopicPartition, None] = {}
         self._proposed: dict[TopicPartition, PartitionState] = {}
         self._topics_to_examine: dict[str, None] = {}
+        self._unannounced: deque[Topic] = deque()
         self._messages = Announcements(controller_id, controller_epoch, inter_broker_listener, self.is_online)
 
     # Brokers
 
     def replace_brokers(self, brokers: Mapping[int, LiveBroker]) -> None:
         """These brokers run now. A broker that comes back must first have been reported as gone."""
+        deque(self.replace_brokers_in_steps(brokers), maxlen=0)
+
+    def replace_brokers_in_steps(self, brokers: Mapping[int, LiveBroker]) -> Steps[None]:
+        """As :meth:`replace_brokers`. All steps have to be taken before the cluster is changed in another way."""
         gone = self.brokers.keys() - brokers.keys()
         come = brokers.keys() - self.brokers.keys()
         self.brokers = dict(brokers)
@@ -149,6 +157,7 @@ class Cluster:
                     self._messages.tell(broker, topic, index, partition)
             if not gone.isdisjoint(replicas) or not come.isdisjoint(replicas):
                 self._to_examine[topic.name, index] = None
+            yield _ANNOUNCEMENT_US * (1 + len(come))
         for topic in self.topics.values():
             if topic.is_deleting:
                 self._topics_to_examine[topic.name] = None
@@ -557,10 +566,17 @@ class Cluster:
         topic.version = version
         topic.unwritten = topic.assignment() != write.assignment
         self._topics_to_examine[write.topic] = None
-        for index, partition in topic.partitions.items():
-            self._to_examine[write.topic, index] = None
-            if partition.state is not None:
-                self._messages.tell_all(topic, index, partition)
+        self._unannounced.append(topic)
+
+    def announce_assignments(self) -> Steps[None]:
+        """Tell the brokers of the assignments that were stored. :meth:`take_messages` does what is left of that."""
+        while self._unannounced:
+            topic = self._unannounced.popleft()
+            for index, partition in topic.partitions.items():
+                self._to_examine[topic.name, index] = None
+                if partition.state is not None:
+                    self._messages.tell_all(topic, index, partition)
+                yield _ANNOUNCEMENT_US
 
     def topic_removed(self, name: str) -> None:
         """All znodes of a topic are deleted."""
@@ -573,4 +589,5 @@ class Cluster:
 
     def take_messages(self) -> Iterator[Delivery]:
         """Messages for the brokers, in the order in which each broker must get them. Each is made when it is taken."""
+        deque(self.announce_assignments(), maxlen=0)
         return self._messages.take()

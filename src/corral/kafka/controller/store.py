@@ -26,8 +26,8 @@ from corral.system.turns import gather_in_turns, slices
 
 log: Final = logging.getLogger(__name__)
 
-STATES_IN_TRANSACTION: Final = 200
-"""States written in one transaction: about 60 KB, far below the 1 MB that a server accepts."""
+STATES_IN_TRANSACTION: Final = 100
+"""States written in one transaction: about 30 KB, far below the 1 MB that a server accepts."""
 
 _TRANSACTIONS_IN_FLIGHT: Final = 2
 _DELETED_IN_TRANSACTION: Final = 500

@@ -159,6 +159,7 @@ class Term:
             writes = [write async for write in in_turns(self.cluster.examine(), _PARTITION_US) if write is not None]
             if writes:
                 await self._store.perform(writes, self.cluster)
+                await Turn().run(self.cluster.announce_assignments())
             for broker, message in self.cluster.take_messages():
                 if broker != self.cluster.controller_id:
                     await Turn().run(message.encode_shared_in_steps(message.VERSIONS[-1]))
@@ -207,14 +208,17 @@ class Term:
             broker for broker, live in brokers.items() if broker in known and known[broker].epoch != live.epoch
         }
         if restarted:
-            self.cluster.replace_brokers({broker: live for broker, live in brokers.items() if broker not in restarted})
+            await self._replace_brokers({broker: live for broker, live in brokers.items() if broker not in restarted})
             await self._carry_out()
             # The watch on a registration is lost if it fired while the znode was gone.
             for broker in sorted(restarted):
                 self._queue.put_nowait((partial(self._read_registration, broker), None))
         if brokers != known:
-            self.cluster.replace_brokers(dict(sorted(brokers.items())))
+            await self._replace_brokers(dict(sorted(brokers.items())))
             self._watch_brokers()
+
+    async def _replace_brokers(self, brokers: dict[int, LiveBroker]) -> None:
+        await Turn().run(self.cluster.replace_brokers_in_steps(brokers))
 
     def _watch_brokers(self) -> None:
         """Look after the processes of the other brokers."""
@@ -250,7 +254,7 @@ class Term:
         known = self.cluster.brokers.get(broker)
         if found is not None and known is not None and found.stat.czxid == known.epoch:
             live = LiveBroker(Registration.decode(broker, found.data), known.epoch)
-            self.cluster.replace_brokers({**self.cluster.brokers, broker: live})
+            await self._replace_brokers({**self.cluster.brokers, broker: live})
             self._watch_brokers()
 
     async def _read_topics(self) -> None:

@@ -236,7 +236,7 @@ class Cleaner:
                 found = self._find_candidate(each, now_ms)
                 if found is not None and (best is None or found.dirty_ratio > best.dirty_ratio):
                     best = found
-                yield
+            yield
         if best is None or all(each is not best.log for _, each in self._logs):
             return
         # Retention may have removed segments while others were looked at.

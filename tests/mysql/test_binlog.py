@@ -157,11 +157,11 @@ def test_a_wrong_checksum_is_an_error() -> None:
         decoder.decode(second[:-1] + bytes([second[-1] ^ 1]))
 
 
-def test_an_event_that_would_lose_data_names_the_setting() -> None:
+def test_an_event_that_would_lose_data_names_the_remedy() -> None:
     decoder = Decoder()
     data = bytearray(30)
-    data[4], data[9] = 17, 30
-    with pytest.raises(UnsupportedEventError, match="set binlog_format=ROW"):
+    data[4], data[9] = 26, 30
+    with pytest.raises(UnsupportedEventError, match="missing from its log: copy the tables again"):
         decoder.decode(bytes(data))
 
 

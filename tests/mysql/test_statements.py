@@ -35,7 +35,24 @@ from corral.mysql.servers import Server
         ("/*!40101 SET NAMES utf8 */", Action.OTHER, ""),
         ("CREATE DEFINER=`a`@`%` TRIGGER x BEFORE INSERT ON t FOR EACH ROW SET @a=1", Action.OTHER, ""),
         ("GRANT ALL ON a.* TO b", Action.OTHER, ""),
-        ("insert into x values (1)", Action.DATA, ""),
+        ("insert into x values (1)", Action.DATA, "shop.x"),
+        ("INSERT IGNORE o.x SELECT * FROM t", Action.DATA, "o.x"),
+        ("UPDATE a x JOIN (o.b, c) ON x.a = 1 SET v = (SELECT 1 FROM d)", Action.DATA, "shop.a o.b shop.c"),
+        ("WITH w AS (SELECT 1) DELETE FROM o.a WHERE id IN (SELECT * FROM w)", Action.DATA, "o.a"),
+        ("LOAD DATA INFILE 'TABLE x' REPLACE INTO TABLE o.a", Action.DATA, "o.a"),
+        ("ANALYZE FORMAT=JSON DELETE FROM a", Action.DATA, "shop.a"),
+        ("CREATE TABLE a AS SELECT 1", Action.DATA, "shop.a"),
+        ("ANALYZE TABLE a", Action.OTHER, ""),
+        ("DROP SPATIAL REFERENCE SYSTEM 4120", Action.OTHER, ""),
+        ("# Dummy event replacing event type 160", Action.OTHER, ""),
+        ("SET STATEMENT a = (1), b = 'FOR' FOR ALTER TABLE t FORCE", Action.ALTER_TABLE, "shop.t"),
+        ("ALTER TABLE t EXCHANGE PARTITION p WITH TABLE o.u", Action.MOVE_PARTITION, "shop.t o.u"),
+        ("ALTER TABLE t CONVERT PARTITION p TO TABLE u", Action.MOVE_PARTITION, "shop.t shop.u"),
+        ("ALTER TABLE t CONVERT TO CHARSET latin1", Action.ALTER_TABLE, "shop.t"),
+        ("TRUNCATE .t\u00a0€", Action.TRUNCATE_TABLE, "shop.t\u00a0€"),
+        ("TRUNCATE [t]", Action.UNKNOWN, ""),
+        ("CREATE MATERIALIZED THING t", Action.UNKNOWN, ""),
+        ("BINLOG 'AAAA'", Action.UNKNOWN, ""),
         ("XA START X'31'", Action.TRANSACTION, ""),
     ],
 )
@@ -52,6 +69,13 @@ def test_names_are_replaced_and_nothing_else() -> None:
     assert parse_statement(text, "shop").with_names(rename) == (
         "ALTER TABLE `shop2`.`t` COMMENT 't', ADD FOREIGN KEY t (t) REFERENCES `other2`.`u` (t)"
     )
+    # A parent without a database is in that of its child, and the new name of a table in the default one.
+    text = "ALTER TABLE o.t ADD FOREIGN KEY (a) REFERENCES p (a), RENAME u"
+    assert parse_statement(text, "shop").with_names(rename) == (
+        "ALTER TABLE `o2`.`t` ADD FOREIGN KEY (a) REFERENCES `o2`.`p` (a), RENAME `shop2`.`u`"
+    )
+    # With NO_BACKSLASH_ESCAPES, the comment ends earlier.
+    assert parse_statement("ALTER TABLE t COMMENT '\\', RENAME u -- '", "shop", 1 << 20).moves
     # With ANSI_QUOTES, double quotes are for names.
     assert parse_statement('TRUNCATE "a""b"', "shop", 4).with_names(rename) == 'TRUNCATE `shop2`.`a"b`'
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.messaging.client_properties import read_client_properties
 from corral.mysql.core.settings import read_task
 from corral.mysql.errors import HopelessError
 from corral.system.settings.text_files import text_of
@@ -33,8 +34,20 @@ def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
     for name, table in tasks.items():
         if not isinstance(table, dict):
             raise click.ClickException(f"{path}: tasks.{name} is not a table: write [tasks.{name}]")
+        _resolve_command_config(table.get("topics"), path.parent)
         try:
             read_task(name, table)
         except HopelessError as error:
             raise click.ClickException(f"{path}: tasks.{error}") from error
     return tasks
+
+
+def _resolve_command_config(topics: object, directory: Path) -> None:
+    """Replace the name of a Java client's file by its settings, so that workers on other machines have them."""
+    if not isinstance(topics, dict) or not isinstance(topics.get("command_config"), str):
+        return
+    properties = topics.get("properties", {})
+    if isinstance(properties, dict):
+        settings = read_client_properties(directory / topics.pop("command_config"))
+        settings.pop("bootstrap.servers", None)
+        topics["properties"] = settings | properties

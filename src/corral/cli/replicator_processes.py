@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
+from corral.cli.replicator_service import Service, explained, zookeeper_options
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.mysql.tasks.secrets import Vault
 from corral.system import program
@@ -28,9 +29,6 @@ _SESSION_S: Final = 10.0
 
 log = logging.getLogger("corral.replicator")
 
-_zookeeper_option = click.option(
-    "--zookeeper", default="127.0.0.1:2181", show_default=True, help="The coordination service: HOST:PORT[,HOST:PORT]."
-)
 _key_option = click.option(
     "--key-file",
     type=click.Path(path_type=Path, dir_okay=False),
@@ -45,23 +43,24 @@ _level_option = click.option(
 
 def service_options(function: Callable[..., None]) -> Callable[..., None]:
     """Where the tasks are, and the key for their passwords."""
-    return _zookeeper_option(_key_option(function))
+    return zookeeper_options(_key_option(function))
 
 
 class _Process:
     """A program that works with a session of the coordination service until it is stopped."""
 
-    def __init__(self, address: str, work: Callable[[client.Client], Awaitable[None]]) -> None:
+    def __init__(self, service: Service, work: Callable[[client.Client], Awaitable[None]]) -> None:
         self.stopped = asyncio.Event()
         self.failed: Exception | None = None
-        self._zk = client.connect(address, session_timeout=_SESSION_S)
+        self._zk, self._acl = service.connect(session_timeout=_SESSION_S)
         self._work = work
-        self._working: asyncio.Task[None] | None = None
+        self._running: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
         """Return once the service answers."""
         await self._zk.start()
-        self._working = asyncio.create_task(self._run())
+        await self._acl.read(self._zk)
+        self._running = [asyncio.create_task(self._run()), asyncio.create_task(self._acl.follow(self._zk))]
 
     async def _run(self) -> None:
         try:
@@ -74,19 +73,18 @@ class _Process:
 
     async def stop(self) -> None:
         """Give everything back and close the session."""
-        if self._working is not None:
-            self._working.cancel()
-            await asyncio.wait([self._working])
+        for each in self._running:
+            each.cancel()
+        await asyncio.gather(*self._running, return_exceptions=True)
         await self._zk.close()
 
 
-def _run(address: str, work: Callable[[client.Client], Awaitable[None]], ready: str) -> None:
+def _run(service: Service, work: Callable[[client.Client], Awaitable[None]], ready: str) -> None:
     """Run a process until it gets SIGTERM or SIGINT."""
     try:
-        status = program.run(lambda: _Process(address, work), lambda _: click.echo(ready))
-    except client.ConnectionLoss as error:
-        raise click.ClickException(f"no connection to the coordination service: {error}") from error
-    except (ConfigError, ValueError, OSError) as error:
+        with explained():
+            status = program.run(lambda: _Process(service, work), lambda _: click.echo(ready))
+    except (ValueError, OSError) as error:
         raise click.ClickException(str(error)) from error
     sys.exit(status)
 
@@ -111,7 +109,7 @@ def core(
     capacity: int | None,
     name: str | None,
     log_level: str,
-    zookeeper: str,
+    zookeeper: Service,
     key_file: Path,
 ) -> None:
     """Run tasks, and be ready to take others over.
@@ -155,7 +153,7 @@ def monitor(
     metrics_port: int | None,
     metrics_address: str,
     log_level: str,
-    zookeeper: str,
+    zookeeper: Service,
     key_file: Path,
 ) -> None:
     """Watch all tasks, and tell people when something is wrong and when it is over. Alarms are always logged."""
@@ -197,8 +195,8 @@ def monitor(
 @click.option("--address", default="127.0.0.1", show_default=True, help="Where to listen; 0.0.0.0 for all addresses.")
 @click.option("--users", type=click.Path(path_type=Path, dir_okay=False), help="The file of those who may log in.")
 @_level_option
-@_zookeeper_option
-def server(port: int, address: str, users: Path | None, log_level: str, zookeeper: str) -> None:
+@zookeeper_options
+def server(port: int, address: str, users: Path | None, log_level: str, zookeeper: Service) -> None:
     """Serve the page and the HTTP addresses with which people control tasks."""
     from corral.console.clusters import Clusters, Place
     from corral.console.program import Console
@@ -206,9 +204,10 @@ def server(port: int, address: str, users: Path | None, log_level: str, zookeepe
 
     log_to_stderr(log_level)
     try:
+        place = Place("replicator", zookeeper.address, client_settings=zookeeper.client_configuration)
         settings = ConsoleSettings(port, address, users)
         status = program.run(
-            lambda: Console(settings, Clusters([Place("replicator", zookeeper)])),
+            lambda: Console(settings, Clusters([place])),
             lambda started: click.echo(f"Tasks are shown and controlled at {started.url}#/replicator/replication"),
         )
     except (ConfigError, OSError) as error:

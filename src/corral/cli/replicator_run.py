@@ -14,13 +14,13 @@ import click
 
 from corral import client
 from corral.cli.replicator_file import read_tasks
+from corral.cli.replicator_service import Service, client_configuration_option, explained
 from corral.cli.servers.foreground import LEVELS, log_to_stderr, own_command
 from corral.mysql.core.runs import make_run
 from corral.mysql.tasks.core import Core
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.secrets import Vault
 from corral.system import program
-from corral.system.settings.errors import ConfigError
 from corral.zookeeper.server.config import ServerConfig
 from corral.zookeeper.server.server import Server
 
@@ -34,12 +34,12 @@ class Replicator:
     """Runs the tasks of a file. The coordination service runs beside them if there is no other."""
 
     def __init__(
-        self, tasks: Mapping[str, dict[str, Any]], vault: Vault, coordination: Server | None, address: str
+        self, tasks: Mapping[str, dict[str, Any]], vault: Vault, coordination: Server | None, service: Service
     ) -> None:
         self.stopped = asyncio.Event()
         self.failed: Exception | None = None
         self.tasks = tasks
-        self.address = address
+        self.service = service
         self._vault = vault
         self._coordination = coordination
         self._client: client.Client | None = None
@@ -49,9 +49,12 @@ class Replicator:
         """Return when the tasks are registered. Raises StorageError, OSError, ConnectionLoss."""
         if self._coordination is not None:
             await self._coordination.start()
-            self.address = f"127.0.0.1:{self._coordination.port}"
+            self.service = Service(f"127.0.0.1:{self._coordination.port}")
             self._running.append(asyncio.create_task(self._coordination.stopped.wait()))
-        self._client = await client.connect(self.address).start()
+        self._client, acl = self.service.connect()
+        await self._client.start()
+        await acl.read(self._client)
+        self._running.append(asyncio.create_task(acl.follow(self._client)))
         registry = Registry(self._client, self._vault, "corral replicator run")
         for name, settings in self.tasks.items():
             try:
@@ -87,7 +90,7 @@ class Replicator:
 
 def _announce(running: Replicator) -> None:
     click.echo(f"Copying {', '.join(running.tasks)}. To look at the tasks, in another terminal:")
-    click.echo(f"    {own_command()} replicator task list --zookeeper {running.address}")
+    click.echo(f"    {own_command()} replicator task list --zookeeper {running.service.address}")
 
 
 @click.command()
@@ -101,12 +104,22 @@ def _announce(running: Replicator) -> None:
 )
 @click.option("--zookeeper", metavar="HOST:PORT", help="Use this coordination service instead of an own one.")
 @click.option("--zookeeper-port", type=click.IntRange(0, 65535), default=2181, show_default=True)
+@client_configuration_option
 @click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
-def run(tasks: Path, data_dir: Path, zookeeper: str | None, zookeeper_port: int, log_level: str) -> None:
+def run(
+    tasks: Path,
+    data_dir: Path,
+    zookeeper: str | None,
+    zookeeper_port: int,
+    client_configuration: Path | None,
+    log_level: str,
+) -> None:
     """Run the tasks of a file until SIGTERM or SIGINT.
 
     Everything is in this process, also the coordination service that keeps the state of the tasks.
     """
+    if client_configuration is not None and zookeeper is None:
+        raise click.UsageError("--client-configuration is for the coordination service of --zookeeper")
     log_to_stderr(log_level)
     tables = read_tasks(tasks)
     data_dir.mkdir(parents=True, exist_ok=True)
@@ -115,14 +128,11 @@ def run(tasks: Path, data_dir: Path, zookeeper: str | None, zookeeper_port: int,
         own = None
         if zookeeper is None:
             own = Server(ServerConfig(data_dir=data_dir, client_port=zookeeper_port, client_port_address="127.0.0.1"))
-        return Replicator(tables, Vault.open(data_dir / "key"), own, zookeeper or "")
+        return Replicator(tables, Vault.open(data_dir / "key"), own, Service(zookeeper or "", client_configuration))
 
     try:
-        status = program.run(make, _announce)
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from error
-    except client.ConnectionLoss as error:
-        raise click.ClickException(f"no connection to the coordination service: {error}") from error
+        with explained():
+            status = program.run(make, _announce)
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
             raise

@@ -19,12 +19,13 @@ from corral.cli.files.options import print_json
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.replicator_file import read_tasks
 from corral.cli.replicator_processes import service_options
+from corral.cli.replicator_service import Service, explained
 from corral.cli.replicator_verify import comparison_options, verify_task
 from corral.mysql.core.settings import read_task
+from corral.mysql.tasks.acls import set_acl
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.secrets import Vault
 from corral.mysql.tasks.states import State, Wanted
-from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -44,18 +45,27 @@ def task() -> None:
 
 
 @asynccontextmanager
-async def _registry(zookeeper: str, key_file: Path | None) -> AsyncIterator[Registry]:
+async def _session(zookeeper: Service) -> AsyncIterator[client.Client]:
+    zk, acl = zookeeper.connect(connect_timeout=_PATIENCE_S)
+    async with zk:
+        await acl.read(zk)
+        yield zk
+
+
+@asynccontextmanager
+async def _registry(zookeeper: Service, key_file: Path | None) -> AsyncIterator[Registry]:
     vault = None if key_file is None else Vault.open(key_file)
-    async with client.connect(zookeeper, connect_timeout=_PATIENCE_S) as zk:
+    async with _session(zookeeper) as zk:
         yield Registry(zk, vault, getpass.getuser())
 
 
 def _run(work: Coroutine[Any, Any, None]) -> None:
     try:
-        asyncio.run(work)
-    except (ConfigError, UnknownTaskError) as error:
+        with explained():
+            asyncio.run(work)
+    except UnknownTaskError as error:
         raise click.ClickException(str(error)) from error
-    except (client.ConnectionLoss, OSError) as error:
+    except OSError as error:
         raise click.ClickException(f"no connection to the coordination service: {error}") from error
 
 
@@ -77,7 +87,7 @@ def _row(found: Task, now_ms: int) -> tuple[Any, ...]:
 @task.command("list")
 @json_option
 @service_options
-def list_tasks(as_json: bool, zookeeper: str, key_file: Path) -> None:
+def list_tasks(as_json: bool, zookeeper: Service, key_file: Path) -> None:
     """List all tasks with their state and lag."""
 
     async def work() -> None:
@@ -123,7 +133,7 @@ def _time(at_ms: int) -> str:
 @_name_argument
 @json_option
 @service_options
-def status(name: str, as_json: bool, zookeeper: str, key_file: Path) -> None:
+def status(name: str, as_json: bool, zookeeper: Service, key_file: Path) -> None:
     """Show how a task is; with --json everything about it, without passwords."""
 
     async def work() -> None:
@@ -148,7 +158,7 @@ def status(name: str, as_json: bool, zookeeper: str, key_file: Path) -> None:
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
 @click.option("--group", help="Give the tasks to the workers of a group.")
 @service_options
-def create(file: Path, group: str | None, zookeeper: str, key_file: Path) -> None:
+def create(file: Path, group: str | None, zookeeper: Service, key_file: Path) -> None:
     """Add the tasks of a file such as `corral replicator run` takes; those that exist get its settings."""
 
     async def work() -> None:
@@ -165,7 +175,7 @@ def create(file: Path, group: str | None, zookeeper: str, key_file: Path) -> Non
     _run(work())
 
 
-def _ask(name: str, zookeeper: str, ask: Callable[[Registry], Coroutine[Any, Any, object]], *wanted: State) -> None:
+def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Coroutine[Any, Any, object]], *wanted: State) -> None:
     """Ask for something, and wait a while until the worker has done it."""
 
     async def work() -> None:
@@ -195,7 +205,7 @@ _WORKING = (State.STARTING, State.COPYING, State.RUNNING, State.FAILED, State.RE
 @task.command()
 @_name_argument
 @service_options
-def start(name: str, zookeeper: str, key_file: Path) -> None:
+def start(name: str, zookeeper: Service, key_file: Path) -> None:
     """Run a task; one that has failed tries again."""
     _ask(name, zookeeper, lambda registry: registry.start(name), *_WORKING)
 
@@ -203,7 +213,7 @@ def start(name: str, zookeeper: str, key_file: Path) -> None:
 @task.command()
 @_name_argument
 @service_options
-def pause(name: str, zookeeper: str, key_file: Path) -> None:
+def pause(name: str, zookeeper: Service, key_file: Path) -> None:
     """Interrupt a task. Its worker keeps it."""
     _ask(name, zookeeper, lambda registry: registry.pause(name), State.PAUSED)
 
@@ -211,7 +221,7 @@ def pause(name: str, zookeeper: str, key_file: Path) -> None:
 @task.command()
 @_name_argument
 @service_options
-def stop(name: str, zookeeper: str, key_file: Path) -> None:
+def stop(name: str, zookeeper: Service, key_file: Path) -> None:
     """Stop a task until somebody starts it."""
     _ask(name, zookeeper, lambda registry: registry.stop(name), State.STOPPED)
 
@@ -219,7 +229,7 @@ def stop(name: str, zookeeper: str, key_file: Path) -> None:
 @task.command()
 @_name_argument
 @service_options
-def move(name: str, zookeeper: str, key_file: Path) -> None:
+def move(name: str, zookeeper: Service, key_file: Path) -> None:
     """Let the next worker take a task over."""
     _ask(name, zookeeper, lambda registry: registry.move(name), *_WORKING)
 
@@ -229,7 +239,7 @@ def move(name: str, zookeeper: str, key_file: Path) -> None:
 @click.argument("position")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @service_options
-def rewind(name: str, position: str, yes: bool, zookeeper: str, key_file: Path) -> None:
+def rewind(name: str, position: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
     """Continue a task from another POSITION, a set of GTIDs."""
     if not yes:
         click.confirm(f"Changes after {position} are applied again. Rewind {name}?", abort=True)
@@ -240,7 +250,7 @@ def rewind(name: str, position: str, yes: bool, zookeeper: str, key_file: Path) 
 @_name_argument
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @service_options
-def skip(name: str, yes: bool, zookeeper: str, key_file: Path) -> None:
+def skip(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
     """Leave out the transaction at which a task has stopped, and continue. Its content goes to the log."""
     if not yes:
         click.confirm(f"The next transaction of {name} will be missing at the target. Leave it out?", abort=True)
@@ -251,7 +261,7 @@ def skip(name: str, yes: bool, zookeeper: str, key_file: Path) -> None:
 @_name_argument
 @comparison_options
 @service_options
-def verify(name: str, zookeeper: str, key_file: Path, **options: Any) -> None:
+def verify(name: str, zookeeper: Service, key_file: Path, **options: Any) -> None:
     """Compare the rows of source and target. The exit status is 1 if something differs.
 
     The Monitor then sends an alarm, until another comparison finds no difference.
@@ -273,11 +283,34 @@ def verify(name: str, zookeeper: str, key_file: Path, **options: Any) -> None:
     sys.exit(1 if different else 0)
 
 
+@task.command("set-acl")
+@click.argument("entries", nargs=-1, required=True, metavar="SCHEME:ID:PERMISSIONS...")
+@service_options
+def set_acl_command(entries: tuple[str, ...], zookeeper: Service, key_file: Path) -> None:
+    """Decide who may see and change the tasks, such as sasl:replicator:cdrwa sasl:console:cdrwa.
+
+    Name the identity of each process of the replicator, and your own. New znodes get the same ACL.
+    """
+    try:
+        acl = [client.Acl.parse(entry) for entry in entries]
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+    async def work() -> None:
+        async with _session(zookeeper) as zk:
+            try:
+                click.echo(f"The ACL of {await set_acl(zk, acl)} znodes is set.")
+            except client.InvalidAclError as error:
+                raise click.ClickException(f"the coordination service does not accept this ACL: {error}") from error
+
+    _run(work())
+
+
 @task.command()
 @_name_argument
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @service_options
-def delete(name: str, yes: bool, zookeeper: str, key_file: Path) -> None:
+def delete(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
     """Stop a task and forget it. The copied data stays."""
     if not yes:
         click.confirm(f"Delete the task {name}?", abort=True)

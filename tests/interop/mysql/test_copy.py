@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 import random
+import signal
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,8 +18,10 @@ from corral.mysql.core.comparison import compare
 from corral.mysql.core.conflicts import ConflictRule
 from corral.mysql.core.errors import ConflictError, ReplicationError
 from corral.mysql.core.repair import Repair
-from tests.support.interop.databases import Database
-from tests.support.interop.replicated import LIMIT_S, Task, difference
+from corral.mysql.errors import UnreachableError
+from tests.support.interop.databases import PASSWORD, Database
+from tests.support.interop.mysql_workload import TABLES, Workload
+from tests.support.interop.replicated import LIMIT_S, Task, content, difference
 from tests.support.mysql.columns import definition, inserts
 
 if TYPE_CHECKING:
@@ -393,6 +397,102 @@ def test_readers_see_whole_transactions_in_order(pair: tuple[Database, Database]
             assert seen == max(last)
         task.catch_up()
         assert difference(source, target, "bank.accounts", "bank.even", "bank.odd") == []
+
+
+def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
+    source, target = pair
+    document = "JSON_OBJECT('sum', 1234567890.123456789012, 'price', 9.90, 'l', JSON_ARRAY(0.1e0, TRUE, NULL, 'a''b'))"
+    generated = "CREATE TABLE g (n INT, id INT AS (n + 1) STORED" + (
+        " UNIQUE)" if source.is_mariadb else " PRIMARY KEY)"
+    )
+    source.run(
+        "CREATE DATABASE typed",
+        "USE typed",
+        "CREATE TABLE j (id INT PRIMARY KEY, d JSON, e ENUM('ok', '👍'))",
+        f"INSERT INTO j VALUES (1, {document}, 2)",
+        *([] if target.is_mariadb and not source.is_mariadb else [generated, "INSERT INTO g (n) VALUES (1), (2)"]),
+    )
+    if source.kind == "mysql-9":
+        source.run("SET GLOBAL binlog_row_metadata = MINIMAL")
+    try:
+        with Task(source, target, "typed", include=("typed",)) as task:
+            task.catch_up()
+            source.run(
+                "USE typed",
+                f"INSERT INTO j VALUES (2, {document}, 2)",
+                "CREATE TABLE v (id INT PRIMARY KEY /*!50705 , v INT */ /*M! , w INT */)",
+                "INSERT INTO v (id) VALUES (1)",
+                *(["UPDATE g SET n = 5 WHERE n = 1"] if source.run("SHOW TABLES FROM typed LIKE 'g'") else []),
+            )
+            task.catch_up()
+    finally:
+        if source.kind == "mysql-9":
+            source.run("SET GLOBAL binlog_row_metadata = FULL")
+    rows = "SELECT CAST(d AS CHAR), e FROM typed.j ORDER BY id"
+    assert target.run(rows) == source.run(rows)
+    tables = [f"typed.{name}" for (name,) in source.run("SHOW TABLES FROM typed") if name != "j"]
+    assert difference(source, target, *tables) == []
+
+
+@contextmanager
+def _own_replica(source: Database, target: Database, database: str) -> Iterator[None]:
+    """The target follows one database by the server's own replication. The block ends when it has caught up."""
+    file, offset, *_ = source.run("SHOW MASTER STATUS")[0]
+    place = {"host": repr(source.host), "port": source.port, "user": "'corral'", "password": repr(PASSWORD)}
+    place |= {"log_file": repr(file), "log_pos": offset, "connect_retry": 1}
+    primary, replica = ("MASTER", "SLAVE") if target.is_mariadb else ("SOURCE", "REPLICA")
+    options = ", ".join(f"{primary}_{name} = {value}" for name, value in place.items())
+    if target.is_mariadb:
+        start = [
+            f"SET GLOBAL gtid_strict_mode = OFF, replicate_wild_do_table = '{database}.%'",
+            f"CHANGE MASTER TO {options}",
+        ]
+    else:
+        start = [
+            f"CHANGE REPLICATION SOURCE TO {options}",
+            f"CHANGE REPLICATION FILTER REPLICATE_WILD_DO_TABLE = ('{database}.%')",
+        ]
+    target.run(*start, f"START {replica}")
+    try:
+        yield
+        file, offset, *_ = source.run("SHOW MASTER STATUS")[0]
+        ((waited,),) = target.run(f"SELECT {primary}_POS_WAIT('{file}', {offset}, {LIMIT_S})")
+        assert waited not in (None, -1), target.run(f"SHOW {replica} STATUS")
+    finally:
+        target.run(f"STOP {replica}", f"RESET {replica} ALL")
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("REPLICATOR_SEEDS", "1"))))
+def test_the_copy_equals_the_servers_own_replica(pair: tuple[Database, Database], seed: int) -> None:
+    source, target = pair
+    name = f"random{seed}"
+    # MariaDB cannot be a replica of MySQL 9. There the source is the only oracle.
+    has_replica = source.is_mariadb == target.is_mariadb
+    task = Task(source, target, name, include=(name,), exclude=(f"{name}._*",), renamed={name: f"{name}_copy"})
+    chance = random.Random(seed)
+    with _own_replica(source, target, name) if has_replica else nullcontext():
+        workload = Workload(source, name, seed)
+        # Each run ends wherever it is, as if it were killed: the first ones during the first copy.
+        for _ in range(5):
+            with task:
+                for _ in range(chance.randint(10, 30)):
+                    workload.step()
+                assert task.error is None, task.error
+        with task:
+            task.catch_up()
+            source.kill(signal.SIGTERM)
+            source.start()
+            with pytest.raises(UnreachableError):
+                task.fail()
+        with task:
+            for _ in range(20):
+                workload.step()
+            task.catch_up()
+    assert workload.accepted > 200
+    for table in TABLES:
+        oracle = content(target if has_replica else source, f"{name}.{table}")
+        assert content(target, f"{name}_copy.{table}") == oracle, table
+        assert content(source, f"{name}.{table}") == oracle, table
 
 
 def test_two_ways(pair: tuple[Database, Database]) -> None:

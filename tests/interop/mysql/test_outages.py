@@ -216,6 +216,7 @@ def test_nothing_happens_for_long(worker: Worker, monkeypatch: pytest.MonkeyPatc
             time.sleep(0.05)
             reports += task.status is not last
 
+    source.run("CREATE DATABASE quiet")
     with Task(source, target, "quiet", include=("quiet",)) as task:
         until_reported(2)
         connections = source.run(readers)

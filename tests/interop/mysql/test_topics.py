@@ -4,13 +4,22 @@ from __future__ import annotations
 
 import json
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from confluent_kafka import Consumer
+import pytest
+from confluent_kafka import Consumer, Producer
 
+from corral.cli.replicator_file import read_tasks
+from corral.mysql.binlog.positions import Position
+from corral.mysql.core import topic_sink
+from corral.mysql.core.change_records import Record
 from corral.mysql.core.checks import check_task
-from corral.mysql.core.selection import Selection
-from corral.mysql.core.settings import TaskSettings, Topics
+from corral.mysql.core.record_pipeline import RecordProgress
+from corral.mysql.core.selection import Selection, TableName
+from corral.mysql.core.settings import TaskSettings, Topics, read_task
+from corral.mysql.core.topic_sink import TopicSink
+from corral.mysql.errors import UnreachableError
 from corral.testing import Broker
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
@@ -18,12 +27,13 @@ from tests.support.interop.replicated import LIMIT_S, Task
 from tests.support.mysql.columns import definition, inserts
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
     from corral.testing import Broker as RunningBroker
 
 
-def read(broker: RunningBroker, topic: str, until: str) -> list[tuple[Any, Any]]:
+def read(broker: RunningBroker, topic: str, until: str, **settings: str) -> list[tuple[Any, Any]]:
     """All committed records up to the one for a table's last row, whose key has this text."""
     consumer = Consumer(
         {
@@ -33,25 +43,32 @@ def read(broker: RunningBroker, topic: str, until: str) -> list[tuple[Any, Any]]
             "auto.offset.reset": "earliest",
             "isolation.level": "read_committed",
             "topic.metadata.refresh.interval.ms": 500,
+            **settings,
         }
     )
     consumer.subscribe([topic])
     found = []
     limit = time.monotonic() + LIMIT_S
     try:
-        while not found or until not in found[-1][0]:
+        while not found or until not in (found[-1][0] or json.dumps(found[-1][1]["after"])):
             assert time.monotonic() < limit, found
             message = consumer.poll(0.5)
             if message is not None and message.error() is None:
                 value = message.value()
-                found.append((message.key().decode(), None if value is None else json.loads(value)))
+                found.append(((message.key() or b"").decode(), None if value is None else json.loads(value)))
     finally:
         consumer.close()
     return found
 
 
-def test_a_consumer_builds_the_same_table(tmp_path: Path) -> None:
-    with Database("mariadb", tmp_path / "s", 7) as source, Broker() as broker:
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
+    with Database("mariadb", tmp_path_factory.mktemp("topics") / "s", 7) as database:
+        yield database
+
+
+def test_a_consumer_builds_the_same_table(source: Database) -> None:
+    with Broker() as broker:
         mode = "SET sql_mode='ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone='+00:00'"
         source.run(
             "CREATE DATABASE shop",
@@ -145,8 +162,112 @@ def test_a_consumer_builds_the_same_table(tmp_path: Path) -> None:
         # What is read has the same form as what is in the log.
         assert [record["after"] for _, record in every] == [record["after"] for _, record in copied]
         every = every[0][1]["after"]
-        assert every["c10"] == 0.10000000149011612
+        assert every["c10"] == 0.1
         assert every["c12"] == "-1234567.891"
         assert every["c45"] == "é"
         assert every["c46"] == "x,z"
         assert broker.address.startswith(LOOPBACK)
+
+
+def test_records_of_unusual_tables_reach_a_secured_broker(source: Database, tmp_path: Path) -> None:
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    secured = {
+        "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "listener.name.plaintext.plain.sasl.jaas.config": f'{module} username="a" password="b" user_a="b";',
+        "message.max.bytes": "2000000",
+        "transaction.max.timeout.ms": "60000",
+    }
+    source.run(
+        "CREATE DATABASE odd",
+        "USE odd",
+        "CREATE TABLE `order items` (id INT NOT NULL UNIQUE, v LONGTEXT CHARSET cp850, e ENUM('👍'), url TEXT UNIQUE)",
+        "INSERT INTO `order items` VALUES (1, 'ü', 1, 'a')",
+        "CREATE TABLE later (id INT PRIMARY KEY)",
+        "INSERT INTO later VALUES (7)",
+        "CREATE TABLE later_heap (v INT)",
+    )
+    with Broker(properties=secured) as broker:
+        (tmp_path / "client.properties").write_text(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
+            f'sasl.jaas.config={module} username="a" password="b";'
+        )
+        (tmp_path / "tasks.toml").write_text(
+            f'[tasks.odd]\nsource = {{}}\ninclude = ["odd.order*"]\n[tasks.odd.topics]\nbrokers = "{broker.address}"\n'
+            'prefix = "p"\ncommand_config = "client.properties"'
+        )
+        task = Task(source, source, "odd")
+        task.settings = replace(
+            read_task("odd", read_tasks(tmp_path / "tasks.toml")["odd"]), source=task.settings.source
+        )
+        login = task.settings.topics.properties
+        with task:
+            read(broker, "p.odd.order_items", "1", **login)
+            source.run(
+                "USE odd",
+                "BEGIN",
+                "INSERT INTO `order items` (id) VALUES (9)",
+                "CREATE TEMPORARY TABLE x (id INT)",
+                "ROLLBACK",
+                "INSERT INTO `order items` VALUES (2, REPEAT('ü', 600000), 1, 'b')",
+            )
+            records = read(broker, "p.odd.order_items", "2", **login)
+        assert [(key, value["after"]) for key, value in records] == [
+            ('{"id":1}', {"id": 1, "v": "ü", "e": "👍", "url": "a"}),
+            ('{"id":2}', {"id": 2, "v": "ü" * 600_000, "e": "👍", "url": "b"}),
+        ]
+        # This row is in the log that the task has still to read, and in the snapshot.
+        source.run("INSERT INTO odd.later_heap VALUES (1)")
+        task.settings = replace(task.settings, selection=Selection(("odd",)))
+        with task:
+            assert [value["op"] for _, value in read(broker, "p.odd.later", "7", **login)] == ["r"]
+            read(broker, "p.odd.later_heap", "1", **login)
+            source.run("INSERT INTO odd.later_heap VALUES (2)")
+            assert [value["op"] for _, value in read(broker, "p.odd.later_heap", "2", **login)] == ["r", "c"]
+            source.run("INSERT INTO odd.`order items` (id, v) VALUES (3, REPEAT('x', 3000000))")
+            with pytest.raises(UnreachableError, match=r"odd.order items in the topic .*raise max.message.bytes"):
+                task.fail()
+
+
+def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: pytest.MonkeyPatch) -> None:
+    def commit(sink: TopicSink, offset: int) -> None:
+        sink.reach(RecordProgress(Position("f", offset, "")), None)
+        sink.commit()
+
+    def partition_of_a_key(name: str) -> int:
+        sink = TopicSink(name, topics)
+        monkeypatch.setattr(
+            sink, "_delivered", lambda _, message: partitions.setdefault(message.topic(), message.partition())
+        )
+        sink.write(TableName("db", name), [Record(b"user0", b"v")], None)
+        monkeypatch.setattr(topic_sink, "_FULL_S", -1)
+        assert sink.is_full
+        commit(sink, 9)
+        return partitions[f"p.db.{name}"]
+
+    partitions: dict[str, int] = {}
+    with Broker(num_partitions=6) as broker:
+        topics = Topics(broker.address, "p")
+        first = TopicSink("a", topics)
+        commit(first, 1)
+        # Another task with the same prefix, of a version that stores only its position, leaves a transaction open.
+        other = Producer({"bootstrap.servers": broker.address, "transactional.id": "corral-replicator-old"})
+        other.init_transactions(LIMIT_S)
+        other.begin_transaction()
+        other.produce("p.positions", Position("f", 5, "").to_json().encode(), b"old")
+        other.flush()
+        commit(first, 2)
+        read_record = TopicSink._read_record
+
+        def commit_late(sink: TopicSink, *arguments: Any) -> RecordProgress:
+            monkeypatch.setattr(TopicSink, "_read_record", read_record)
+            other.commit_transaction(LIMIT_S)
+            return read_record(sink, *arguments)
+
+        monkeypatch.setattr(TopicSink, "_read_record", commit_late)
+        assert TopicSink("a", topics).progress.position.offset == 2
+        # Java's client and librdkafka put this key there.
+        assert [partition_of_a_key(name) for name in ("a", "old")] == [3, 5]
+        partitions.clear()
+        assert partition_of_a_key("old") == 5

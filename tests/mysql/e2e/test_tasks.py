@@ -60,7 +60,8 @@ def test_a_task_is_run_once_and_taken_over(server: Server, tmp_path: Path) -> No
         assert task.settings["source"]["password"] == HIDDEN
         await scene.start("one")
         task = await scene.until("shop", lambda task: task.state is State.RUNNING)
-        assert (task.workers, task.report.position, task.report.lag_s) == (("one",), "1", 0.5)
+        assert (task.workers, task.report.position) == (("one",), "1")
+        assert task.report.lag_s >= 0.5
         await scene.start("two")
         await scene.until("shop", lambda task: task.workers == ("one", "two"))
         assert scene.copying.runs == [("one", "shop", SETTINGS, None)]
@@ -126,6 +127,24 @@ def test_a_task_that_cannot_succeed_waits_for_a_person(server: Server, tmp_path:
         scene.copying.fault = None
         await scene.registry.start("shop")
         await scene.until("shop", lambda task: task.state is State.RUNNING)
+
+    play(server, tmp_path / "key", scenario)
+
+
+def test_a_dead_or_frozen_task_has_no_small_lag(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        await scene.registry.create("shop", SETTINGS)
+        await scene.start("one")
+        task = await scene.until("shop", lambda task: task.state is State.RUNNING)
+        assert task.report_at(task.report.at_ms + 100_000).lag_s >= 100.5
+        await scene.end("one")
+        task = await scene.until("shop", lambda task: task.state is State.NO_WORKER)
+        assert task.report.lag_s is None
+        # A future does not take this exception.
+        scene.copying.fault = StopIteration()
+        await scene.start("two")
+        task = await scene.until("shop", lambda task: task.state is State.RETRYING)
+        assert (task.report.lag_s, "StopIteration" in task.report.reason) == (None, True)
 
     play(server, tmp_path / "key", scenario)
 

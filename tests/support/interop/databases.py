@@ -138,10 +138,10 @@ class Database:
         with socket.socket() as probe:
             return (self._run / "s").exists() and probe.connect_ex((self.host, self.port)) == 0
 
-    def kill(self) -> None:
-        """End it as a power failure of the process would."""
+    def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
+        """End it as a power failure of the process would; with SIGTERM in an orderly way."""
         if self._process is not None:
-            self._process.send_signal(signal.SIGKILL)
+            self._process.send_signal(how)
             self._process.wait(STOP_LIMIT_S)
             self._process = None
 

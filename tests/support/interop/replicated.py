@@ -118,24 +118,26 @@ def _has_reached(position: str, wanted: str) -> bool:
     return all(reached.get(domain, 0) >= number for domain, number in asked.items())
 
 
+def content(database: Database, table: str) -> tuple[Any, list[str]]:
+    """The columns of a table, and its rows byte for byte."""
+    schema, _, name = table.partition(".")
+    columns = database.run(
+        "SELECT column_name, data_type FROM information_schema.columns"
+        f" WHERE table_schema = '{schema}' AND table_name = '{name}' ORDER BY ordinal_position"
+    )
+    assert columns, f"{database.kind} has no table {table}"
+    values = ", ".join(
+        f"`{column}` + 0e0" if kind == "float" else f"HEX(`{column}`)" if "char" in kind else f"`{column}`"
+        for column, kind in columns
+    )
+    return columns, sorted(map(repr, database.run("SET time_zone='+00:00'", f"SELECT {values} FROM {table}")))
+
+
 def difference(source: Database, target: Database, *tables: str) -> list[str]:
     """What differs between tables of both sides, byte for byte."""
     found = []
     for table in tables:
-        rows = []
-        for database in (source, target):
-            schema, _, name = table.partition(".")
-            columns = database.run(
-                "SELECT column_name, data_type FROM information_schema.columns"
-                f" WHERE table_schema = '{schema}' AND table_name = '{name}' ORDER BY ordinal_position"
-            )
-            assert columns, f"{database.kind} has no table {table}"
-            values = ", ".join(
-                f"`{column}` + 0e0" if kind == "float" else f"HEX(`{column}`)" if "char" in kind else f"`{column}`"
-                for column, kind in columns
-            )
-            content = database.run("SET time_zone='+00:00'", f"SELECT {values} FROM {table}")
-            rows.append([columns, sorted(map(repr, content))])
+        rows = [content(source, table), content(target, table)]
         if rows[0][0] != rows[1][0]:
             found.append(f"{table}: columns {rows[0][0]} became {rows[1][0]}")
         missing = set(rows[0][1]) - set(rows[1][1])

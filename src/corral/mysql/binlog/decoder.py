@@ -44,7 +44,7 @@ _IGNORABLE: Final = 0x80
 
 _QUERY, _ROTATE, _FORMAT, _XID, _TABLE_MAP, _HEARTBEAT, _HEARTBEAT_2 = 2, 4, 15, 16, 19, 27, 41
 _GTID, _ANONYMOUS_GTID, _XA_PREPARE, _PARTIAL_UPDATE, _PAYLOAD, _TAGGED_GTID = 33, 34, 38, 39, 40, 42
-_MARIADB_GTID, _COMPRESSED_QUERY = 162, 165
+_LOAD_QUERY, _MARIADB_GTID, _COMPRESSED_QUERY = 18, 162, 165
 _ROWS: Final = {
     first + index: (change, version, is_compressed)
     for first, version, is_compressed in ((23, 1, False), (30, 2, False), (166, 1, True), (169, 2, True))
@@ -52,12 +52,10 @@ _ROWS: Final = {
 }
 _ROWS[_PARTIAL_UPDATE] = (Change.UPDATE, 2, False)
 """The events with rows: the change, the version of the event, and whether the rows are compressed."""
-_SKIPPED: Final = frozenset({3, 5, 13, 14, 28, 29, 35, 36, 37, 160, 161, 163, 164})
-"""Events that change no data: the end of a file, variables of statements, texts of statements, lists of GTIDs, and what
-members of a replication group tell each other."""
+_SKIPPED: Final = frozenset({3, 5, 9, 11, 13, 14, 17, 28, 29, 35, 36, 37, 160, 161, 163, 164})
+"""Events that change no data: the end of a file, variables and input files of statements, texts of statements, lists of
+GTIDs, and what members of a replication group tell each other."""
 _UNSUPPORTED: Final = {
-    17: "a LOAD DATA that was logged as a statement: set binlog_format=ROW",
-    18: "a LOAD DATA that was logged as a statement: set binlog_format=ROW",
     26: "a note of the source that changes are missing from its log: copy the tables again",
     172: "a part of a row that is larger than an event",
 }
@@ -120,7 +118,7 @@ class Decoder:
         if kind == _TABLE_MAP:
             self._map_table(data)
             return None
-        if kind in (_QUERY, _COMPRESSED_QUERY):
+        if kind in (_QUERY, _LOAD_QUERY, _COMPRESSED_QUERY):
             return self._query(header, data)
         if kind == _XID:
             self._tables.clear()
@@ -221,7 +219,8 @@ class Decoder:
         images = [fields.take(size) for _ in range(2 if change is Change.UPDATE else 1)]
         body, start = (_inflated(data[fields.at :]), 0) if is_compressed else (data, fields.at)
         rows = rows_reader(table, images, is_partial=header.type == _PARTIAL_UPDATE)(body, start, len(body))
-        return Rows(header, change, table, rows, data, checks_foreign_keys=not flags & 2)
+        logs_cascades = bool(flags & 0x10) and not self._is_mariadb
+        return Rows(header, change, table, rows, data, checks_foreign_keys=not flags & 2, logs_cascades=logs_cascades)
 
     def _unpack(self, end: int, data: bytes) -> list[Event]:
         """The events of a transaction that MySQL has compressed as a whole. In the file they all end together."""

@@ -95,6 +95,13 @@ class Session:
     default_collation: int | None = None
     """The default for utf8mb4 at a MySQL source."""
     explicit_defaults_for_timestamp: bool | None = None
+    microseconds: int = 0
+    """The fraction of the event's timestamp."""
+    auto_increment: tuple[int, int] = (1, 1)
+    """Increment and offset. Servers log them only if they are not the defaults."""
+    lc_time_names: int = 0
+    is_uncommitted_alter: bool = False
+    """MariaDB with ``binlog_alter_two_phase``: the start or the rollback of an ALTER TABLE, not its commit."""
 
 
 @dataclass(slots=True)
@@ -130,6 +137,8 @@ class Rows:
     """The event without its checksum, for :meth:`Decoder.decode_again`."""
     checks_foreign_keys: bool = True
     """Whether the source checked foreign keys, and so changed rows of other tables that are not in the log."""
+    logs_cascades: bool = False
+    """MySQL 9.6 and later: the rows that foreign keys have changed are in the log, too."""
 
     @property
     def images(self) -> list[tuple[Row | None, Row | None]]:

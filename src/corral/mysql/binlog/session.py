@@ -9,8 +9,9 @@ from corral.mysql.binlog.fields import Fields
 
 __all__ = ["read_session"]
 
-_FIXED: Final = {3: 4, 7: 2, 8: 2, 9: 8, 10: 4, 13: 3, 17: 8, 19: 1, 20: 1, 128: 3, 129: 8}
-"""The sizes of variables that do not matter here; the last two are MariaDB's."""
+_FIXED: Final = {8: 2, 9: 8, 10: 4, 17: 8, 19: 1, 20: 1, 129: 8}
+"""The sizes of variables that do not matter here; those from 128 on are MariaDB's."""
+_START_ALTER, _COMMIT_ALTER, _ROLLBACK_ALTER = 2, 4, 8
 
 
 def read_session(data: bytes) -> Session:
@@ -30,6 +31,8 @@ def read_session(data: bytes) -> Session:
         elif kind == 2:
             # The catalog, which has a zero at its end.
             fields.skip(fields.byte() + 1)
+        elif kind == 3:
+            session.auto_increment = fields.number(2), fields.number(2)
         elif kind == 4:
             session.charset_client = fields.number(2)
             session.collation_connection = fields.number(2)
@@ -38,6 +41,17 @@ def read_session(data: bytes) -> Session:
             session.time_zone = fields.take(fields.byte()).decode()
         elif kind == 6:
             fields.skip(fields.byte())
+        elif kind == 7:
+            session.lc_time_names = fields.number(2)
+        elif kind in (13, 128):
+            session.microseconds = fields.number(3)
+        elif kind == 130:
+            phase = fields.byte()
+            session.is_uncommitted_alter = bool(phase & (_START_ALTER | _ROLLBACK_ALTER))
+            fields.skip(8 if phase & (_COMMIT_ALTER | _ROLLBACK_ALTER) else 0)
+        elif kind == 131:
+            # character_set_collations: pairs of ids.
+            fields.skip(4 * fields.byte())
         elif kind == 11:
             for _ in range(2):
                 fields.skip(fields.byte())

@@ -27,6 +27,7 @@ __all__ = ["Stream"]
 HEARTBEAT_S: Final = 1
 _SILENCE_S: Final = 30
 """The source is lost if it sends neither an event nor a heartbeat for this time."""
+_BUSY_S: Final = 3600
 _REGISTER, _DUMP, _DUMP_BY_GTID = 0x15, 0x12, 0x1E
 _BY_GTID: Final = 4
 _LARGEST_PACKET: Final = 0xFFFFFF
@@ -72,6 +73,8 @@ class Stream:
             for name in ("master", "source"):
                 query(self._connection, f"SET @{name}_binlog_checksum='{checksum}'")
                 query(self._connection, f"SET @{name}_heartbeat_period={HEARTBEAT_S * 10**9}")
+            # Nothing is read while a large transaction or a schema change is applied.
+            query(self._connection, f"SET SESSION net_write_timeout = {_BUSY_S}")
             self._register(server_id)
             if server.is_mariadb:
                 self._ask_mariadb(start, server_id)
@@ -146,7 +149,10 @@ class Stream:
             return packet[1:]
         if packet[:1] == b"\xff":
             MysqlPacket(packet, "utf8").raise_for_error()
-        raise BinlogError("the source has ended the log")
+        if packet[:1] == b"\xfe":
+            # The dump was asked to wait for more events, so only a shutdown ends it.
+            raise pymysql.OperationalError(2013, "the source has ended the binlog dump: it shuts down")
+        raise BinlogError(f"the source has sent a packet that is not an event: {packet[:20]!r}")
 
     def _take(self, size: int) -> bytes:
         """The next bytes of the connection."""

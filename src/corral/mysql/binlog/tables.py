@@ -96,6 +96,7 @@ class Column:
     """The id of the collation of a string, ENUM or SET."""
     members: tuple[bytes, ...] | None = None
     """The values of an ENUM or SET, in the character set of the column."""
+    is_nullable: bool = True
 
 
 @dataclass(slots=True, eq=False)
@@ -128,7 +129,9 @@ def parse_table(body: bytes, *, is_mariadb: bool) -> Table:
     types = fields.take(fields.length())
     metadata = Fields(fields.take(fields.length()))
     columns = tuple(_column(kind, metadata, f"{schema}.{name}") for kind in types)
-    fields.skip((len(columns) + 7) // 8)
+    nullable = fields.number((len(columns) + 7) // 8)
+    for index, column in enumerate(columns):
+        column.is_nullable = bool(nullable >> index & 1)
     key = None
     while fields.left:
         kind, value = fields.byte(), Fields(fields.take(fields.length()))

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
-from corral.mysql.core.errors import ConflictError
-from corral.mysql.core.row_statements import RowStatement
+from corral.mysql.core.errors import ConflictError, ReplicationError
+from corral.mysql.core.row_statements import COLLISION, RowStatement
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -43,6 +43,13 @@ def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> in
                 raise ConflictError(f"{missing} of {len(statement.rows)} rows are missing: {_shown(texts[done])}")
     except (pymysql.IntegrityError, pymysql.DataError) as error:
         raise ConflictError(f"{error.args[1]}: {_shown(texts[done])}") from error
+    except pymysql.OperationalError as error:
+        if error.args[0] != COLLISION:
+            raise
+        raise ReplicationError(
+            "different rows of the source have the same value in a unique key of the target: drop that key there, or"
+            f" give its columns the source's collation, and start the task again: {_shown(texts[done])}"
+        ) from error
     return met
 
 

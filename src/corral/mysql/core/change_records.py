@@ -4,24 +4,27 @@ from __future__ import annotations
 
 import base64
 import json
+import struct
 import time
+from contextlib import suppress
 from datetime import date, datetime
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import BINARY, Kind
-from corral.mysql.core.charsets import codec_of
 from corral.mysql.core.errors import ReplicationError
 from corral.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column
 
 __all__ = ["Record", "change_records"]
+
+Decode: TypeAlias = "Callable[[bytes, int | None], str]"
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - values without a time zone are compared with it
 
@@ -33,12 +36,13 @@ class Record(NamedTuple):
     """None if the table has no primary key."""
     value: bytes | None
     """None is a tombstone: compaction may forget the key."""
+    headers: tuple[tuple[str, bytes | None], ...] = ()
 
 
 def change_records(
     event: Rows,
     origin: Mapping[str, Any],
-    collations: Mapping[int, tuple[str, str]],
+    decode: Decode,
     *,
     is_copy: bool = False,
     hidden: frozenset[str] = frozenset(),
@@ -49,7 +53,7 @@ def change_records(
     Args:
         event: the change.
         origin: completes the field ``source``.
-        collations: of the source, by their numbers.
+        decode: gives the text of a string with a collation.
         is_copy: whether the rows were there before, and are only read.
         hidden: columns that are left out.
         names: what columns are called in the records, if not as at the source, by their names in small letters.
@@ -71,6 +75,8 @@ def change_records(
         "version": __version__,
         "connector": "mysql",
         "ts_ms": event.header.timestamp * 1000,
+        "ts_us": event.header.timestamp * 10**6,
+        "ts_ns": event.header.timestamp * 10**9,
         "snapshot": "true" if is_copy else "false",
         "db": table.schema,
         "table": table.name,
@@ -81,14 +87,15 @@ def change_records(
         **origin,
     }
     for number, (before, after) in enumerate(event.images):
-        images = [_image(table.columns, labels, row, collations) for row in (before, after)]
+        images = [_image(table.columns, labels, row, decode) for row in (before, after)]
         keys = [_key(key_labels, image) for image in images]
         envelope = {"before": images[0], "after": images[1], "source": source | {"row": number}}
         if before is not None and after is not None and keys[0] != keys[1]:
             # For consumers that go by the key these are two rows.
-            yield Record(keys[0], _value(envelope | {"after": None}, "d"))
-            yield Record(keys[0], None)
-            yield Record(keys[1], _value(envelope | {"before": None}, "c"))
+            new_key, old_key = (("__debezium.newkey", keys[1]),), (("__debezium.oldkey", keys[0]),)
+            yield Record(keys[0], _value(envelope | {"after": None}, "d"), new_key)
+            yield Record(keys[0], None, new_key)
+            yield Record(keys[1], _value(envelope | {"before": None}, "c"), old_key)
             continue
         operation = "r" if is_copy else "c" if before is None else "d" if after is None else "u"
         key = keys[0] if after is None else keys[1]
@@ -98,7 +105,9 @@ def change_records(
 
 
 def _value(envelope: dict[str, Any], operation: str) -> bytes:
-    return _json(envelope | {"op": operation, "ts_ms": time.time_ns() // 1_000_000, "transaction": None})
+    now = time.time_ns()
+    times = {"ts_ms": now // 10**6, "ts_us": now // 10**3, "ts_ns": now}
+    return _json(envelope | {"op": operation, **times, "transaction": None})
 
 
 def _json(value: object) -> bytes:
@@ -115,27 +124,27 @@ def _image(
     columns: tuple[Column, ...],
     labels: Sequence[str | None],
     row: Row | None,
-    collations: Mapping[int, tuple[str, str]],
+    decode: Decode,
 ) -> dict[str, Any] | None:
     if row is None:
         return None
     return {
-        label: None if value is None else _converted(column, value, collations)
+        label: None if value is None else _converted(column, value, decode)
         for column, label, value in zip(columns, labels, row, strict=True)
         if value is not ABSENT and label is not None
     }
 
 
-def _converted(column: Column, value: Any, collations: Mapping[int, tuple[str, str]]) -> Any:
+def _converted(column: Column, value: Any, decode: Decode) -> Any:
     kind = column.kind
     if kind is Kind.STRING:
         if column.collation == BINARY:
             return base64.b64encode(value).decode()
-        return value.decode(_codec(column, collations), "replace")
+        return decode(value, column.collation)
     if kind is Kind.DECIMAL:
         return f"{value:f}"
     if kind in (Kind.ENUM, Kind.SET):
-        members = [member.decode(_codec(column, collations), "replace") for member in column.members or ()]
+        members = [decode(member, column.collation) for member in column.members or ()]
         if kind is Kind.ENUM:
             return members[value - 1] if value else ""
         return ",".join(member for bit, member in enumerate(members) if value >> bit & 1)
@@ -145,19 +154,31 @@ def _converted(column: Column, value: Any, collations: Mapping[int, tuple[str, s
     if kind is Kind.GEOMETRY:
         return {"wkb": base64.b64encode(value[4:]).decode(), "srid": int.from_bytes(value[:4], "little") or None}
     if kind is Kind.VECTOR:
-        return base64.b64encode(value).decode()
-    return _moment(column, value) if kind in _MOMENTS else value
+        return [_float32(number) for (number,) in struct.iter_unpack("<f", value)]
+    if kind in _MOMENTS:
+        moment = _moment(column, value)
+        if moment is None and not column.is_nullable:
+            return "1970-01-01T00:00:00Z" if kind is Kind.TIMESTAMP else 0
+        return moment
+    return _float32(value) if kind is Kind.FLOAT else value
+
+
+def _float32(value: float) -> float:
+    """The shortest decimal that is the same FLOAT."""
+    exact = struct.pack("<f", value)
+    for digits in range(6, 10):
+        short = float(f"{value:.{digits}g}")
+        with suppress(OverflowError):
+            if struct.pack("<f", short) == exact:
+                return short
+    return value
 
 
 _MOMENTS: Final = (Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP)
 
 
-def _codec(column: Column, collations: Mapping[int, tuple[str, str]]) -> str:
-    return codec_of(collations.get(column.collation or 0, ("", "utf8mb4"))[1])
-
-
 def _moment(column: Column, value: str) -> int | str | None:
-    """A date or a time. Those that no calendar has, such as 0000-00-00, are null."""
+    """A date or a time. Those that no calendar has, such as 0000-00-00, are None."""
     if column.kind is Kind.TIME:
         hours, minutes, seconds = value.lstrip("-").split(":")
         whole, _, fraction = seconds.partition(".")

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
 from corral.mysql.binlog.stream import Stream
+from corral.mysql.core.binlog_checks import check_binlog
+from corral.mysql.core.findings import Finding, some
+from corral.mysql.core.schemas import read_variable
 from corral.mysql.core.selection import OWN_DATABASE
 from corral.mysql.core.source import Source
 from corral.mysql.core.webhook import WebhookClient
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -26,19 +33,6 @@ _ON_SOURCE: Final = ("REPLICATION SLAVE", "REPLICATION CLIENT")
 _ON_TARGET: Final = ("SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES")
 _GRANT: Final = re.compile(r"GRANT (?P<rights>.+?) ON (?P<scope>\S+) TO ")
 _DENIED: Final = (1044, 1045, 1142, 1227)
-_GTID_STEPS: Final = (
-    "run one after the other: SET GLOBAL enforce_gtid_consistency=ON; SET GLOBAL gtid_mode=OFF_PERMISSIVE;"
-    " SET GLOBAL gtid_mode=ON_PERMISSIVE; SET GLOBAL gtid_mode=ON; and set both in its my.cnf"
-)
-
-
-class Finding(NamedTuple):
-    """A problem."""
-
-    is_error: bool
-    """Whether the task cannot run before it is solved."""
-    problem: str
-    remedy: str
 
 
 def check_task(settings: TaskSettings) -> list[Finding]:
@@ -48,19 +42,25 @@ def check_task(settings: TaskSettings) -> list[Finding]:
     target = None if settings.writes_records else _reach("target", settings.target, findings)
     if settings.webhook is not None:
         findings += _check_webhook(settings.webhook)
-    try:
+    with ExitStack() as opened:
+        for connection in filter(None, (source, target)):
+            opened.callback(disconnect, connection)
+        names: list[TableName] = []
         if source is not None:
-            findings += _check_source(settings, source)
+            reader = opened.enter_context(closing(Source(settings.source)))
+            names = reader.tables(settings.selection)
+            findings += _check_source(settings, reader, source, names)
+        if settings.topics is not None:
+            # Imported here because the client library for topics takes long to load.
+            from corral.mysql.core.topic_clients import check_topics
+
+            findings += check_topics(settings.topics, map(settings.selection.target, names))
         if target is not None:
             findings += _check_target(target)
         if source is not None and target is not None:
-            findings += _check_target_rights(settings, target)
+            findings += _check_target_rights(settings, names, target)
             if not any(finding.is_error for finding in findings):
-                findings += _check_both(settings, source, target)
-    finally:
-        for connection in (source, target):
-            if connection is not None:
-                disconnect(connection)
+                findings += _check_both(settings, names, source, target)
     return findings
 
 
@@ -72,9 +72,14 @@ def _reach(side: str, address: Address, findings: list[Finding]) -> Any:
         remedy = "check host and port, and that the server listens there (bind_address)"
         if code in _DENIED:
             remedy = "check user and password, and that the user may come from this machine"
+        elif "CERTIFICATE_VERIFY_FAILED" in str(error):
+            remedy = (
+                "set ssl_ca to the authority of the server's certificate, and host to a name in it"
+                ' (or ssl_mode = "VERIFY_CA")'
+            )
         elif isinstance(error, RuntimeError):
             remedy = "set ssl_ca"
-        findings.append(Finding(True, f"{side}: {error.args[-1]}", remedy))
+        findings.append(Finding(True, f"{side}: {error.args[-1]}", remedy, may_pass=True))
         return None
 
 
@@ -83,80 +88,59 @@ def _check_webhook(webhook: Webhook) -> Iterator[Finding]:
     try:
         client.connect()
     except OSError as error:
-        yield Finding(True, f"no connection to {webhook.url}: {error}", "correct url, or start the program there")
-
-
-def _variable(connection: Any, name: str) -> str | None:
-    """A global setting; None if the server does not have it."""
-    rows = query(connection, f"SHOW GLOBAL VARIABLES LIKE '{name}'")
-    return rows[0][1].decode() if rows else None
-
-
-def _check_source(settings: TaskSettings, connection: Any) -> Iterator[Finding]:
-    server = identify(connection)
-    if _variable(connection, "log_bin") == "OFF":
-        yield Finding(True, "the source writes no binary log", "set log_bin in its my.cnf, and restart it")
-        return
-    for name, wanted in (("binlog_format", "ROW"), ("binlog_row_image", "FULL")):
-        value = _variable(connection, name)
-        if value not in (None, wanted):
-            yield Finding(
-                True,
-                f"the source has {name}={value}",
-                f"SET GLOBAL {name}='{wanted}'; also in its my.cnf; then let its clients connect again",
-            )
-    if settings.writes_records and _variable(connection, "binlog_row_metadata") != "FULL":
         yield Finding(
             True,
-            "the records need the names of columns, which the log of the source does not have",
-            "SET GLOBAL binlog_row_metadata='FULL'; also in its my.cnf; MySQL 5.7 cannot do it",
+            f"no connection to {redact_url(webhook.url, secret_path=True)}: {error}",
+            "correct url, or start the program there",
+            may_pass=True,
         )
-    if not server.is_mariadb and _variable(connection, "gtid_mode") != "ON":
-        yield Finding(True, "the source has no GTIDs", _GTID_STEPS)
-        return
-    yield from _check_log_rights(settings, connection)
 
 
-def _check_log_rights(settings: TaskSettings, connection: Any) -> Iterator[Finding]:
+def _check_source(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
+    yield from check_binlog(settings, source)
+    has_gtids = source.server.is_mariadb or source.variable("gtid_mode") == "ON"
+    if source.variable("log_bin") != "OFF" and has_gtids:
+        yield from _check_log_rights(settings, source, connection)
+    yield from _check_tables(settings, source, connection, names)
+    yield from _check_letter_case(settings.selection, source)
+    yield from _check_column_names(settings.selection, source, names)
+    yield from _check_hidden(settings.selection, source, names)
+    yield from _check_cascades(settings, source, names)
+
+
+def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -> Iterator[Finding]:
     """Read a little of the log, as the task will do."""
     user = _user(connection)
-    source = Source(settings.source)
     try:
-        try:
-            position = source.position()
-        except pymysql.MySQLError:
-            missing = _missing_rights(connection, "*", _ON_SOURCE) or _ON_SOURCE
-            yield Finding(
-                True,
-                f"{user} may not ask the source for its position",
-                f"GRANT {', '.join(missing)} ON *.* TO {user}",
-            )
-        else:
-            try:
-                # Another number than the task's own, which may be running.
-                with Stream(settings.source, position, settings.replica_id ^ 1) as stream:
-                    next(iter(stream))
-            except pymysql.MySQLError as error:
-                yield Finding(
-                    True,
-                    f"{user} may not read the log of the source: {error.args[-1]}",
-                    f"GRANT REPLICATION SLAVE ON *.* TO {user}",
-                )
-        yield from _check_tables(settings, source, connection)
-    finally:
-        source.close()
-
-
-def _check_tables(settings: TaskSettings, source: Source, connection: Any) -> Iterator[Finding]:
-    names = source.tables(settings.selection)
-    if not names:
+        position = source.position()
+    except pymysql.MySQLError:
+        missing = _missing_rights(connection, "*", _ON_SOURCE) or _ON_SOURCE
+        remedy = f"GRANT {', '.join(missing)} ON *.* TO {user}"
+        yield Finding(True, f"{user} may not ask the source for its position", remedy, may_pass=True)
+        return
+    try:
+        # Another number than the task's own, which may be running.
+        with Stream(settings.source, position, settings.replica_id ^ 1) as stream:
+            next(iter(stream))
+    except pymysql.MySQLError as error:
         yield Finding(
             True,
+            f"{user} may not read the log of the source: {error.args[-1]}",
+            f"GRANT REPLICATION SLAVE ON *.* TO {user}",
+            may_pass=True,
+        )
+
+
+def _check_tables(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
+    if not names:
+        # An empty database gets its tables later.
+        yield Finding(
+            not any(map(settings.selection.has_whole_database, source.databases(settings.selection))),
             f"no table of the source matches {', '.join(settings.selection.include)}, or {_user(connection)} sees none",
             f"correct include, or GRANT SELECT ON database.* TO {_user(connection)}",
+            may_pass=True,
         )
-    yield from _check_column_names(settings.selection, source, names)
-    without_key = [name for name in names if not (schema := source.schema(name)) or not schema.key]
+    without_key = [name for name in names if not (schema := source.cached_schema(name)) or not schema.key]
     for schema_name in sorted({name.schema for name in without_key}) if settings.first_copy else ():
         if _missing_rights(connection, schema_name, ("LOCK TABLES",)):
             yield Finding(
@@ -164,32 +148,71 @@ def _check_tables(settings: TaskSettings, source: Source, connection: Any) -> It
                 f"{_user(connection)} may not lock tables of {schema_name}, which the first copy needs for those"
                 " without a primary key",
                 f"GRANT LOCK TABLES ON {quoted(schema_name)}.* TO {_user(connection)}",
+                may_pass=True,
             )
     if without_key:
         yield Finding(
             False,
-            "these tables have no primary key, so each change reads the whole table: "
-            + _some([str(name) for name in without_key]),
+            f"these tables have no primary key, so each change reads the whole table: {some(without_key)}",
             "add a primary key if they are large or change often",
         )
-    engines = query(
+    rows = query(
         connection,
         "SELECT table_schema, table_name FROM information_schema.tables"
         " WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND engine <> 'InnoDB'",
     )
-    others = {(schema.decode(), table.decode()) for schema, table in engines}
-    unsafe = [str(name) for name in names if name in others]
+    others = {(schema.decode(), table.decode()) for schema, table in rows}
+    unsafe = [name for name in names if name in others]
     if unsafe:
+        at_target = "" if settings.writes_records else ", and they become InnoDB at the target"
         yield Finding(
             False,
-            f"these tables have no transactions, so their first copy may miss changes: {_some(unsafe)}",
+            f"these tables have no transactions, so their first copy may miss changes{at_target}: {some(unsafe)}",
             "ALTER TABLE ... ENGINE=InnoDB, or do not change them during the first copy",
         )
 
 
+def _check_letter_case(selection: Selection, source: Source) -> Iterator[Finding]:
+    tables = [".".join(key.split(".")[:2]) for key in selection.renamed]
+    wrong = [each for each in (*selection.include, *selection.exclude, *tables) if each != each.lower()]
+    if source.folds_names and wrong:
+        problem = f"the source has lower_case_table_names=1, so these names match nothing: {some(wrong)}"
+        yield Finding(True, problem, "write them in small letters")
+    if source.variable("lower_case_table_names") == "2":
+        problem = "the source has lower_case_table_names=2, and the task tells names apart by their case"
+        yield Finding(False, problem, "create and name all copied tables in small letters")
+
+
+def _check_hidden(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    columns = {
+        name: [column.name for column in schema.columns] for name in names if (schema := source.cached_schema(name))
+    }
+    for pattern in selection.hidden if names else ():
+        alone = replace(selection, hidden=(pattern,))
+        if not any(alone.hidden_columns(name, each) for name, each in columns.items()):
+            # A pattern may be meant for tables that come later. A plain name is a mistake that lets values through.
+            is_plain = not any(sign in pattern for sign in "*?[")
+            yield Finding(is_plain, f"hide: {pattern} matches no column that is copied", "correct hide or include")
+
+
+def _check_cascades(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    if not source.server.is_mariadb and source.server.number >= (9, 6, 0):
+        return
+    keys = source.foreign_keys(settings.selection)
+    copied = set(names)
+    parents = sorted({key.parent for key in keys.keys if settings.writes_records or key.parent not in copied})
+    parents = [parent for parent in parents if not copied.isdisjoint(keys.reachable(parent))]
+    if parents and settings.writes_records:
+        problem = f"no records tell what foreign keys do to the children of {some(parents)}: the log lacks it"
+        yield Finding(False, problem, "change the children before their parents, or let consumers follow the parents")
+    elif parents:
+        problem = f"these tables are not copied, so the task stops when a cascade begins in one: {some(parents)}"
+        yield Finding(False, problem, "include them")
+
+
 def _check_column_names(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
     for name in sorted(selection.with_column_names()):
-        schema = source.schema(name) if name in names else None
+        schema = source.cached_schema(name) if name in names else None
         existing = {column.name.lower(): column.name for column in schema.columns} if schema is not None else {}
         renamed = selection.column_names(name)
         for column, new in renamed.items():
@@ -204,20 +227,17 @@ def _check_column_names(selection: Selection, source: Source, names: list[TableN
 
 
 def _check_target(connection: Any) -> Iterator[Finding]:
-    if _variable(connection, "read_only") not in (None, "OFF", "NO_LOCK"):
-        yield Finding(True, "the target is read-only", "SET GLOBAL read_only=OFF, or use the server that it follows")
+    if read_variable(connection, "read_only") not in (None, "OFF", "NO_LOCK"):
+        yield Finding(
+            True,
+            "the target is read-only",
+            "SET GLOBAL read_only=OFF, or use the server that it follows",
+            may_pass=True,
+        )
 
 
-def _tables(settings: TaskSettings) -> list[TableName]:
-    reader = Source(settings.source)
-    try:
-        return reader.tables(settings.selection)
-    finally:
-        reader.close()
-
-
-def _check_target_rights(settings: TaskSettings, target: Any) -> Iterator[Finding]:
-    for schema in sorted({OWN_DATABASE, *(settings.selection.target(name).schema for name in _tables(settings))}):
+def _check_target_rights(settings: TaskSettings, names: list[TableName], target: Any) -> Iterator[Finding]:
+    for schema in sorted({OWN_DATABASE, *(settings.selection.target(name).schema for name in names)}):
         missing = _missing_rights(target, schema, _ON_TARGET)
         if missing:
             user = _user(target)
@@ -225,12 +245,12 @@ def _check_target_rights(settings: TaskSettings, target: Any) -> Iterator[Findin
                 True,
                 f"{user} lacks rights on {schema} at the target",
                 f"GRANT {', '.join(missing)} ON {quoted(schema)}.* TO {user}",
+                may_pass=True,
             )
 
 
-def _check_both(settings: TaskSettings, source: Any, target: Any) -> Iterator[Finding]:
+def _check_both(settings: TaskSettings, names: list[TableName], source: Any, target: Any) -> Iterator[Finding]:
     selection = settings.selection
-    names = _tables(settings)
     # Several MariaDB servers may have the same server_id.
     places = [query(each, "SELECT @@hostname, @@port, @@datadir") for each in (source, target)]
     if places[0] == places[1] and any(selection.target(name) == name for name in names):
@@ -238,7 +258,7 @@ def _check_both(settings: TaskSettings, source: Any, target: Any) -> Iterator[Fi
         return
     if settings.two_way:
         yield from _check_two_way(source, target)
-    limits = [int(_variable(each, "max_allowed_packet") or 0) for each in (source, target)]
+    limits = [int(read_variable(each, "max_allowed_packet") or 0) for each in (source, target)]
     if limits[1] < limits[0]:
         yield Finding(
             False,
@@ -256,14 +276,14 @@ def _check_two_way(source: Any, target: Any) -> Iterator[Finding]:
             f"both servers have server_id={servers[0].identity}, so their changes cannot be told apart",
             "set another server_id in the my.cnf of one of them, and restart it",
         )
-    if _variable(target, "log_bin") == "OFF":
+    if read_variable(target, "log_bin") == "OFF":
         yield Finding(
             True,
             "the target writes no binary log, so nothing can be copied back",
             "set log_bin in its my.cnf, and restart it",
         )
     steps = [
-        (_variable(side, "auto_increment_increment"), _variable(side, "auto_increment_offset"))
+        (read_variable(side, "auto_increment_increment"), read_variable(side, "auto_increment_offset"))
         for side in (source, target)
     ]
     if steps[0] == steps[1]:
@@ -291,7 +311,7 @@ def _check_target_tables(settings: TaskSettings, names: list[TableName], target:
     if triggered:
         yield Finding(
             False,
-            f"triggers of the target will change rows once more: {_some(triggered)}",
+            f"triggers of the target will change rows once more: {some(triggered)}",
             "drop them there: what they do at the source is copied",
         )
     has_begun = (OWN_DATABASE, "tasks") in existing and query(
@@ -307,7 +327,7 @@ def _check_target_tables(settings: TaskSettings, names: list[TableName], target:
     if full:
         yield Finding(
             True,
-            f"the target has rows in tables that are to be copied: {_some(full)}",
+            f"the target has rows in tables that are to be copied: {some(full)}",
             "empty them, or set first_copy = false if both sides are the same now",
         )
 
@@ -326,11 +346,8 @@ def _missing_rights(connection: Any, schema: str, wanted: tuple[str, ...]) -> li
             # A role, whose rights are not in the list.
             return []
         scope = match["scope"].replace("`", "").replace("\\", "")
-        if scope in ("*.*", f"{schema}.*"):
-            rights = [right.strip() for right in match["rights"].split(",")]
+        # A grant on some tables or columns counts, too: they may be the ones that the task needs.
+        if fnmatchcase(schema, scope.rpartition(".")[0].translate({ord("%"): "*", ord("_"): "?"})):
+            rights = [right.partition("(")[0].strip() for right in match["rights"].split(",")]
             missing -= missing if "ALL PRIVILEGES" in rights else set(rights)
     return [right for right in wanted if right in missing]
-
-
-def _some(names: list[str]) -> str:
-    return ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")

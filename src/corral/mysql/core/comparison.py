@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import dataclass, field, replace
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
@@ -25,6 +26,12 @@ _ROWS: Final = 5000
 """Rows that are compared at once by their checksum."""
 _SHOWN: Final = 1000
 """Differences of a table that are looked at, at most."""
+_EXACT: Final = {
+    **dict.fromkeys((Kind.STRING, Kind.GEOMETRY, Kind.VECTOR), "HEX({})"),
+    **dict.fromkeys((Kind.BITS, Kind.ENUM, Kind.SET), "CAST({} AS UNSIGNED)"),
+    Kind.FLOAT: "{} + 0e0",
+}
+"""Expressions whose text tells all values of a kind apart. Alone, a FLOAT comes with six digits."""
 
 
 @dataclass(slots=True)
@@ -95,7 +102,9 @@ class _Side:
             return rows
         return [
             tuple(
-                json.loads(value) if value is not None and column.name in self._documents else value
+                json.loads(value, parse_float=Decimal)
+                if value is not None and column.name in self._documents
+                else value
                 for column, value in zip(self.reader.table.columns, row, strict=True)
             )
             for row in rows
@@ -110,7 +119,7 @@ class _Side:
         columns = []
         for column in self._schema.columns:
             name = quoted(column.name)
-            text = f"HEX({name})" if column.kind in (Kind.STRING, Kind.GEOMETRY) else name
+            text = _EXACT.get(column.kind, "{}").format(name)
             columns.append(f"IFNULL({text}, 'NULL')")
         digest = f"CONV(LEFT(SHA2(CONCAT_WS(',', {', '.join(columns)}), 256), 16), 16, 10)"
         rows = self._server.query(
@@ -154,6 +163,22 @@ class _Comparison:
         shown = [index for index, column in enumerate(first.columns) if column.name not in hidden]
         first, second = (
             replace(schema, columns=tuple(schema.columns[index] for index in shown)) for schema in (first, second)
+        )
+        for ours, theirs in zip(first.columns, second.columns, strict=True):
+            # Rows are compared by the numbers of their members.
+            if ours.kind in (Kind.ENUM, Kind.SET) and ours.kind is theirs.kind:
+                members = self._servers[0].members(first.name, ours)
+                if members != self._servers[1].members(second.name, theirs)[: len(members)]:
+                    result.problem = f"the column {ours.name} has other members at the target"
+                    return result
+        # Both sides must give the same columns, also if the target stores what the source generates.
+        pairs = list(zip(first.columns, second.columns, strict=True))
+        second = replace(
+            second,
+            columns=tuple(
+                replace(theirs, is_generated=ours.is_generated, depends_on_time_zone=ours.depends_on_time_zone)
+                for ours, theirs in pairs
+            ),
         )
         documents = [
             pair

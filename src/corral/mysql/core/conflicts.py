@@ -107,7 +107,8 @@ class Conflicts:
         if ours != theirs and None not in (ours, theirs):
             return bool(ours > theirs)
         # Both sides must decide alike.
-        return _ordered(writer.values(after)) > _ordered(current)
+        values = writer.values(after)
+        return _ordered(values) > _ordered({name: current[name] for name in values})
 
 
 def _is_same(writer: RowWriter, current: dict[str, Any] | None, row: Row | None) -> bool:

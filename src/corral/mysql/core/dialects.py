@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from corral.mysql.core.statement_tokens import conditional_comments, read_tokens, replaced
+
 if TYPE_CHECKING:
     from corral.mysql.servers import Server
 
-__all__ = ["translated"]
+__all__ = ["translated", "with_portable_comments"]
 
 _COLLATION: Final = re.compile(
     r"\b(?:utf8mb4_0900_(?P<mysql>ai_ci|as_ci|as_cs|bin)"
@@ -16,6 +18,7 @@ _COLLATION: Final = re.compile(
     r"|(?P<padded>\w+?)_nopad_(?P<kind>bin|ci))\b"
 )
 """Collations that only some servers have: the defaults of MySQL 8 and MariaDB 11.5, and MariaDB's without padding."""
+_STRUCTURAL: Final = frozenset({"CREATE", "ALTER", "DROP", "ADD", "MODIFY", "CHANGE", "RENAME", "TRUNCATE"})
 _HAS_UCA_1400: Final = (10, 10, 1)
 _HAS_UCA_900: Final = (8, 0, 17)
 
@@ -25,6 +28,26 @@ def translated(statement: str, server: Server) -> str:
     return _COLLATION.sub(
         lambda match: _for_mariadb(match, server) if server.is_mariadb else _for_mysql(match, server), statement
     )
+
+
+def with_portable_comments(statement: str, sql_mode: int, source: Server) -> str:
+    """A statement whose conditional comments mean the same to every target as they did to the source.
+
+    A server turns those that it has skipped into plain comments in its log. The others lose their version, so that the
+    target does not skip a column. Options of tables and columns that are newer than MySQL 5.7 keep it, because
+    other servers do without them: ``/*!80016 DEFAULT ENCRYPTION='N' */``.
+    """
+    changes = []
+    for opening, end in conditional_comments(statement, sql_mode):
+        marker, _, version = opening[0].partition("!")
+        if marker == "/*M" and not source.is_mariadb:
+            changes.append((opening.start(), end, " "))
+            continue
+        words = [token.word for token in read_tokens(statement[opening.end() : end - 2], sql_mode)]
+        is_structural = "," in words[:1] + words[-1:] or not _STRUCTURAL.isdisjoint(words)
+        if is_structural or (marker == "/*" and int(version or 0) < 80000):
+            changes += [(opening.start(), opening.end(), " "), (end - 2, end, " ")]
+    return replaced(statement, changes)
 
 
 def _for_mariadb(match: re.Match[str], server: Server) -> str:

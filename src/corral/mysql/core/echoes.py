@@ -85,7 +85,7 @@ class Echoes:
             self.announced = json.loads(pending).get("statement", "") if isinstance(pending, bytes) else ""
 
     def _is_announced(self, event: Query) -> bool:
-        text = event.text.decode(errors="replace")
+        text = event.text.decode(errors="surrogateescape")
         if text.strip() == self.announced.strip():
             return True
         logged, announced = (parse_statement(each, event.schema) for each in (text, self.announced))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
@@ -9,7 +11,10 @@ from corral.mysql.binlog.tables import Kind
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-__all__ = ["literal_writer"]
+__all__ = ["escaped", "json_expression", "literal_writer"]
+
+_MAY_BE_INEXACT: Final = re.compile(r"\.\d+0\b|[\d.]{16}")
+"""Digits in JSON that a DOUBLE may not keep: zeros at the end, or more than 15."""
 
 
 def literal_writer(kind: Kind, charset: str | None) -> Callable[[Any], bytes]:
@@ -21,13 +26,13 @@ def literal_writer(kind: Kind, charset: str | None) -> Callable[[Any], bytes]:
         def write_string(value: bytes | None) -> bytes:
             if value is None:
                 return b"NULL"
-            return name + b"'" + _escaped(value) + b"'"
+            return name + b"'" + escaped(value) + b"'"
 
         return write_string
     return _WRITERS[kind]
 
 
-def _escaped(value: bytes) -> bytes:
+def escaped(value: bytes) -> bytes:
     """Bytes between quotes. Needs a session without NO_BACKSLASH_ESCAPES whose character set is utf8mb4, in which these
     signs are never a part of others."""
     return value.replace(b"\\", b"\\\\").replace(b"'", b"\\'").replace(b"\0", b"\\0")
@@ -54,11 +59,41 @@ def _text(value: str | None) -> bytes:
 
 
 def _json(value: str | None) -> bytes:
-    return b"NULL" if value is None else b"_utf8mb4'" + _escaped(value.encode()) + b"'"
+    return b"NULL" if value is None else b"_utf8mb4'" + escaped(value.encode()) + b"'"
+
+
+class _Number(str):
+    """A number in JSON as it is written."""
+
+    __slots__ = ()
+
+
+def json_expression(value: str | None) -> bytes:
+    """A value for a JSON column of MySQL. Its parser reads every fraction as a DOUBLE, and not always the nearest."""
+    if value is None or _MAY_BE_INEXACT.search(value) is None:
+        return _json(value)
+    document = json.loads(value, parse_float=_Number, parse_int=_Number)
+    if isinstance(document, _Number):
+        return b"CAST(" + _json_member(document) + b" AS JSON)"
+    return _json_member(document) if isinstance(document, list | dict) else _json(value)
+
+
+def _json_member(value: Any) -> bytes:
+    if isinstance(value, _Number):
+        # SQL reads a fraction without an exponent as a DECIMAL.
+        is_double = "." in value and "e" not in value.lower() and repr(float(value)) == value
+        return value.encode() + (b"e0" if is_double else b"")
+    if isinstance(value, str):
+        return _json(value)
+    if isinstance(value, list):
+        return b"JSON_ARRAY(" + b", ".join(map(_json_member, value)) + b")"
+    if isinstance(value, dict):
+        return b"JSON_OBJECT(" + b", ".join(_json_member(each) for pair in value.items() for each in pair) + b")"
+    return b"CAST('" + json.dumps(value).encode() + b"' AS JSON)"
 
 
 def _bytes(value: bytes | None) -> bytes:
-    return b"NULL" if value is None else b"_binary'" + _escaped(value) + b"'"
+    return b"NULL" if value is None else b"_binary'" + escaped(value) + b"'"
 
 
 _WRITERS: Final[dict[Kind, Callable[[Any], bytes]]] = {

@@ -24,6 +24,7 @@ class Mention(NamedTuple):
     end: int
     is_reference: bool = False
     """Whether its columns follow: ``REFERENCES table (column)``."""
+    is_sequence: bool = False
 
 
 _BEFORE_COLUMN: Final = frozenset({"ADD", "COLUMN", "DROP", "MODIFY", "CHANGE", "ALTER", "AFTER"})

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.mysql.core.selection import TableName
-from corral.mysql.servers import text_literal
-
 if TYPE_CHECKING:
     from corral.mysql.binlog.positions import Position
-    from corral.mysql.core.selection import Selection
+    from corral.mysql.core.selection import Selection, TableName
     from corral.mysql.core.source import Source
     from corral.mysql.core.target import Target
 
@@ -43,11 +40,5 @@ class Newcomers:
             return []
         tables, self._tables, self._end = self._tables, [], None
         targets = {name: self._selection.target(name) for name in tables}
-        schemas = ", ".join({text_literal(name.schema) for name in targets.values()})
-        existing = {
-            TableName(schema.decode(), table.decode())
-            for schema, table in self._target.query(
-                f"SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema IN ({schemas})"
-            )
-        }
+        existing = self._target.existing(targets.values())
         return [name for name, target in targets.items() if target not in existing]

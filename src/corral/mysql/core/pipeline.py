@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import logging
 import time
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from corral.mysql.binlog.events import Heartbeat, Query, Rows, TransactionStart
+from corral.mysql.binlog.events import Change, Heartbeat, Query, Rows, TransactionStart
 from corral.mysql.binlog.tracker import Tracker
+from corral.mysql.core.cascades import Cascades
 from corral.mysql.core.echoes import Echoes
 from corral.mysql.core.errors import ReplicationError
 from corral.mysql.core.first_copy import FirstCopy, Treatment
 from corral.mysql.core.history import without_history
+from corral.mysql.core.logged_statements import LoggedStatements
 from corral.mysql.core.newcomers import Newcomers
 from corral.mysql.core.progress import TableCopy
 from corral.mysql.core.schema_applier import SchemaApplier
 from corral.mysql.core.schemas import add_names
 from corral.mysql.core.selection import TableName
+from corral.mysql.core.status import Reporter, Status
+from corral.mysql.core.table_adjustments import TableAdjustments
 from corral.mysql.servers import quoted
 
 if TYPE_CHECKING:
@@ -34,30 +38,10 @@ if TYPE_CHECKING:
 __all__ = ["Pipeline", "Status"]
 
 _RENAMING_S: Final = 0.1
-_REPORT_S: Final = 1.0
-"""How often progress is reported, and a position without changes is stored."""
+_STORE_S: Final = 1.0
+"""How often a position without changes is stored."""
 
 log = logging.getLogger("corral.replicator")
-
-
-@dataclass(frozen=True, slots=True)
-class Status:
-    """How far a task is."""
-
-    position: Position
-    tables_left: int
-    """Tables whose first copy is not complete."""
-    copied_rows: int
-    changed_rows: int
-    """Rows that were changed by this run."""
-    lag_s: float
-    """How old the last change was when it was applied; 0 if the source has sent everything."""
-    conflicts: int = 0
-    """Rows that this run found changed at the target, and treated by the rule of the task."""
-    log_kept_s: float = 0.0
-    """How long the source keeps its log; 0: for ever."""
-    log_bytes: int = 0
-    """What this run has read of the source's log."""
 
 
 class Pipeline:
@@ -89,7 +73,7 @@ class Pipeline:
         """The names at the target, as far as tables have changed; None for those that are not copied."""
         self._source = source
         self._target = target
-        self._report = report
+        self.reporter = Reporter(report, self._status)
         if start is None and progress.position is None:
             start = self._begin(progress, settings)
         position = start or progress.position
@@ -97,23 +81,25 @@ class Pipeline:
         source.check_log(position)
         self._log_kept_s = source.log_kept_s()
         target.position = position
-        self._copy = FirstCopy(source, target, self._selection, progress.copies, self._report_progress)
+        adjustments = TableAdjustments(target, self._selection, is_two_way=settings.two_way)
+        self._copy = FirstCopy(source, target, self._selection, progress.copies, adjustments, self.reporter.tick)
         # With two ways, a table may be missing because its end is on the way to the source.
         has_newcomers = settings.first_copy and not settings.two_way
+        if target.pending is None or not target.pending.gtid:
+            # Otherwise the tables must stay as they are: they tell whether the last schema change was made.
+            self._copy.reconcile(fills_empty=has_newcomers)
         self._newcomers = Newcomers(source, target, self._selection) if has_newcomers else None
-        self._schemas = SchemaApplier(source, target, self._selection, self._copy)
-        for name in self._selection.with_column_names():
-            if not self._copy.has(name):
-                # The settings may have changed since the last run.
-                self._schemas.name_columns(name, {})
+        self._statements = LoggedStatements(source, self._selection)
+        self._schemas = SchemaApplier(
+            source, target, self._selection, self._copy, adjustments, is_two_way=settings.two_way
+        )
+        self._cascades = Cascades(source, target, self._selection, self._copy, is_two_way=settings.two_way)
         self._tracker = Tracker(position, source.server)
         self._echoes = Echoes(target.server.identity, position.announced, self._selection)
         self._skips = skips
         self._is_skipping = False
-        self._reported = 0.0
         self._stored = 0.0
         self._changed_rows = 0
-        self._lag_s = 0.0
 
     def _begin(self, progress: Progress, settings: TaskSettings) -> Position:
         """The first start of the task."""
@@ -125,7 +111,7 @@ class Pipeline:
         self._target.position = position
         for schema, collation in self._source.databases(self._selection).items():
             database = quoted(self._selection.target_database(schema))
-            self._target.change_schema(f"CREATE DATABASE IF NOT EXISTS {database} COLLATE {collation}", {})
+            self._target.change_schema(f"CREATE DATABASE IF NOT EXISTS {database} COLLATE {collation}")
         if settings.first_copy:
             progress.copies = {name: TableCopy() for name in tables}
             for name, copy in progress.copies.items():
@@ -159,43 +145,52 @@ class Pipeline:
         """Apply an event. ``has_more`` tells that the next one has arrived: then the commit can wait for it."""
         for each in self._echoes.follow(event):
             self._apply(each, has_more=has_more)
+            if each is not event:
+                # The echo of a schema change that was made at the target first.
+                self._source.forget_schemas()
+                self._target.forget_schemas()
+                self._copy.reconcile(fills_empty=False)
 
     def _apply(self, event: Event, *, has_more: bool) -> None:
         tracker = self._tracker
         is_end = tracker.follow(event)
         if isinstance(event, Rows):
             self._change_rows(event)
-        elif isinstance(event, Query) and not (self._skips and self._schemas.changes(event)):
-            self._schemas.apply(event, tracker)
         elif isinstance(event, Query):
-            self._skip(event.text.decode(errors="replace"))
+            self._run_statement(event)
         elif isinstance(event, TransactionStart) and event.gtid is None:
             raise ReplicationError("the source does not use GTIDs any more: set gtid_mode=ON")
         if tracker.is_in_transaction or not (is_end or isinstance(event, Heartbeat)):
-            # A transaction can take long.
-            self._report_progress()
             return
         if self._is_skipping:
             self._skips = self._is_skipping = False
         self._target.position = replace(tracker.position, announced=self._echoes.announced)
         now = time.time()
-        if is_end:
-            self._lag_s = max(0.0, now - event.header.timestamp)
         if self._copy.left == 0 and (self._target.is_full or (not has_more and self._target.has_changes)):
             self._stored = now
             self._target.commit_soon()
         elif not has_more or self._copy.is_due(self._target.position):
-            if self._target.has_changes or now - self._stored > _REPORT_S:
+            if self._target.has_changes or now - self._stored > _STORE_S:
                 self._stored = now
                 self._target.commit()
             while self._copy.advance(self._target.position):
-                self._report_progress()
+                self.reporter.tick()
             if self._newcomers is not None and not has_more and self._copy.left == 0:
                 for name in self._newcomers.found(self._target.position):
                     self._copy.add(name)
-            if isinstance(event, Heartbeat):
-                self._lag_s = 0.0
-        self._report_progress()
+                if self._copy.left:
+                    self._target.commit()
+
+    def _run_statement(self, event: Query) -> None:
+        statement = self._statements.read(event)
+        if statement is None:
+            return
+        if self._skips:
+            self._skip(statement.text)
+            return
+        self._statements.check(statement)
+        self._targets.clear()
+        self._schemas.apply(statement, event, self._tracker.gtid or "")
 
     def _skip(self, what: str) -> None:
         """Leave out a change of the transaction that a person does not want."""
@@ -211,10 +206,12 @@ class Pipeline:
             is_copied = self._selection.has(name) and not self._source.is_sequence(name)
             self._targets[name] = self._selection.target(name) if is_copied else None
         target = self._targets[name]
-        if target is None:
-            return
         if self._skips:
-            self._skip(f"{event.change.value} in {name}: {event.rows}")
+            if target is not None or self._cascades.effects(event, name):
+                self._skip(f"{event.change.value} in {name}: {event.rows}")
+            return
+        self._cascades.follow(event, name)
+        if target is None:
             return
         treatment = self._copy.treatment(name)
         if treatment is Treatment.SKIP:
@@ -235,21 +232,16 @@ class Pipeline:
         if treatment is Treatment.PARTLY:
             self._target.apply_partly(event, target)
         else:
-            self._target.apply(event, target)
+            is_parent = event.change is Change.DELETE and self._source.foreign_keys(self._selection).is_parent(name)
+            self._target.apply(event, target, has_parents=self._cascades.can_check(event, name), is_parent=is_parent)
 
-    def _report_progress(self) -> None:
-        now = time.monotonic()
-        if now - self._reported < _REPORT_S:
-            return
-        self._reported = now
-        self._report(
-            Status(
-                position=self._target.position,
-                tables_left=self._copy.left,
-                copied_rows=self._copy.copied_rows,
-                changed_rows=self._changed_rows,
-                lag_s=self._lag_s,
-                conflicts=self._target.conflicts,
-                log_kept_s=self._log_kept_s,
-            )
+    def _status(self, lag_s: float) -> Status:
+        return Status(
+            position=self._target.position,
+            tables_left=self._copy.left,
+            copied_rows=self._copy.copied_rows,
+            changed_rows=self._changed_rows,
+            lag_s=lag_s,
+            conflicts=self._target.conflicts,
+            log_kept_s=self._log_kept_s,
         )

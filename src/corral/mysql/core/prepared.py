@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from corral.mysql.binlog.events import Event
-    from corral.mysql.core.selection import Selection
 
 __all__ = ["KeptRows", "PreparedTransactions"]
 
@@ -39,9 +38,11 @@ class KeptRows(Protocol):
 class PreparedTransactions:
     """Gives the rows of an XA transaction when it is committed, and not when they come."""
 
-    def __init__(self, selection: Selection, store: KeptRows, decode: Callable[[bytes, bytes], Rows]) -> None:
+    def __init__(
+        self, is_relevant: Callable[[TableName], bool], store: KeptRows, decode: Callable[[bytes, bytes], Rows]
+    ) -> None:
         """``decode`` makes an event from the bytes that were kept."""
-        self._selection = selection
+        self._is_relevant = is_relevant
         self._store = store
         self._decode = decode
         self._name: str | None = None
@@ -66,7 +67,7 @@ class PreparedTransactions:
                     self._store.forget(name)
         elif self._name is not None:
             if isinstance(event, Rows):
-                if self._selection.has(TableName(event.table.schema, event.table.name)):
+                if self._is_relevant(TableName(event.table.schema, event.table.name)):
                     self._count += 1
                     self._store.keep(self._name, self._count, event.table.body, event.data)
                 return

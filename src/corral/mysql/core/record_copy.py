@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from corral.mysql.binlog.positions import Position
+    from corral.mysql.core.schema_changes import Statement
     from corral.mysql.core.schemas import TableSchema
     from corral.mysql.core.selection import Selection, TableName
     from corral.mysql.core.source import Source, TableReader
@@ -26,6 +27,11 @@ if TYPE_CHECKING:
 __all__ = ["RecordCopy"]
 
 log = logging.getLogger("corral.replicator")
+
+
+def _is_read_in_pieces(schema: TableSchema) -> bool:
+    """Pieces can repeat a row that the log has, which consumers recognise only by the key of its record."""
+    return bool(schema.key and schema.record_key)
 
 
 class RecordCopy:
@@ -49,8 +55,17 @@ class RecordCopy:
         self._piece: Piece | None = None
         self._others: Iterator[list[tuple[Any, ...]]] | None = None
         """The rows after the piece, of a table without a key."""
-        self._has_primary_key = False
+        self._record_key: tuple[str, ...] = ()
         self.copied_rows = 0
+
+    def covers(self, name: TableName) -> bool:
+        """Whether a change is part of a snapshot that is still to come, so that its record would repeat the row."""
+        if name not in self.copies:
+            return False
+        if name == self._name and self._piece is not None:
+            return self._others is not None
+        schema = self._source.cached_schema(name)
+        return schema is not None and not _is_read_in_pieces(schema)
 
     def note(self, event: Rows, name: TableName) -> None:
         """Note changed rows: what was read of them may be old."""
@@ -63,12 +78,14 @@ class RecordCopy:
         for images in event.images:
             piece.changed.update(tuple(row[index] for index in indexes) for row in images if row is not None)
 
-    def note_schema_change(self, names: list[TableName]) -> None:
-        """Begin tables again that change while they are copied, also under their new names."""
+    def note_schema_change(self, statement: Statement) -> None:
+        """Begin tables again that change while they are copied, and copy those that a rename brings in."""
+        names, moves = statement.tables, statement.moves
         if not any(name in self.copies for name in names):
-            return
+            # A table that replaces a copied one is the result of an online schema change, and has the same rows.
+            names = [new for old, new in moves.items() if not self._selection.has(old) and new not in moves]
         if self._name in names:
-            self._piece = None
+            self._piece = self._others = None
         for name in names:
             if self._selection.has(name):
                 self.copies[name] = TableCopy()
@@ -89,7 +106,7 @@ class RecordCopy:
         if name is None or not self._source.shows_all_before(position):
             return False
         schema = self._source.schema(name)
-        if schema is None:
+        if schema is None or not schema.is_table:
             # It was dropped, or has a new name, of which the log tells.
             del self.copies[name]
             return True
@@ -98,8 +115,8 @@ class RecordCopy:
 
     def _read(self, name: TableName, schema: TableSchema) -> None:
         self._name = name
-        self._has_primary_key = schema.has_primary_key
-        if schema.key:
+        self._record_key = schema.record_key
+        if _is_read_in_pieces(schema):
             self._piece = self._pieces.read(schema, self.copies[name].rest)
             return
         end, reader, self._others = self._source.read_whole(schema, with_generated=True)
@@ -125,6 +142,6 @@ class RecordCopy:
         if not rows:
             return
         self.copied_rows += len(rows)
-        # Records have a key only if the table has a primary key.
-        table = reader.table if self._has_primary_key else replace(reader.table, primary_key=None)
+        names = [column.name for column in reader.table.columns]
+        table = replace(reader.table, primary_key=tuple(map(names.index, self._record_key)) or None)
         self._write(Rows(Header(int(time.time()), 0, 0, 0, end.offset, 0), Change.INSERT, table, rows, b""))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 import time
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, ClassVar, Final, Protocol
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.mysql.binlog.events import Heartbeat, Query, Rows, TransactionStart
 from corral.mysql.binlog.gtids import parse_position
@@ -13,12 +13,13 @@ from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.core.change_records import change_records
 from corral.mysql.core.errors import ReplicationError
 from corral.mysql.core.history import without_history
-from corral.mysql.core.pipeline import Status
+from corral.mysql.core.logged_statements import LoggedStatements
 from corral.mysql.core.prepared import KeptRows
 from corral.mysql.core.progress import CopyState, TableCopy
 from corral.mysql.core.record_copy import RecordCopy
-from corral.mysql.core.schema_changes import Action, parse_statement
+from corral.mysql.core.schemas import is_hash_column
 from corral.mysql.core.selection import TableName
+from corral.mysql.core.status import Reporter, Status
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -27,13 +28,11 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event
     from corral.mysql.binlog.positions import Position
     from corral.mysql.core.change_records import Record
-    from corral.mysql.core.schemas import TableSchema
     from corral.mysql.core.settings import TaskSettings
     from corral.mysql.core.source import Source
 
 __all__ = ["RecordPipeline", "RecordProgress", "RecordSink", "copies_from_json", "copies_to_json"]
 
-_REPORT_S: Final = 1.0
 _STORE_S: Final = 10.0
 """How often a position without changes is stored."""
 
@@ -51,13 +50,12 @@ class RecordProgress:
     read_from: Position | None = None
     """Where the log must be read from, if not from the position: what comes between is known to the target, but a
     later transaction needs it."""
+    patterns: list[list[str]] | None = None
+    """``include`` and ``exclude`` of the run that has stored this; None if it has not told."""
 
 
 class RecordSink(KeptRows, Protocol):
     """Where records go. Those that are written become visible with the next commit, together with the position."""
-
-    FAULTS: ClassVar[tuple[type[Exception], ...]]
-    """What is raised for problems that may pass."""
 
     @property
     def progress(self) -> RecordProgress:
@@ -107,13 +105,19 @@ class RecordPipeline:
         self._name = name
         self._sink = sink
         self._source = source
-        self._report = report
+        self.reporter = Reporter(report, self._status)
+        self._statements = LoggedStatements(source, settings.selection)
+        self._patterns = [list(settings.selection.include), list(settings.selection.exclude)]
         self._skips = skips
         self._is_skipping = False
         progress = sink.progress
-        copies = progress.copies
+        copies = {name: copy for name, copy in progress.copies.items() if settings.selection.has(name)}
         if progress.position is None and start is None and settings.first_copy:
             copies = dict.fromkeys(source.tables(settings.selection), TableCopy())
+        elif settings.first_copy and progress.patterns not in (None, self._patterns):
+            include, exclude = map(tuple, progress.patterns or ())
+            before = replace(settings.selection, include=include, exclude=exclude)
+            copies |= {name: TableCopy() for name in source.tables(settings.selection) if not before.has(name)}
         # Tables that appear since are in the log.
         self.position = start or progress.position or source.position()
         self.read_from = self.position if start is not None else progress.read_from or self.position
@@ -125,15 +129,13 @@ class RecordPipeline:
         self._reads_again = self.read_from != self.position
         self._is_known = False
         """Whether the target has this transaction already."""
-        self._schemas: dict[TableName, TableSchema | None] = {}
-        """Tables that have changed, as they are at the source now. Only for what MySQL does not have."""
         self._changed_rows = 0
-        self._reported = 0.0
-        self._lag_s = 0.0
         self._stored = time.monotonic()
         self._prepared_after: dict[str, Position] = {}
         """Where the log has to be read from for each prepared transaction."""
-        if progress.position is None or start is not None:
+        # A request that must be repeated as it was comes first. So do the prepared transactions that are read again.
+        is_settled = sink.ends_with is None and not self._reads_again
+        if progress.position is None or start is not None or (progress.patterns != self._patterns and is_settled):
             self._reach(None)
             sink.commit()
         if sink.ends_with is not None and not self._has(source.position(), sink.ends_with):
@@ -151,40 +153,28 @@ class RecordPipeline:
         elif isinstance(event, Query) and not self._is_known:
             self._check_statement(event)
         if tracker.is_in_transaction or not (is_end or isinstance(event, Heartbeat)):
-            self._report_progress()
             return
         if self._reads_again and self._has(tracker.position, self.position.gtids):
             self._reads_again = False
         if not self._reads_again:
-            self._end(event, is_end=is_end, has_more=has_more)
-        self._report_progress()
+            self._end(is_end=is_end, has_more=has_more)
 
-    def _end(self, event: Event, *, is_end: bool, has_more: bool) -> None:
+    def _end(self, *, is_end: bool, has_more: bool) -> None:
         """A transaction has ended, or the source has nothing more."""
         tracker = self._tracker
         if self._is_skipping:
             self._skips = self._is_skipping = False
         self.position = tracker.position
-        self._lag_s = max(0.0, time.time() - event.header.timestamp) if is_end else 0.0
         if is_end:
             self._reach(tracker.gtid)
         if self._is_due(is_end=is_end, has_more=has_more):
             self._commit()
 
-    def _report_progress(self) -> None:
-        now = time.monotonic()
-        if now - self._reported > _REPORT_S:
-            self._reported = now
-            self._report(
-                Status(
-                    self.position,
-                    len(self._copy.copies),
-                    self._copy.copied_rows,
-                    self._changed_rows,
-                    self._lag_s,
-                    log_kept_s=self._log_kept_s,
-                )
-            )
+    def _status(self, lag_s: float) -> Status:
+        copy = self._copy
+        return Status(
+            self.position, len(copy.copies), copy.copied_rows, self._changed_rows, lag_s, log_kept_s=self._log_kept_s
+        )
 
     def _begin(self, event: TransactionStart) -> None:
         if event.gtid is None:
@@ -208,7 +198,7 @@ class RecordPipeline:
 
     def _reach(self, gtid: str | None) -> None:
         read_from = next(iter(self._prepared_after.values()), None)
-        self._sink.reach(RecordProgress(self.position, dict(self._copy.copies), read_from), gtid)
+        self._sink.reach(RecordProgress(self.position, dict(self._copy.copies), read_from, self._patterns), gtid)
 
     def _commit(self) -> None:
         now = time.monotonic()
@@ -218,7 +208,7 @@ class RecordPipeline:
             self._sink.commit()
         while self._copy.advance(self.position):
             self._reach(None)
-            if self._sink.is_open:
+            if self._sink.is_open or not self._copy.copies:
                 self._sink.commit()
 
     # Rows of prepared transactions
@@ -240,16 +230,18 @@ class RecordPipeline:
     # Changes
 
     def _check_statement(self, event: Query) -> None:
-        if event.text[:9].upper().startswith((b"BEGIN", b"COMMIT", b"SAVEPOINT", b"ROLLBACK")):
+        statement = self._statements.read(event)
+        if statement is None:
             return
-        statement = parse_statement(event.text.decode(errors="replace"), event.schema)
-        if statement.action is Action.DATA and self._selection.has_database(event.schema):
-            if self._skips:
-                self._skip(statement.text)
-                return
-            raise ReplicationError("the source has logged a change of rows as a statement: set binlog_format=ROW there")
-        self._copy.note_schema_change(statement.tables)
-        self._schemas.clear()
+        if self._skips:
+            self._skip(statement.text)
+            return
+        self._statements.check(statement)
+        if statement.has_words("TRUNCATE", "EXCHANGE") or (
+            statement.has_words("DROP") and statement.has_words("PARTITION")
+        ):
+            log.warning("rows may have changed without records: %s", statement.text)
+        self._copy.note_schema_change(statement)
 
     def _skip(self, what: str) -> None:
         """Leave out a change of the transaction that a person does not want."""
@@ -263,11 +255,9 @@ class RecordPipeline:
         if self._skips:
             self._skip(f"{event.change.value} in {name}: {event.rows}")
             return
-        if name not in self._schemas:
-            self._schemas[name] = self._source.schema(name) if self._source.server.is_mariadb else None
-        schema = self._schemas[name]
-        if schema is not None and schema.is_sequence:
+        if self._source.is_sequence(name) or self._copy.covers(name):
             return
+        schema = self._source.cached_schema(name) if self._source.server.is_mariadb else None
         for each in (event,) if schema is None or schema.row_end is None else without_history(event, schema.row_end):
             self._write_rows(each, name)
 
@@ -281,15 +271,19 @@ class RecordPipeline:
     def _write_copied(self, event: Rows) -> None:
         name = TableName(event.table.schema, event.table.name)
         self._sink.write(self._selection.target(name), self._records(event, name, None), None)
-        self._report_progress()
+        self.reporter.tick()
 
     def _records(self, event: Rows, name: TableName, gtid: str | None) -> Iterator[Record]:
+        columns = [str(column.name) for column in event.table.columns]
+        hidden = self._selection.hidden_columns(name, columns)
+        if self._source.server.is_mariadb and is_hash_column(columns[-1], None):
+            hidden |= {each for each in columns if is_hash_column(each, self._source.cached_schema(name))}
         return change_records(
             event,
             {"name": self._name, "gtid": gtid, "file": self._tracker.file},
-            self._source.collations,
+            self._source.decode,
             is_copy=gtid is None,
-            hidden=self._selection.hidden_columns(name, [str(column.name) for column in event.table.columns]),
+            hidden=hidden,
             names=self._selection.column_names(name),
         )
 

@@ -11,14 +11,19 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import pymysql
 
+from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
+from corral.mysql.core.binlog_checks import check_binlog, check_replica
 from corral.mysql.core.checks import check_task
 from corral.mysql.core.delays import find_delay
 from corral.mysql.core.errors import ConflictError, PurgedError, ReplicationError
-from corral.mysql.core.pipeline import Pipeline, Status
+from corral.mysql.core.findings import raise_for_errors
+from corral.mysql.core.pipeline import Pipeline
 from corral.mysql.core.prepared import PreparedTransactions
 from corral.mysql.core.record_pipeline import RecordPipeline
+from corral.mysql.core.rollbacks import Rollbacks
 from corral.mysql.core.source import Source
+from corral.mysql.core.status import Status
 from corral.mysql.core.target import Target
 from corral.mysql.core.webhook_sink import WebhookSink
 from corral.mysql.errors import UnreachableError
@@ -27,7 +32,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corral.mysql.binlog.positions import Position
+    from corral.mysql.core.prepared import KeptRows
     from corral.mysql.core.record_pipeline import RecordSink
+    from corral.mysql.core.selection import TableName
     from corral.mysql.core.settings import TaskSettings
     from corral.mysql.core.webhook_sink import Notes
     from corral.mysql.servers import Address
@@ -35,6 +42,8 @@ if TYPE_CHECKING:
 __all__ = ["Replication", "Status"]
 
 _CAREFUL_S: Final = 60.0
+_CHECK_S: Final = 30.0
+"""How often a source without changes is asked whether it has become a replica."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -81,7 +90,8 @@ class Replication:
         self._notes = notes
         self._skips = skips
         self._careful_until = 0.0
-        """Until then each transaction is committed alone, so that the one that fails is known."""
+        """Until then each transaction is committed alone, and each row has its own statement. So the one that fails is
+        known, and the order is the source's."""
         self._stopped = Flag()
         self._stream: Stream | None = None
         self._connections: list[_Closable] = []
@@ -147,6 +157,7 @@ class Replication:
         settings = self._settings
         source = self._keep(opened, Source(settings.source))
         self._sides = [("source", settings.source, source)]
+        raise_for_errors(check_binlog(settings, source))
         if settings.writes_records:
             self._write_records(opened, source)
             return
@@ -161,24 +172,21 @@ class Replication:
                 newest_by=settings.newest_by,
                 selection=settings.selection,
                 writers=1 if self._careful_until else settings.writers,
+                merges=not self._careful_until,
             ),
         )
         self._sides.insert(0, ("target", settings.target, target))
-        pipeline = Pipeline(
-            settings, source, target, target.take_over(), self._start, self._add_bytes, skips=self._skips
-        )
-        # Once is enough, also if this has to begin again.
-        self._start, self._skips = None, False
+        progress = target.take_over()
+        self._check_first_start(progress.position)
+        pipeline = Pipeline(settings, source, target, progress, self._start, self._add_bytes, skips=self._skips)
         log.info("task %s continues at %s", settings.name, target.position)
-        stream = self._stream = self._keep(
-            opened, Stream(settings.source, target.position, settings.replica_id, pipeline.describe)
-        )
-        prepared = PreparedTransactions(settings.selection, target, stream.decode_again)
-        for event in stream:
-            if self._stopped.is_set():
-                return
-            for each in prepared.follow(event):
-                pipeline.handle(each, has_more=stream.has_more and time.monotonic() >= self._careful_until)
+        stream = Stream(settings.source, target.position, settings.replica_id, pipeline.describe)
+        self._follow(opened, source, stream, pipeline, target)
+
+    def _check_first_start(self, stored: Position | None) -> None:
+        """Refuse a new task that ``check`` refuses. Later, tables and privileges are judged when they are needed."""
+        if stored is None and self._start is None:
+            raise_for_errors(check_task(self._settings))
 
     def _write_records(self, opened: ExitStack, source: Source) -> None:
         settings = self._settings
@@ -194,22 +202,41 @@ class Replication:
                 raise ReplicationError("a task with a webhook needs a place for its position")
             sink, name = WebhookSink(settings.name, settings.webhook, self._notes), settings.name
         self._keep(opened, sink)
-        try:
-            self._follow_records(opened, source, sink, name)
-        except sink.FAULTS as error:
-            raise UnreachableError(str(error)) from error
-
-    def _follow_records(self, opened: ExitStack, source: Source, sink: RecordSink, name: str) -> None:
-        settings = self._settings
+        self._check_first_start(sink.progress.position)
         pipeline = RecordPipeline(settings, name, sink, source, self._start, self._add_bytes, skips=self._skips)
+        self._follow(
+            opened, source, Stream(settings.source, pipeline.read_from, settings.replica_id), pipeline, pipeline
+        )
+
+    def _follow(
+        self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline | RecordPipeline, store: KeptRows
+    ) -> None:
+        """Give a pipeline the changes that the source has committed."""
+        self._stream = self._keep(opened, stream)
+        # Once is enough, also if this has to begin again.
         self._start, self._skips = None, False
-        stream = self._stream = self._keep(opened, Stream(settings.source, pipeline.read_from, settings.replica_id))
-        prepared = PreparedTransactions(settings.selection, pipeline, stream.decode_again)
+        selection = self._settings.selection
+
+        def is_relevant(name: TableName) -> bool:
+            return selection.has(name) or source.foreign_keys(selection).is_parent(name)
+
+        rollbacks = Rollbacks(is_relevant)
+        opened.callback(rollbacks.close)
+        prepared = PreparedTransactions(is_relevant, store, stream.decode_again)
+        reporter = pipeline.reporter
+        checked = time.monotonic()
         for event in stream:
             if self._stopped.is_set():
                 return
-            for each in prepared.follow(event):
-                pipeline.handle(each, has_more=stream.has_more and time.monotonic() >= self._careful_until)
+            reporter.follow(event)
+            for kept in rollbacks.follow(event):
+                for each in prepared.follow(kept):
+                    pipeline.handle(each, has_more=stream.has_more and time.monotonic() >= self._careful_until)
+                    reporter.tick()
+            reporter.tick()
+            if isinstance(event, Heartbeat) and time.monotonic() - checked > _CHECK_S:
+                checked = time.monotonic()
+                raise_for_errors(check_replica(source))
 
     def _add_bytes(self, status: Status) -> None:
         self._report(replace(status, log_bytes=self._stream.received_bytes if self._stream is not None else 0))

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.core.errors import ReplicationError
-from corral.mysql.core.literals import literal_writer
+from corral.mysql.core.literals import json_expression, literal_writer
+from corral.mysql.core.schemas import is_hash_column
 from corral.mysql.servers import quoted
 
 if TYPE_CHECKING:
@@ -18,7 +19,11 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.tables import Column, Table
     from corral.mysql.core.schemas import TableColumn, TableSchema
 
-__all__ = ["RowChange", "RowStatement", "RowWriter", "merged"]
+__all__ = ["COLLISION", "RowChange", "RowStatement", "RowWriter", "merged"]
+
+COLLISION: Final = 1242
+"""The error of an INSERT that keeps existing rows, if a new row collides with a different one."""
+_RAISE_COLLISION: Final = b"(SELECT 1 UNION ALL SELECT 2)"
 
 
 class RowChange(NamedTuple):
@@ -93,8 +98,11 @@ class RowWriter:
         self._fields: list[_Field] = []
         self._constants: list[tuple[bytes, bytes]] = []
         """Names and values of hidden columns."""
+        by_name: dict[str, _Field] = {}
         for index, column in enumerate(source.columns):
             assert column.name is not None
+            if is_hash_column(column.name, target):
+                continue
             name = self.target_name(column.name)
             other = target.column(name)
             if other is None:
@@ -103,18 +111,23 @@ class RowWriter:
                 if name in target.key:
                     raise ReplicationError(f"{target.name}.{name} cannot be hidden: it identifies the rows")
                 self._constants.append((quoted(name).encode(), _nothing(other)))
-            elif not other.is_generated:
-                writer = literal_writer(column.kind, _charset(column, other, collations))
-                self._fields.append(_Field(index, quoted(name).encode(), writer, other))
+                continue
+            writer = literal_writer(column.kind, _charset(column, other, collations))
+            if column.kind is other.kind is Kind.JSON:
+                writer = json_expression
+            # A generated column is not written, but may identify the row.
+            by_name[name] = _Field(index, quoted(name).encode(), writer, other)
+            if not other.is_generated:
+                self._fields.append(by_name[name])
         self._inserts: dict[tuple[int, ...], tuple[bytes, list[tuple[int, Callable[[Any], bytes]]]]] = {}
         """The beginning of a statement, and what writes the values, by the columns that rows do not have."""
         self._enums = [each.index for each in self._fields if each.column.kind is Kind.ENUM]
-        by_name = {each.column.name: each for each in self._fields}
         self._key = [by_name[name] for name in target.key if name in by_name]
         if len(self._key) < len(target.key):
             self._key = []
-        first = (self._key or self._fields)[0].name
-        self._keep = b" ON DUPLICATE KEY UPDATE " + first + b" = " + first
+        first = self._fields[0].name if self._fields else self._constants[0][0]
+        is_same = b" AND ".join(map(_is_inserted, self._key)) or first + b" <> " + first
+        self._keep = b" ON DUPLICATE KEY UPDATE %s = IF(%s, %s, %s)" % (first, is_same, first, _RAISE_COLLISION)
 
     def target_name(self, column: str) -> str:
         """What a column of the source is called at the target."""
@@ -147,7 +160,10 @@ class RowWriter:
         return any(row is not None and row[index] == 0 for index in self._enums for row in rows)
 
     def insert(self, rows: Sequence[Row], *, keeps_existing: bool = False) -> RowStatement:
-        """Insert rows, which all have the same columns. With ``keeps_existing`` a row whose key exists is left out."""
+        """Insert rows, which all have the same columns.
+
+        With ``keeps_existing`` a row whose key exists is left out. Any other duplicate gives the error COLLISION.
+        """
         absent = tuple(each.index for each in self._fields if rows[0][each.index] is ABSENT)
         found = self._inserts.get(absent)
         if found is None:
@@ -231,6 +247,13 @@ class RowWriter:
             # The key also as it is: only so its index is used.
             return b"(" + b" AND ".join([self.key_condition(row), *parts]) + b")"
         return b" AND ".join(parts) + b" LIMIT 1"
+
+
+def _is_inserted(each: _Field) -> bytes:
+    """The condition that an existing row has the value of the inserted one. Collations may differ from the source's."""
+    if each.column.charset is not None:
+        return b"CAST(%s AS BINARY) = CAST(VALUES(%s) AS BINARY)" % (each.name, each.name)
+    return b"%s = VALUES(%s)" % (each.name, each.name)
 
 
 def _nothing(column: TableColumn) -> bytes:

@@ -1,18 +1,20 @@
 """What a statement of the log does to which tables.
 
-Only the beginning of a statement is understood. That is enough to find its tables, also with comments, quotes, and the
-conditional parts that servers write.
+The parser finds the kind of a statement and every name of a table in it, and resolves the names as the server does.
+A statement whose kind is not listed here is UNKNOWN, never harmless.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from enum import Enum
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.core.mentions import Mention, column_mentions
 from corral.mysql.core.selection import TableName
-from corral.mysql.core.statement_tokens import read_tokens
+from corral.mysql.core.statement_tokens import read_tokens, replaced
 from corral.mysql.servers import quoted
 
 if TYPE_CHECKING:
@@ -29,6 +31,8 @@ class Action(Enum):
     TRANSACTION = "transaction"
     CREATE_TABLE = "create table"
     ALTER_TABLE = "alter table"
+    MOVE_PARTITION = "move partition"
+    """EXCHANGE PARTITION, and MariaDB's CONVERT: rows move between the first and the second table."""
     DROP_TABLE = "drop table"
     RENAME_TABLE = "rename table"
     TRUNCATE_TABLE = "truncate table"
@@ -38,7 +42,8 @@ class Action(Enum):
     OTHER = "other"
     """It concerns no table: users, views, triggers, routines, maintenance."""
     DATA = "data"
-    """It changes rows."""
+    """It changes rows of ``tables``, or may do so."""
+    UNKNOWN = "unknown"
 
 
 @dataclass(slots=True)
@@ -57,8 +62,38 @@ class Statement:
     is_temporary: bool = False
     is_conditional: bool = False
     """``IF EXISTS`` or ``IF NOT EXISTS``."""
-
+    replaces: bool = False
+    """``CREATE OR REPLACE``."""
+    removes_table: bool = False
+    """``CONVERT TABLE ... TO PARTITION``: the second table is gone afterwards."""
+    calls: list[TableName] = field(default_factory=list)
+    """For DATA: all names that may be those of stored functions."""
     tokens: Sequence[Token] = ()
+
+    def has_words(self, *words: str) -> bool:
+        """Whether one of these keywords is in the statement."""
+        return any(token.word in words for token in self.tokens)
+
+    @property
+    def moves(self) -> dict[TableName, TableName]:
+        """The final name of each table that is renamed, by its name before the statement."""
+        if self.action not in (Action.RENAME_TABLE, Action.ALTER_TABLE):
+            return {}
+        origins: dict[TableName, TableName] = {}
+        for old, new in zip(self.tables[::2], self.tables[1::2], strict=False):
+            origins[new] = origins.pop(old, old)
+        return {origin: final for final, origin in origins.items() if origin != final}
+
+    @property
+    def renamed_columns(self) -> list[tuple[str, str]]:
+        """The old and the new name of each column in CHANGE or RENAME COLUMN."""
+        pairs: list[tuple[str, str]] = []
+        for index, token in enumerate(self.tokens[:-1] if self.action is Action.ALTER_TABLE else ()):
+            if token.word == "CHANGE" or (token.word, self.tokens[index + 1].word) == ("RENAME", "COLUMN"):
+                following = self.tokens[index + 1 : index + 7]
+                names = [each.name for each in following if each.word not in ("COLUMN", "IF", "EXISTS", "TO")]
+                pairs += pairwise(names[:2])
+        return pairs
 
     def with_names(
         self,
@@ -77,32 +112,51 @@ class Statement:
             new = (own if owner is None else others[owner]).get(token.name.lower())
             if new is not None:
                 changes.append((token.start, token.end, quoted(new)))
-        parts = []
-        at = 0
-        for start, end, text in sorted(changes):
-            parts += [self.text[at:start], text]
-            at = end
-        return "".join([*parts, self.text[at:]])
+        return replaced(self.text, changes)
 
 
-_ANSI_QUOTES: Final = 4
-"""The bit of sql_mode with which "a" is a name."""
-_DATA: Final = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "CALL", "WITH", "SELECT", "DO"})
+_NAME: Final = re.compile(r"[\w$\x80-\U0010ffff]|$")
+"""Matches ``Token.word`` of an identifier."""
+_DATA: Final = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "WITH", "SELECT", "DO"})
+_DATA_OPTIONS: Final = ("LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "QUICK", "IGNORE", "INTO", "HISTORY")
+_BEFORE_TABLE: Final = frozenset({",", "(", "FROM", "USING", "JOIN", "STRAIGHT_JOIN", "OJ"})
 _TRANSACTION: Final = frozenset({"BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "XA", "START"})
-
+_HARMLESS: Final = frozenset({"GRANT", "REVOKE", "FLUSH", "OPTIMIZE", "REPAIR", "INSTALL", "UNINSTALL", "SET"})
+_OTHER_OBJECTS: Final = frozenset(
+    {"USER", "ROLE", "VIEW", "TRIGGER", "FUNCTION", "PROCEDURE", "PACKAGE", "EVENT", "SERVER", "SEQUENCE", "LIBRARY"}
+    | {"TABLESPACE", "UNDO", "LOGFILE", "RESOURCE", "REFERENCE", "INSTANCE", "JSON", "MASKING"}
+    | {"DEFINER", "ALGORITHM", "SQL", "AGGREGATE"}
+)
+"""What follows CREATE, ALTER or DROP if the object is not a table. The last line has options of views and routines."""
+_BEFORE_SEQUENCE: Final = (
+    *((function, "(") for function in ("NEXTVAL", "LASTVAL", "SETVAL")),
+    *((word, "VALUE", "FOR") for word in ("NEXT", "PREVIOUS")),
+)
 _DATABASE_OPTIONS: Final = frozenset({"CHARACTER", "DEFAULT", "COLLATE", "CHARSET", "COMMENT", "ENCRYPTION", "READ"})
 
 
-def parse_statement(text: str, schema: str, sql_mode: int = 0) -> Statement:
-    """What a statement does that ran with ``schema`` as the default database."""
-    return _Parser(text, schema, has_ansi_quotes=bool(sql_mode & _ANSI_QUOTES)).parse()
+def parse_statement(text: str, schema: str, sql_mode: int = 0, *, folds_names: bool = False) -> Statement:
+    """What a statement does that ran with ``schema`` as the default database.
+
+    ``folds_names``: the server has ``lower_case_table_names=1``.
+    """
+    try:
+        return _Parser(text, schema, sql_mode, folds_names=folds_names).parse()
+    except _NotUnderstoodError:
+        return Statement(Action.UNKNOWN, text)
+
+
+class _NotUnderstoodError(Exception):
+    pass
 
 
 class _Parser:
-    def __init__(self, text: str, schema: str, *, has_ansi_quotes: bool) -> None:
+    def __init__(self, text: str, schema: str, sql_mode: int, *, folds_names: bool) -> None:
         self._text = text
-        self._schema = schema
-        self._tokens = read_tokens(text, has_ansi_quotes=has_ansi_quotes)
+        self._fold: Callable[[str], str] = str.lower if folds_names else str
+        self._schema = self._fold(schema)
+        self._sql_mode = sql_mode
+        self._tokens = read_tokens(text, sql_mode)
         self._at = 0
         self._mentions: list[Mention] = []
 
@@ -124,18 +178,33 @@ class _Parser:
             self._at += 1
         return self._at > start
 
-    def _table(self, *, is_reference: bool = False) -> TableName:
-        """The name of a table that comes next."""
-        if self._at >= len(self._tokens):
-            raise ValueError(f"the name of a table is missing in {self._text!r}")
-        first = self._tokens[self._at]
-        self._at += 1
-        name, end = TableName(self._schema, first.name), first.end
-        if self._word() == "." and self._at + 1 < len(self._tokens):
-            second = self._tokens[self._at + 1]
+    def _skip_past(self, *words: str) -> None:
+        """Step over everything up to and including one of these words outside parentheses."""
+        depth = 0
+        while self._at < len(self._tokens):
+            word = self._word()
+            self._at += 1
+            depth += (word == "(") - (word == ")")
+            if depth == 0 and word in words:
+                return
+        raise _NotUnderstoodError
+
+    def _is_name(self, ahead: int = 0) -> bool:
+        return self._at + ahead < len(self._tokens) and _NAME.match(self._word(ahead)) is not None
+
+    def _table(self, schema: str | None = None, *, is_reference: bool = False, is_sequence: bool = False) -> TableName:
+        """The name of a table that comes next. ``schema`` replaces the default database."""
+        start = self._at
+        self._accept(".")
+        if not self._is_name():
+            raise _NotUnderstoodError
+        name = TableName(schema or self._schema, self._fold(self._tokens[self._at].name))
+        if self._word(1) == "." and self._is_name(2):
             self._at += 2
-            name, end = TableName(first.name, second.name), second.end
-        self._mentions.append(Mention(name, first.start, end, is_reference))
+            name = TableName(name.table, self._fold(self._tokens[self._at].name))
+        end = self._tokens[self._at].end
+        self._at += 1
+        self._mentions.append(Mention(name, self._tokens[start].start, end, is_reference, is_sequence))
         return name
 
     def _tables(self) -> list[TableName]:
@@ -146,11 +215,25 @@ class _Parser:
 
     def parse(self) -> Statement:
         """The statement."""
+        while self._accept("SET", "STATEMENT"):
+            self._skip_past("FOR")
+            # The event has the settings that matter, and MySQL does not know the prefix.
+            rest = self._text[self._tokens[self._at - 1].end :]
+            self._text = re.sub(r"^\s*(?:\*/)?\s*", "", rest)
+            self._tokens, self._at = read_tokens(self._text, self._sql_mode), 0
+        if self._accept("ANALYZE"):
+            if self._skip(("TABLE", "TABLES", "LOCAL", "NO_WRITE_TO_BINLOG")):
+                return Statement(Action.OTHER, self._text)
+            # MariaDB executes the statement that it analyzes.
+            if self._accept("FORMAT", "="):
+                self._at += 1
         word = self._word()
         if word in _DATA:
-            return Statement(Action.DATA, self._text)
-        if word in _TRANSACTION:
+            return self._data()
+        if word in _TRANSACTION and self._word(1) != "NOT":
             return Statement(Action.TRANSACTION, self._text)
+        if word in _HARMLESS or not self._tokens or self._accept("RENAME", "USER"):
+            return Statement(Action.OTHER, self._text)
         self._at += 1
         if word == "CREATE":
             return self._create()
@@ -158,91 +241,155 @@ class _Parser:
             return self._alter()
         if word == "DROP":
             return self._drop()
-        if word == "RENAME" and self._skip(("TABLE", "TABLES")):
+        if word == "RENAME" and (self._accept("TABLE") or self._accept("TABLES")):
             return self._rename()
         if word == "TRUNCATE":
             self._skip(("TABLE",))
             return self._end(Action.TRUNCATE_TABLE, [self._table()])
+        raise _NotUnderstoodError
+
+    def _other_object(self) -> Statement:
+        if self._word() not in _OTHER_OBJECTS:
+            raise _NotUnderstoodError
         return Statement(Action.OTHER, self._text)
 
-    def _end(self, action: Action, tables: list[TableName], *, is_conditional: bool = False) -> Statement:
-        """The statement, with the tables that the rest of its text refers to."""
+    def _data(self) -> Statement:
+        """A change of rows. With several tables, all that are joined count as changed."""
+        if self._accept("WITH"):
+            self._skip_past("UPDATE", "DELETE")
+            self._at -= 1
+        word = self._word()
+        self._at += 1
+        self._skip(_DATA_OPTIONS)
+        if word == "LOAD":
+            self._skip_past("TABLE")
+        if word in ("UPDATE", "DELETE"):
+            return self._changes(self._joined_tables())
+        return self._changes([] if word in ("SELECT", "DO") else [self._table()])
+
+    def _joined_tables(self) -> list[TableName]:
+        tables = []
+        depth = 0
+        is_table = True
+        while self._at < len(self._tokens) and (depth or self._word() not in ("SET", "WHERE", "ORDER", "RETURNING")):
+            word = self._word()
+            if is_table and word not in (*_BEFORE_TABLE, "SELECT") and (self._is_name() or word == "."):
+                tables.append(self._table())
+            else:
+                depth += (word == "(") - (word == ")")
+                self._at += 1
+            is_table = word in _BEFORE_TABLE
+        return tables
+
+    def _changes(self, tables: list[TableName]) -> Statement:
+        calls = []
+        self._at = 0
         while self._at < len(self._tokens):
-            is_reference = self._word() == "REFERENCES"
-            self._at += 1
-            if is_reference:
-                self._table(is_reference=True)
+            if not self._is_name():
+                self._at += 1
+                continue
+            name = self._table()
+            if self._word() == "(":
+                calls.append(name)
+        return Statement(Action.DATA, self._text, tables, calls=calls)
+
+    def _end(self, action: Action, tables: list[TableName], *, is_conditional: bool = False) -> Statement:
+        """The statement, with the tables that the rest of its text names."""
+        while self._at < len(self._tokens):
+            if self._accept("REFERENCES"):
+                # A parent without a database is in that of its child.
+                self._table(tables[0].schema, is_reference=True)
+            elif any(self._accept(*words) for words in _BEFORE_SEQUENCE):
+                self._table(is_sequence=True)
+            elif self._accept("UNION", "=", "(") or self._accept("UNION", "("):
+                if self._word() != ")":
+                    self._tables()
+            elif action is Action.ALTER_TABLE and any(
+                self._accept(word, "TABLE") for word in ("WITH", "TO", "CONVERT")
+            ):
+                action, tables = Action.MOVE_PARTITION, [tables[0], self._table()]
+            elif action is Action.ALTER_TABLE and self._accept("RENAME"):
+                if self._word() not in ("COLUMN", "INDEX", "KEY"):
+                    self._skip(("TO", "AS", "="))
+                    tables = [tables[0], self._table()]
+            else:
+                # After a dot, a reserved word is a name.
+                self._at += 2 if self._word() == "." and self._is_name(1) else 1
         return Statement(
             action,
             self._text,
             tables,
             mentions=self._mentions,
             is_conditional=is_conditional,
+            removes_table=action is Action.MOVE_PARTITION and self._has_sequence("CONVERT", "TABLE"),
             tokens=self._tokens,
         )
 
+    def _has_sequence(self, *words: str) -> bool:
+        """Whether these words follow each other anywhere in the statement."""
+        all_words = tuple(token.word for token in self._tokens)
+        return any(all_words[index : index + len(words)] == words for index in range(len(all_words)))
+
     def _database(self, action: Action, *, is_conditional: bool) -> Statement:
         has_name = self._at < len(self._tokens) and self._word() not in _DATABASE_OPTIONS
-        name = self._tokens[self._at].name if has_name else self._schema
+        name = self._fold(self._tokens[self._at].name) if has_name else self._schema
         end = self._tokens[self._at if has_name else self._at - 1].end
         return Statement(action, self._text, database=name, options=self._text[end:], is_conditional=is_conditional)
 
     def _create(self) -> Statement:
-        self._accept("OR", "REPLACE")
-        if self._skip(("DATABASE", "SCHEMA")):
-            return self._database(Action.CREATE_DATABASE, is_conditional=self._accept("IF", "NOT", "EXISTS"))
+        replaces = self._accept("OR", "REPLACE")
+        if self._accept("DATABASE") or self._accept("SCHEMA"):
+            statement = self._database(Action.CREATE_DATABASE, is_conditional=self._accept("IF", "NOT", "EXISTS"))
+            statement.replaces = replaces
+            return statement
         is_temporary = self._skip(("TEMPORARY",))
         if self._accept("TABLE"):
             is_conditional = self._accept("IF", "NOT", "EXISTS")
             table = self._table()
             if self._accept("LIKE") or self._accept("(", "LIKE"):
                 self._table()
+            # With rows in the log, servers write CREATE TABLE ... SELECT without the query.
+            if any(token.word in ("SELECT", "TABLE") for token in self._tokens[self._at :]) or any(
+                self._has_sequence("VALUES", word) for word in ("ROW", "(")
+            ):
+                return self._changes([] if is_temporary else [table])
             statement = self._end(Action.CREATE_TABLE, [table], is_conditional=is_conditional)
             statement.is_temporary = is_temporary
             return statement
         self._skip(("ONLINE", "OFFLINE", "UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"))
-        return self._index() if self._accept("INDEX") else Statement(Action.OTHER, self._text)
+        return self._index() if self._accept("INDEX") else self._other_object()
 
     def _index(self) -> Statement:
-        while self._at < len(self._tokens) and not self._accept("ON"):
-            self._at += 1
+        self._skip_past("ON")
         return self._end(Action.ALTER_TABLE, [self._table()])
 
     def _alter(self) -> Statement:
         self._skip(("ONLINE", "OFFLINE", "IGNORE"))
-        if self._skip(("DATABASE", "SCHEMA")):
+        if self._accept("DATABASE") or self._accept("SCHEMA"):
             return self._database(Action.ALTER_DATABASE, is_conditional=False)
         if not self._accept("TABLE"):
-            return Statement(Action.OTHER, self._text)
+            return self._other_object()
         is_conditional = self._accept("IF", "EXISTS")
-        table = self._table()
-        for index in range(self._at, len(self._tokens)):
-            if self._tokens[index].word == "RENAME":
-                self._at = index + 1
-                if self._word() not in ("COLUMN", "INDEX", "KEY"):
-                    self._skip(("TO", "AS", "="))
-                    return self._end(Action.ALTER_TABLE, [table, self._table()], is_conditional=is_conditional)
-        return self._end(Action.ALTER_TABLE, [table], is_conditional=is_conditional)
+        return self._end(Action.ALTER_TABLE, [self._table()], is_conditional=is_conditional)
 
     def _drop(self) -> Statement:
-        if self._skip(("DATABASE", "SCHEMA")):
+        if self._accept("DATABASE") or self._accept("SCHEMA"):
             return self._database(Action.DROP_DATABASE, is_conditional=self._accept("IF", "EXISTS"))
         is_temporary = self._skip(("TEMPORARY",))
-        if self._skip(("TABLE", "TABLES")):
+        if self._accept("TABLE") or self._accept("TABLES"):
             is_conditional = self._accept("IF", "EXISTS")
             statement = self._end(Action.DROP_TABLE, self._tables(), is_conditional=is_conditional)
             statement.is_temporary = is_temporary
             return statement
-        self._skip(("ONLINE", "OFFLINE"))
-        return self._index() if self._accept("INDEX") else Statement(Action.OTHER, self._text)
+        self._skip(("ONLINE", "OFFLINE", "SPATIAL"))
+        return self._index() if self._accept("INDEX") else self._other_object()
 
     def _rename(self) -> Statement:
         is_conditional = self._accept("IF", "EXISTS")
         names = []
         while self._at < len(self._tokens):
             names.append(self._table())
-            while self._at < len(self._tokens) and not self._accept("TO"):
-                self._at += 1  # WAIT 5, NOWAIT
+            self._skip_past("TO")  # WAIT 5, NOWAIT
             names.append(self._table())
             if not self._accept(","):
                 break

@@ -48,9 +48,16 @@ class Selection:
         """Those of a table's columns whose values are not copied."""
         if not self.hidden:
             return frozenset()
+        # Names of columns ignore case, and on some servers those of tables do. In doubt, a column is hidden.
+        patterns = [pattern.lower() for pattern in self.hidden]
         return frozenset(
-            column for column in columns if any(fnmatchcase(f"{name}.{column}", pattern) for pattern in self.hidden)
+            column for column in columns if any(fnmatchcase(f"{name}.{column}".lower(), each) for each in patterns)
         )
+
+    def hidden_patterns(self, name: TableName) -> set[str]:
+        """The patterns of a table's hidden columns, in small letters."""
+        parts = [pattern.lower().rpartition(".") for pattern in self.hidden]
+        return {column for table, _, column in parts if fnmatchcase(str(name).lower(), table)}
 
     def column_names(self, name: TableName) -> dict[str, str]:
         """The names of a table's columns at the target, if they are others, by those of the source in small letters."""
@@ -81,6 +88,14 @@ class Selection:
             return TableName(self.target_database(name.schema), name.table)
         schema, _, table = renamed.rpartition(".")
         return TableName(schema or self.target_database(name.schema), table)
+
+    def sources(self, target: TableName) -> list[TableName]:
+        """The names at the source that are copied to a table of the target, whether such tables exist or not."""
+        candidates = [target]
+        for key in self.renamed:
+            schema, dot, table = key.partition(".")
+            candidates.append(TableName(schema, table if dot else target.table))
+        return [name for name in dict.fromkeys(candidates) if self.has(name) and self.target(name) == target]
 
     def target_database(self, schema: str) -> str:
         """The database at the target."""

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import os
+import re
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlsplit
 
 from corral.mysql.core.conflicts import ConflictRule
 from corral.mysql.core.errors import ReplicationError
 from corral.mysql.core.selection import Selection
 from corral.mysql.servers import Address
+from corral.system.net.urls import parse_url
+from corral.system.settings.errors import ConfigError
 
 __all__ = ["TaskSettings", "Topics", "Webhook", "read_task"]
 
@@ -26,13 +28,15 @@ class Topics:
     brokers: str
     prefix: str
     """The topic of a table is PREFIX.DATABASE.TABLE."""
+    properties: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Settings of librdkafka, such as those for TLS and SASL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
     """A program that takes changes over HTTP."""
 
-    url: str
+    url: str = field(repr=False)
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     """What each request has, such as ``Authorization``."""
     rows: int = 500
@@ -94,6 +98,10 @@ _KEYS: Final = (
     "newest_by",
     "writers",
 )
+_OWN_PROPERTIES: Final = frozenset(
+    {"bootstrap.servers", "metadata.broker.list", "transactional.id", "group.id", "isolation.level"}
+    | {"enable.auto.commit", "enable.partition.eof", "auto.offset.reset"}
+)
 _PASSWORDS: Final = ("password_env", "password_file")
 
 
@@ -139,8 +147,23 @@ def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
 def _read_topics(place: str, table: object) -> Topics:
     if not isinstance(table, Mapping) or "brokers" not in table or "prefix" not in table:
         raise ReplicationError(f"{place} needs brokers and prefix")
-    _check_keys(place, table, ("brokers", "prefix"))
-    return Topics(_typed(place, table, "brokers", str, None), _typed(place, table, "prefix", str, None))
+    # The commands replace command_config by its settings when they read the file.
+    _check_keys(place, table, ("brokers", "prefix", "properties", "command_config"))
+    if "command_config" in table:
+        raise ReplicationError(f"{place}.command_config must be the path of a file, in tasks.toml")
+    prefix = _typed(place, table, "prefix", str, None)
+    if not re.fullmatch(r"[a-zA-Z0-9._-]+", prefix):
+        raise ReplicationError(f"{place}.prefix may have only letters, digits, '.', '_' and '-', not {prefix!r}")
+    properties = _typed(place, table, "properties", dict, {})
+    for key, value in properties.items():
+        if key in _OWN_PROPERTIES:
+            raise ReplicationError(f"{place}.properties: the task sets {key} itself")
+        if not isinstance(value, str | int | float):
+            raise ReplicationError(
+                f"{place}.properties.{key} must be a text or a number: put names with dots in quotes"
+            )
+    texts = {key: str(value).lower() if isinstance(value, bool) else str(value) for key, value in properties.items()}
+    return Topics(_typed(place, table, "brokers", str, None), prefix, texts)
 
 
 def _read_webhook(place: str, table: object) -> Webhook:
@@ -148,9 +171,10 @@ def _read_webhook(place: str, table: object) -> Webhook:
         raise ReplicationError(f"{place} needs url")
     _check_keys(place, table, ("url", "headers", "rows"))
     url = _typed(place, table, "url", str, None)
-    parts = urlsplit(url)
-    if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise ReplicationError(f"{place}.url must begin with http:// or https:// and a host, not {url!r}")
+    try:
+        parse_url(url)
+    except ValueError as error:
+        raise ReplicationError(f"{place}.url: {error}") from None
     headers = _typed(place, table, "headers", dict, {})
     for key, value in headers.items():
         if not isinstance(value, str) or not value.isprintable() or not key.isascii():
@@ -212,4 +236,7 @@ def _read_address(place: str, table: object) -> Address:
             values["password"] = Path(file).read_text().rstrip("\r\n")
         except OSError as error:
             raise ReplicationError(f"{place}.password_file: cannot read {file}: {error.strerror}") from error
-    return Address(**values)
+    try:
+        return Address(**values)
+    except ConfigError as error:
+        raise ReplicationError(f"{place}: {error}") from error

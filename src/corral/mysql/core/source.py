@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import time
 from decimal import Decimal
-from graphlib import CycleError, TopologicalSorter
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
@@ -13,10 +12,12 @@ import pymysql
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.tables import BINARY, Column, Kind, Table
-from corral.mysql.core.charsets import codec_of
+from corral.mysql.core.charsets import Charsets
+from corral.mysql.core.definitions import exact_definition, read_members, show_create_table
 from corral.mysql.core.errors import PurgedError, ReplicationError
+from corral.mysql.core.foreign_keys import ForeignKeys, parents_first
 from corral.mysql.core.literals import literal_writer
-from corral.mysql.core.schemas import read_collations, read_schema
+from corral.mysql.core.schemas import read_collations, read_schema, read_variable
 from corral.mysql.core.selection import OWN_DATABASE, TableName
 from corral.mysql.result_rows import read_rows
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
@@ -47,7 +48,6 @@ _PARSERS: Final[dict[Kind, Callable[[bytes], Any]]] = {
 
 
 _SIZE: Final = re.compile(r"^\w+\((\d+)\)")
-_MEMBER: Final = re.compile(r"'((?:[^']|'')*)'")
 _UNKNOWN: Final = (1049, 1146)
 """The errors for a database and a table that do not exist."""
 _SETTLING_S: Final = 0.1
@@ -62,11 +62,20 @@ class Source:
         self.server = identify(self._connection)
         self.collations = read_collations(self._connection)
         """The name and the character set of each collation, by its number in the log."""
+        self.charsets = Charsets(self.query)
+        self.folds_names = self.variable("lower_case_table_names") == "1"
+        """Whether the server turns names of databases and tables into small letters."""
+        self._foreign_keys: ForeignKeys | None = None
+        self._schemas: dict[TableName, TableSchema | None] = {}
 
     def _connect(self) -> Connection[Any]:
         connection = connect(self._address)
-        # Strings come in the character sets of their columns.
-        query(connection, "SET SESSION time_zone = '+00:00', character_set_results = NULL")
+        # Strings come in the character sets of their columns. The server's defaults must not change any result.
+        query(
+            connection,
+            "SET SESSION time_zone = '+00:00', character_set_results = NULL, sql_mode = 'ALLOW_INVALID_DATES',"
+            f" sql_quote_show_create = 1, sql_auto_is_null = 0, sql_select_limit = {2**64 - 1}",
+        )
         return connection
 
     @property
@@ -79,13 +88,25 @@ class Source:
         """End the connection."""
         disconnect(self._connection)
 
-    def position(self) -> Position:
-        """The end of the log at this moment."""
+    def decode(self, data: bytes, collation: int | None) -> str:
+        """The text of a string in the log."""
+        return self.charsets.decode(data, self.collations.get(collation or 0, ("", "utf8mb4"))[1])
+
+    def variable(self, name: str) -> str | None:
+        """A global setting; None if the server does not have it."""
+        return read_variable(self._connection, name)
+
+    def binlog_status(self) -> Any:
+        """The rows of SHOW MASTER STATUS: file, offset, binlog_do_db, binlog_ignore_db, and MySQL's GTIDs."""
         try:
-            status = query(self._connection, "SHOW MASTER STATUS")
+            return query(self._connection, "SHOW MASTER STATUS")
         except pymysql.ProgrammingError:
             # MySQL from 8.4 on.
-            status = query(self._connection, "SHOW BINARY LOG STATUS")
+            return query(self._connection, "SHOW BINARY LOG STATUS")
+
+    def position(self) -> Position:
+        """The end of the log at this moment."""
+        status = self.binlog_status()
         if not status:
             raise ReplicationError("the source writes no binary log: start it with log_bin")
         file, offset = status[0][0].decode(), int(status[0][1])
@@ -138,7 +159,7 @@ class Source:
 
     def tables(self, selection: Selection) -> list[TableName]:
         """The tables that are copied. A table comes after those that it refers to."""
-        schemas = self._schemas(selection)
+        schemas = ", ".join(map(text_literal, self.databases(selection)))
         if not schemas:
             return []
         names = [
@@ -150,33 +171,20 @@ class Source:
                 " ORDER BY table_schema, table_name",
             )
         ]
-        chosen = [name for name in names if selection.has(name)]
-        parents = self.parents(selection)
-        sorter = TopologicalSorter({name: parents.get(name, set()) - {name} for name in chosen})
-        try:
-            ordered = list(sorter.static_order())
-        except CycleError:
-            return chosen
-        known = set(chosen)
-        return [name for name in ordered if name in known]
+        return parents_first([name for name in names if selection.has(name)], self.foreign_keys(selection).keys)
 
-    def parents(self, selection: Selection, *, with_effects: bool = False) -> dict[TableName, set[TableName]]:
-        """The tables that each table refers to by foreign keys; with ``with_effects`` only those whose changes change
-        the table."""
-        found: dict[TableName, set[TableName]] = {}
-        rules = "('CASCADE', 'SET NULL', 'SET DEFAULT')"
-        # Old servers open all tables of a database that is not left out.
-        where = f"constraint_schema IN ({self._schemas(selection) or 'NULL'})"
-        if with_effects:
-            where += f" AND (delete_rule IN {rules} OR update_rule IN {rules})"
-        for schema, table, other_schema, other in query(
-            self._connection,
-            "SELECT constraint_schema, table_name, unique_constraint_schema, referenced_table_name"
-            f" FROM information_schema.referential_constraints WHERE {where}",
-        ):
-            parents = found.setdefault(TableName(schema.decode(), table.decode()), set())
-            parents.add(TableName(other_schema.decode(), other.decode()))
-        return found
+    def foreign_keys(self, selection: Selection) -> ForeignKeys:
+        """The foreign keys that lead to copied tables. They are read once after :meth:`forget_schemas`."""
+        if self._foreign_keys is None:
+            self._foreign_keys = ForeignKeys(
+                self.query, lambda name: show_create_table(self.query, name), self.databases(selection)
+            )
+        return self._foreign_keys
+
+    def forget_schemas(self) -> None:
+        """Note that the log has a schema change."""
+        self._foreign_keys = None
+        self._schemas.clear()
 
     def databases(self, selection: Selection) -> dict[str, str]:
         """The databases that are copied, with the collations of their new tables."""
@@ -185,26 +193,29 @@ class Source:
         )
         return {name.decode(): collation.decode() for name, collation in rows if selection.has_database(name.decode())}
 
-    def _schemas(self, selection: Selection) -> str:
-        """The databases that are copied, as a list for a statement."""
-        return ", ".join(map(text_literal, self.databases(selection)))
-
     def schema(self, name: TableName) -> TableSchema | None:
         """A table; None if there is none."""
         return read_schema(self._connection, name)
 
+    def cached_schema(self, name: TableName) -> TableSchema | None:
+        """As :meth:`schema`, but read once after :meth:`forget_schemas`."""
+        if name not in self._schemas:
+            self._schemas[name] = self.schema(name)
+        return self._schemas[name]
+
     def is_sequence(self, name: TableName) -> bool:
         """Whether the log has rows with this name that belong to no table, but to a sequence of MariaDB."""
-        schema = self.schema(name) if self.server.is_mariadb else None
+        schema = self.cached_schema(name) if self.server.is_mariadb else None
         return schema is not None and schema.is_sequence
 
-    def definition(self, name: TableName) -> str | None:
-        """The statement that creates a table; None if there is none."""
-        try:
-            ((_, text, *_),) = query(self._connection, f"SHOW CREATE TABLE {quoted(*name)}")
-        except pymysql.ProgrammingError:
-            return None
-        return str(text.decode())
+    def definition(self, schema: TableSchema) -> str | None:
+        """The statement that creates a table; None if it is gone."""
+        text = show_create_table(self.query, schema.name)
+        return text and exact_definition(self._connection, schema, text)
+
+    def members(self, name: TableName, column: TableColumn) -> tuple[bytes, ...]:
+        """See :func:`read_members`."""
+        return read_members(self._connection, name, column)
 
     def shows_all_before(self, position: Position) -> bool:
         """Whether all transactions up to a position can be read now.
@@ -259,13 +270,17 @@ class TableReader:
         *,
         with_generated: bool = False,
     ) -> None:
-        """``with_generated``: also the columns whose values the server computes."""
+        """``with_generated``: for records: all columns that the server computes, and the members of ENUM and SET."""
         self._connection = connection
         self._name = quoted(*schema.name)
-        self._columns = [column for column in schema.columns if with_generated or not column.is_generated]
+        self._columns = [
+            column
+            for column in schema.columns
+            if with_generated or not column.is_generated or column.depends_on_time_zone or column.name in schema.key
+        ]
         self._parsers = [_PARSERS[column.kind] for column in self._columns]
         self._expressions = ", ".join(_expression(column) for column in self._columns)
-        self._key = [next(i for i, column in enumerate(self._columns) if column.name == name) for name in schema.key]
+        self._key = [[column.name for column in self._columns].index(name) for name in schema.key]
         numbers = {charset: number for number, (_, charset) in collations.items()}
         self.table = Table(
             *schema.name,
@@ -274,10 +289,15 @@ class TableReader:
                     type=0,
                     metadata=_metadata(column),
                     kind=column.kind,
-                    members=_members(column),
+                    members=read_members(connection, schema.name, column)
+                    if with_generated and _has_members(column)
+                    else None,
                     name=column.name,
+                    is_nullable=column.is_nullable,
                     unsigned=column.is_unsigned,
-                    collation=BINARY if column.charset is None else numbers[column.charset],
+                    collation=BINARY
+                    if column.charset is None
+                    else numbers["utf8mb4" if _has_members(column) else column.charset],
                 )
                 for column in self._columns
             ),
@@ -357,13 +377,8 @@ def _metadata(column: TableColumn) -> bytes:
     return bytes([size]) if column.kind in (Kind.DATETIME, Kind.TIMESTAMP, Kind.TIME) else b""
 
 
-def _members(column: TableColumn) -> tuple[bytes, ...] | None:
-    """The values of an ENUM or SET as the log has them."""
-    if column.kind not in (Kind.ENUM, Kind.SET):
-        return None
-    codec = codec_of(column.charset or "utf8mb4")
-    texts = [text.replace("''", "'").replace("\\\\", "\\") for text in _MEMBER.findall(column.full_type)]
-    return tuple(text.encode(codec, "replace") for text in texts)
+def _has_members(column: TableColumn) -> bool:
+    return column.kind in (Kind.ENUM, Kind.SET)
 
 
 def _expression(column: TableColumn) -> str:

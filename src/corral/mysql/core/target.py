@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,16 +15,17 @@ from corral.mysql.core.batches import BEGIN, COMMIT, run_alone, run_batch
 from corral.mysql.core.conflicts import ConflictRule, Conflicts
 from corral.mysql.core.dialects import translated
 from corral.mysql.core.errors import ConflictError, ReplicationError
+from corral.mysql.core.foreign_keys import read_foreign_keys
 from corral.mysql.core.progress import PendingChange, ProgressStore
 from corral.mysql.core.row_statements import RowChange, RowStatement, RowWriter, merged
 from corral.mysql.core.schemas import read_collations, read_schema
 from corral.mysql.core.selection import Selection, TableName
 from corral.mysql.core.source import TableReader
 from corral.mysql.core.writers import Unit, Writers
-from corral.mysql.servers import connect, disconnect, identify, query
+from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping
 
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.positions import Position
@@ -46,6 +48,16 @@ _COPIED_TOGETHER: Final = 200
 _MODE: Final = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES"
 _STRICT: Final = f"{_MODE},STRICT_ALL_TABLES"
 _LOCK_WAIT_S: Final = 20
+_FOR_SCHEMA_CHANGES: Final = {
+    "sql_mode": f"'{_MODE}'",
+    # The source has checked them, and parents may be missing here.
+    "foreign_key_checks": "'OFF'",
+    "explicit_defaults_for_timestamp": "'ON'",
+}
+_PRIVILEGED: Final = ("default_collation_for_utf8mb4", "explicit_defaults_for_timestamp")
+"""Variables that a session may be unable to set. They decide defaults of columns, not values of rows."""
+
+log = logging.getLogger("corral.replicator")
 
 
 class Target:
@@ -65,6 +77,7 @@ class Target:
         newest_by: str | None = None,
         writers: int = 1,
         selection: Selection | None = None,
+        merges: bool = True,
     ) -> None:
         """
         Args:
@@ -77,9 +90,14 @@ class Target:
             newest_by: the column for ConflictRule.NEWEST.
             selection: which columns are hidden, or have other names.
             writers: how many transactions are applied at once, as long as no rule for conflicts needs their order.
+            merges: whether several updates or deletes may share a statement, in which the server chooses their order.
         """
         self._address = address
         self._connection = self._connect()
+        self._schema_connection: Any = None
+        """The session of the schema change that is running."""
+        self._merges = merges
+        self._parents: dict[TableName, set[TableName]] = {}
         self._collations = collations
         self._store = ProgressStore(task)
         self._is_two_way = is_two_way
@@ -110,14 +128,12 @@ class Target:
 
     def _connect(self) -> Any:
         connection = connect(self._address, client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS)
-        for setting in (
-            "time_zone = '+00:00'",
-            f"sql_mode = '{_STRICT}'",
-            f"innodb_lock_wait_timeout = {_LOCK_WAIT_S}",
-            "foreign_key_checks = 1",
-            "character_set_results = NULL",
-        ):
-            query(connection, f"SET SESSION {setting}")
+        query(
+            connection,
+            f"SET SESSION time_zone = '+00:00', sql_mode = '{_STRICT}', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
+            " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
+            " sql_quote_show_create = 1",
+        )
         # The library does not ask for it.
         connection.max_allowed_packet = int(query(connection, "SELECT @@max_allowed_packet")[0][0])
         return connection
@@ -134,13 +150,14 @@ class Target:
         """End the connection. What is not committed is rolled back."""
         if self._writers_at_once is not None:
             self._writers_at_once.close()
-        disconnect(self._connection)
+        for connection in filter(None, (self._connection, self._schema_connection)):
+            disconnect(connection)
 
     @property
     def sessions(self) -> list[int]:
         """The numbers of the connections. For any thread."""
         others = [] if self._writers_at_once is None else self._writers_at_once.sessions
-        return [self._connection.thread_id(), *others]
+        return [each.thread_id() for each in (self._connection, self._schema_connection) if each] + others
 
     def take_over(self) -> Progress:
         """Become the runner of the task, and learn where the last one has stopped."""
@@ -154,6 +171,26 @@ class Target:
             # Statements that are queued or on the way do not change tables.
             self._schemas[name] = read_schema(self._connection, name)
         return self._schemas[name]
+
+    def parents(self, name: TableName) -> set[TableName]:
+        """The tables that the foreign keys of a table of the target refer to."""
+        if name not in self._parents:
+            where = f"table_schema = {text_literal(name.schema)} AND table_name = {text_literal(name.table)}"
+            keys = read_foreign_keys(lambda statement: query(self._connection, statement), where)
+            self._parents[name] = {key.parent for key in keys}
+        return self._parents[name]
+
+    def existing(self, names: Collection[TableName]) -> set[TableName]:
+        """Those of these tables that the target has."""
+        listed = {
+            TableName(schema, table.decode())
+            for schema in {name.schema for name in names}
+            for (table,) in self.query(
+                f"SELECT table_name FROM information_schema.tables WHERE table_schema = {text_literal(schema)}"
+            )
+        }
+        # A server with lower_case_table_names lists other names than it was given.
+        return {name for name in names if name in listed or self.schema(name) is not None}
 
     def query(self, statement: str | bytes) -> Any:
         """The rows that a statement gives, as bytes. Not for changes of data."""
@@ -199,11 +236,18 @@ class Target:
             )
         return writer
 
-    def apply(self, event: Rows, name: TableName) -> None:
-        """Apply changes to a table that has all rows of the source."""
+    def apply(self, event: Rows, name: TableName, *, has_parents: bool = True, is_parent: bool = False) -> None:
+        """Apply changes to a table that has all rows of the source.
+
+        Args:
+            has_parents: whether the target has all rows that the table's foreign keys refer to.
+            is_parent: whether foreign keys refer to the table. Then the order of deleted rows matters.
+        """
         writer = self.writer(event.table, name)
-        self._set(b"foreign_key_checks", b"1" if event.checks_foreign_keys else b"0")
-        if not event.checks_foreign_keys:
+        # With cascades in the log, the target must not make its own: they are not always the source's.
+        checks = event.checks_foreign_keys and has_parents and not event.logs_cascades
+        self._set(b"foreign_key_checks", b"1" if checks else b"0")
+        if not checks and not event.logs_cascades:
             # Then no lock tells that another transaction deletes the parent, and this row with it.
             self._needs_order = True
         if event.change is Change.INSERT:
@@ -211,7 +255,7 @@ class Target:
             self._add_changes(writer.insert(event.rows), [RowChange(writer, None, row) for row in event.rows])
         elif event.change is Change.DELETE:
             for row in event.rows:
-                self._add_changes(writer.delete(row), [RowChange(writer, row, None)])
+                self._add_changes(writer.delete(row), [RowChange(writer, row, None)], merges=not is_parent)
         else:
             self._set_mode(writer.has_enum_error([after for _, after in event.rows]))
             for before, after in event.rows:
@@ -219,7 +263,9 @@ class Target:
                 if statement is not None:
                     self._add_changes(statement, [RowChange(writer, before, after)])
 
-    def _add_changes(self, statement: RowStatement, changes: list[RowChange]) -> None:
+    def _add_changes(self, statement: RowStatement, changes: list[RowChange], *, merges: bool = True) -> None:
+        if not (merges and self._merges) and changes[0].before is not None:
+            statement.separator = None
         if self._conflicts is not None:
             statement.changes = changes
         if self._writers_at_once is not None:
@@ -233,15 +279,16 @@ class Target:
         """
         writer = self.writer(event.table, name)
         self._set_mode(writer.has_enum_error([after for _, after in event.images]))
+        cascades = event.checks_foreign_keys and not event.logs_cascades
         for before, after in event.images:
             # Parents are copied first, but a table may refer to itself. Only deleting has effects on other rows.
-            self._set(b"foreign_key_checks", b"1" if after is None and event.checks_foreign_keys else b"0")
+            self._set(b"foreign_key_checks", b"1" if after is None and cascades else b"0")
             if before is not None:
                 if after is not None and ABSENT in after:
                     raise ReplicationError(f"the first copy of {name} needs binlog_row_image=FULL at the source")
                 statement = writer.delete(before) if after is None else writer.update(before, after)
                 if statement is not None:
-                    statement.counts = False
+                    statement.counts, statement.separator = False, None
                     self._add(statement)
             if after is not None:
                 self._add(writer.insert([after], keeps_existing=True))
@@ -253,6 +300,12 @@ class Target:
         self._set_mode(writer.has_enum_error(rows))
         for start in range(0, len(rows), _COPIED_TOGETHER):
             self._add(writer.insert(rows[start : start + _COPIED_TOGETHER], keeps_existing=True))
+
+    def delete_all(self, name: TableName) -> None:
+        """Empty a table within the transaction, and leave its children as they are."""
+        self._set(b"foreign_key_checks", b"0")
+        self._needs_order = True
+        self._add(f"DELETE FROM {quoted(*name)}".encode())
 
     def _set_mode(self, has_enum_error: bool) -> None:
         """The strict mode finds columns that are too small."""
@@ -414,26 +467,53 @@ class Target:
 
     # Schema changes
 
-    def change_schema(self, statement: str, settings: Mapping[str, str]) -> None:
-        """Run a schema change, which commits by itself. Raises ReplicationError with the reason of the server."""
+    def change_schema(self, statement: str, settings: Mapping[str, str] | None = None) -> None:
+        """Run a schema change, which commits by itself. Raises ReplicationError with the reason of the server.
+
+        It has a session of its own, so that its ``settings`` cannot affect rows or the next change.
+        """
         assert not self._is_open
         statement = translated(statement, self.server)
         if self._is_two_way:
             self.pending = replace(self.pending or PendingChange("", ""), statement=statement)
             self.commit()
+        self._settle()
+        connection = self._schema_connection = self._connect()
         try:
-            for name, value in settings.items():
-                query(self._connection, f"SET SESSION {name} = {value}")
-            query(self._connection, statement)
-        except (pymysql.ProgrammingError, pymysql.OperationalError, pymysql.InternalError) as error:
+            # After close(), this raises: a stopped run must not begin a change.
+            self._connection.ping(reconnect=False)
+            _set_variables(connection, {**_FOR_SCHEMA_CHANGES, **(settings or {})})
+            query(connection, statement.encode(errors="surrogateescape"))
+        except pymysql.DatabaseError as error:
             if error.args[0] in _LOST:
                 raise
             raise ReplicationError(f"the target refuses a schema change: {error.args[1]}: {statement}") from error
         finally:
-            self._schemas.clear()
-            self._writers.clear()
-            self._settings.clear()
+            self._schema_connection = None
+            disconnect(connection)
+            self.forget_schemas()
+
+    def forget_schemas(self) -> None:
+        """Note that tables of the target have changed."""
+        for cache in (self._schemas, self._writers, self._parents):
+            cache.clear()
 
 
-_LOST: Final = (2006, 2013, 1053, 1205, 1213, 3024)
+def _set_variables(connection: Any, settings: Mapping[str, str]) -> None:
+    """Set those of a session's variables that the server has."""
+    names = ", ".join(f"'{name}'" for name in settings)
+    current = dict(query(connection, f"SHOW SESSION VARIABLES WHERE variable_name IN ({names})"))
+    for name, value in settings.items():
+        now = current.get(name.encode())
+        if now is None or f"'{now.decode()}'" == value:
+            continue
+        try:
+            query(connection, f"SET SESSION {name} = {value}")
+        except pymysql.OperationalError as error:
+            if name not in _PRIVILEGED or error.args[0] in _LOST:
+                raise
+            log.warning("a schema change runs without %s = %s: %s", name, value, error.args[1])
+
+
+_LOST: Final = (2006, 2013, 1053, 1205, 1213, 1317, 1927, 3024)
 """The connection is lost, the server stops, or others hold a lock: worth another attempt."""

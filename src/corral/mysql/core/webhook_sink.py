@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.core.errors import ConflictError
@@ -52,8 +52,6 @@ class _End:
 
 class WebhookSink:
     """Sends what was written in the order of the source, one request at a time."""
-
-    FAULTS: ClassVar[tuple[type[Exception], ...]] = ()
 
     def __init__(self, task: str, webhook: Webhook, notes: Notes) -> None:
         self._task = task
@@ -181,6 +179,7 @@ class WebhookSink:
             "position": progress.position.to_json(),
             "copies": copies_to_json(progress.copies),
             "read_from": progress.read_from and progress.read_from.to_json(),
+            "patterns": progress.patterns,
             "first": self._first if self.ends_with is not None else self._sent + 1,
             "sent": self._sent,
             "ends_with": self.ends_with,
@@ -196,4 +195,5 @@ def _progress(stored: Mapping[str, Any]) -> RecordProgress:
         Position.from_json(stored["position"]),
         copies_from_json(stored["copies"]),
         Position.from_json(read_from) if read_from else None,
+        stored.get("patterns"),
     )

@@ -6,7 +6,7 @@ import asyncio
 import json
 import time
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.client import NodeExistsError, NoNodeError
 from corral.mysql.binlog.positions import SKIP
@@ -20,7 +20,7 @@ from corral.mysql.tasks.paths import (
     report_path,
     task_path,
 )
-from corral.mysql.tasks.secrets import HIDDEN, hide
+from corral.mysql.tasks.secrets import hide, keep_secrets
 from corral.mysql.tasks.states import Comparison, Control, Failures, Report, State, Wanted
 from corral.recipes.standby import instances
 from corral.system.settings.errors import ConfigError
@@ -32,6 +32,10 @@ if TYPE_CHECKING:
     from corral.mysql.tasks.secrets import Vault
 
 __all__ = ["Registry", "Task", "UnknownTaskError"]
+
+
+_SILENT_S: Final = 5.0
+"""A worker reports each second, and its clock may differ a little from the reader's."""
 
 
 class UnknownTaskError(Exception):
@@ -61,6 +65,16 @@ class Task:
             return State.STOPPED if self.control.wanted is Wanted.STOPPED else State.NO_WORKER
         return self.report.state if self.report.worker == self.workers[0] else State.STARTING
 
+    def report_at(self, now_ms: int) -> Report:
+        """The report with the figures that still hold: a dead worker has no lag, and that of a silent one grows."""
+        report = self.report
+        if self.state not in (State.COPYING, State.RUNNING) or report.lag_s is None:
+            return replace(report, lag_s=None, rows_per_s=0.0)
+        silent_s = (now_ms - report.at_ms) / 1000
+        return (
+            replace(report, lag_s=round(report.lag_s + silent_s, 3), rows_per_s=0.0) if silent_s > _SILENT_S else report
+        )
+
 
 class Registry:
     """All tasks below ``/mysql_replicator``."""
@@ -88,7 +102,7 @@ class Registry:
         path = await self._find(name)
         znode = await self._zk.get(path)
         old = json.loads(znode.data or b"{}")
-        await self._zk.set(path, self._encode(_keep_secrets(settings, old)), version=znode.stat.version)
+        await self._zk.set(path, self._encode(keep_secrets(settings, old)), version=znode.stat.version)
         await self._ask(path)
 
     async def delete(self, name: str) -> None:
@@ -171,7 +185,7 @@ class Registry:
             self._get(comparison_path(path)),
             instances(self._zk, path),
         )
-        return Task(
+        task = Task(
             name,
             group,
             hide(json.loads(definition.data or b"{}")),
@@ -180,6 +194,7 @@ class Registry:
             tuple(each.identifier for each in workers),
             Comparison.from_json(comparison.data) if comparison else Comparison(),
         )
+        return replace(task, report=task.report_at(time.time_ns() // 1_000_000))
 
     async def _get(self, path: str) -> Znode | None:
         try:
@@ -225,15 +240,9 @@ class Registry:
             number=before.number + 1,
         )
         if znode is None:
-            await self._zk.create(control_path(path), control.to_json())
+            # The console's client has no default ACL.
+            await self._zk.create(control_path(path), control.to_json(), acl=(await self._zk.get_acl(path)).acl)
         else:
             await self._zk.set(control_path(path), control.to_json(), version=znode.stat.version)
         if await self._get(failures_path(path)) is not None:
             await self._zk.set(failures_path(path), Failures().to_json())
-
-
-def _keep_secrets(new: Any, old: Any) -> Any:
-    """The new settings, with the old value wherever a secret is only shown as hidden."""
-    if isinstance(new, dict) and isinstance(old, dict):
-        return {key: _keep_secrets(value, old.get(key)) for key, value in new.items()}
-    return old if new == HIDDEN else new

@@ -166,7 +166,8 @@ class _Work:
                 continue
             attempts = attempts + 1 if self._last.position == before else 1
             self._last = replace(self._last, errors=self._last.errors + 1)
-            reason = str(failure) or repr(failure)
+            # A statement in the reason may have bytes that are not text.
+            reason = (str(failure) or repr(failure)).encode(errors="backslashreplace").decode()
             may_pass = isinstance(failure, UnreachableError)
             if isinstance(failure, HopelessError) or (
                 attempts >= _ATTEMPTS_MAX and not may_pass and await self._have_all_failed(reason)
@@ -337,6 +338,10 @@ def _in_thread(call: Callable[[], None], name: str) -> asyncio.Future[None]:
         error: BaseException | None = None
         try:
             call()
+        except StopIteration as raised:
+            # A future refuses this one, and would never end.
+            error = RuntimeError(f"an internal error has ended the run: {raised!r}")
+            error.__cause__ = raised
         except BaseException as raised:
             error = raised
         # Without the loop, the process ends, and nobody waits.

@@ -1,0 +1,73 @@
+"""How the commands of the replicator reach the coordination service."""
+
+from __future__ import annotations
+
+import functools
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from corral import client
+from corral.mysql.tasks.acls import InheritedAcl
+from corral.mysql.tasks.paths import ROOT
+from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+__all__ = ["Service", "client_configuration_option", "explained", "zookeeper_options"]
+
+
+class Service(NamedTuple):
+    """A coordination service, and the file with the settings for TLS and the login."""
+
+    address: str
+    client_configuration: Path | None = None
+
+    def connect(self, **options: Any) -> tuple[client.Client, InheritedAcl]:
+        """A client that is not started, and the ACL of its new znodes, which must be read after the start."""
+        acl = InheritedAcl(has_credentials=self.client_configuration is not None)
+        return client.connect(self.address, properties=self.client_configuration, default_acl=acl, **options), acl
+
+
+client_configuration_option = click.option(
+    "--client-configuration",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="TLS and login for the coordination service, as zkCli takes them.",
+)
+
+
+def zookeeper_options(function: Callable[..., None]) -> Callable[..., None]:
+    """The options that make the argument ``zookeeper``, a :class:`Service`."""
+
+    @click.option(
+        "--zookeeper",
+        default="127.0.0.1:2181",
+        show_default=True,
+        help="The coordination service: HOST:PORT[,HOST:PORT].",
+    )
+    @client_configuration_option
+    @functools.wraps(function)
+    def command(zookeeper: str, client_configuration: Path | None, **others: Any) -> None:
+        function(zookeeper=Service(zookeeper, client_configuration), **others)
+
+    return command
+
+
+@contextmanager
+def explained() -> Iterator[None]:
+    """Turn the refusals of the coordination service into messages."""
+    try:
+        yield
+    except ConfigError as error:
+        raise click.ClickException(str(error)) from error
+    except client.ConnectionLoss as error:
+        raise click.ClickException(f"no connection to the coordination service: {error}") from error
+    except (client.NoAuthError, client.AuthFailedError, client.AuthenticationRequiredError) as error:
+        raise click.ClickException(
+            f"the coordination service refuses this client ({error}): give --client-configuration with an identity"
+            f" that the ACL of {ROOT} names; 'corral replicator task set-acl' changes that ACL"
+        ) from error

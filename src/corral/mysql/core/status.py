@@ -1,0 +1,70 @@
+"""What a run reports about itself."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from corral.mysql.binlog.events import Heartbeat, TransactionStart
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from corral.mysql.binlog.events import Event
+    from corral.mysql.binlog.positions import Position
+
+__all__ = ["Reporter", "Status"]
+
+_REPORT_S: Final = 1.0
+_STALLED_S: Final = 2.0
+"""An idle source sends a heartbeat each second. A run that has seen none for this long is falling behind."""
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """How far a task is."""
+
+    position: Position
+    tables_left: int
+    """Tables whose first copy is not complete."""
+    copied_rows: int
+    changed_rows: int
+    """Rows that were changed by this run."""
+    lag_s: float
+    """The age of the transaction that is being applied; 0 if the source has sent everything."""
+    conflicts: int = 0
+    """Rows that this run found changed at the target, and treated by the rule of the task."""
+    log_kept_s: float = 0.0
+    """How long the source keeps its log; 0: for ever."""
+    log_bytes: int = 0
+    """What this run has read of the source's log."""
+
+
+class Reporter:
+    """Measures the lag, and reports about once a second from the moment at which the lag is known."""
+
+    def __init__(self, report: Callable[[Status], None], status: Callable[[float], Status]) -> None:
+        """``status`` makes a status with a lag."""
+        self._report = report
+        self._status = status
+        self._lag_s: float | None = None
+        self._measured = 0.0
+        self._reported = 0.0
+
+    def follow(self, event: Event) -> None:
+        """Note an event that is about to be applied."""
+        if isinstance(event, TransactionStart):
+            committed = event.committed_at_us / 1e6 if event.committed_at_us else event.header.timestamp
+            self._lag_s, self._measured = max(0.0, time.time() - committed), time.monotonic()
+        elif isinstance(event, Heartbeat):
+            self._lag_s, self._measured = 0.0, time.monotonic()
+
+    def tick(self) -> None:
+        """Report if it is time. Call this often, also during long steps."""
+        now = time.monotonic()
+        if now - self._reported < _REPORT_S or self._lag_s is None:
+            return
+        self._reported = now
+        stalled_s = now - self._measured
+        self._report(self._status(self._lag_s + (stalled_s if stalled_s > _STALLED_S else 0.0)))

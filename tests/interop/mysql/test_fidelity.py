@@ -1,0 +1,294 @@
+"""Each event of the source is applied, is proven irrelevant, or stops the task with the true reason."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from corral.mysql.core import rollbacks
+from corral.mysql.core.checks import check_task
+from corral.mysql.core.comparison import compare
+from corral.mysql.core.errors import ReplicationError
+from corral.mysql.core.source import Source
+from tests.support.interop.databases import Database
+from tests.support.interop.replicated import Task, address, difference
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+class Shop:
+    """A database of one test, and the task that copies it."""
+
+    def __init__(self, source: Database, target: Database, name: str) -> None:
+        self.source, self.target, self.name = source, target, name
+        source.run(f"CREATE DATABASE {name}", f"CREATE DATABASE {name}_other")
+
+    def run(self, *statements: str) -> Any:
+        """``@@`` stands for the name of the database."""
+        return self.source.run(f"USE {self.name}", *(each.replace("@@", self.name) for each in statements))
+
+    def at_target(self, *statements: str) -> Any:
+        return self.target.run(*(each.replace("@@", self.name) for each in statements))
+
+    def task(self, *tables: str, **options: Any) -> Task:
+        include = tuple(f"{self.name}.{table}" for table in tables or "*")
+        return Task(self.source, self.target, self.name, **{"include": include} | options)
+
+    def assert_same(self, task: Task, *tables: str) -> None:
+        task.catch_up()
+        assert difference(self.source, self.target, *(f"{self.name}.{table}" for table in tables)) == []
+
+
+def _pair(kind: str, factory: pytest.TempPathFactory, *options: str) -> Iterator[tuple[Database, Database]]:
+    directory = factory.mktemp(kind)
+    with Database(kind, directory / "s", 7, options) as source, Database(kind, directory / "t", 8) as target:
+        yield source, target
+
+
+@pytest.fixture(scope="module")
+def mariadb(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Database, Database]]:
+    options = ("--binlog-row-metadata=NO_LOG", "--lower-case-table-names=1", "--sql-mode=ANSI_QUOTES")
+    yield from _pair("mariadb", tmp_path_factory, *options)
+
+
+@pytest.fixture
+def shop(mariadb: tuple[Database, Database], request: pytest.FixtureRequest) -> Shop:
+    return Shop(*mariadb, request.node.name[5:45])
+
+
+def test_statements_stop_the_task_only_if_they_matter(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY)",
+        "CREATE TABLE @@_other.sums (id INT PRIMARY KEY, n INT)",
+        "CREATE TABLE @@_other.inbox (id INT)",
+        "CREATE TRIGGER @@_other.forward AFTER INSERT ON @@_other.inbox FOR EACH ROW INSERT INTO @@.t VALUES (NEW.id)",
+        "CREATE VIEW @@_other.seen AS SELECT id FROM @@.t",
+    )
+    as_statement = "SET binlog_format = STATEMENT"
+    task = shop.task()
+    with task:
+        task.catch_up()
+        shop.run(
+            as_statement,
+            "REPLACE INTO @@_other.sums SELECT 1, COUNT(*) FROM t",
+            "INSERT INTO @@_other.sums VALUES (2, 2)",
+        )
+        task.catch_up()
+    for statement, reason in (
+        ("INSERT INTO @@.t VALUES (2)", "changes"),
+        ("UPDATE sums JOIN @@.T USING (id) SET T.id = 3", "changes"),
+        ("INSERT INTO inbox VALUES (4)", "through a trigger"),
+        ("DELETE FROM seen", "through the view"),
+        ("CREATE TABLE @@.u SELECT 1 AS id", "changes"),
+    ):
+        shop.run("USE @@_other", as_statement, statement)
+        with task, pytest.raises(ReplicationError, match=f"as a statement, which (can change copied tables )?{reason}"):
+            task.catch_up()
+        with task.skipping():
+            task.catch_up()
+
+
+def test_run_refuses_what_check_refuses(shop: Shop) -> None:
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, Mail TEXT)")
+    with (
+        shop.task(hidden=(f"{shop.name}.t.email",)) as task,
+        pytest.raises(ReplicationError, match="matches no column"),
+    ):
+        task.fail()
+    shop.source.run("SET GLOBAL binlog_format = MIXED")
+    try:
+        with shop.task() as task, pytest.raises(ReplicationError, match="has binlog_format=MIXED: SET GLOBAL"):
+            task.fail()
+    finally:
+        shop.source.run("SET GLOBAL binlog_format = ROW")
+
+
+def test_a_log_without_the_changes_is_refused(shop: Shop, tmp_path: Any) -> None:
+    with Database("mariadb", tmp_path / "r", 9, ["--log-slave-updates=OFF", "--binlog-ignore-db=shop"]) as replica:
+        replica.run("CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)")
+        replica.run(f"CHANGE MASTER TO master_host = '{shop.source.host}', master_port = {shop.source.port}")
+        problems = [each.problem for each in check_task(Task(replica, shop.target, "r", include=("shop",)).settings)]
+    assert problems == [
+        "the source is a replica with log_slave_updates=OFF, so its log lacks the changes of its primary",
+        "binlog_ignore_db keeps the changes of shop out of the source's log",
+    ]
+
+
+def test_rolled_back_rows_stay_away(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Some of the rows wait in the temporary file.
+    monkeypatch.setattr(rollbacks, "_MEMORY_BYTES", 50)
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY)", "CREATE TABLE m (id INT) ENGINE=MyISAM")
+    with shop.task() as task:
+        task.catch_up()
+        shop.run("BEGIN", "INSERT INTO t VALUES (1)", "CREATE TEMPORARY TABLE x (id INT)", "ROLLBACK")
+        shop.run(
+            "BEGIN",
+            "INSERT INTO t VALUES (2)",
+            "INSERT INTO t VALUES (5)",
+            "SAVEPOINT `É`",
+            "INSERT INTO t VALUES (3)",
+            "INSERT INTO m VALUES (1)",
+            "ROLLBACK TO e",
+            "INSERT INTO t VALUES (4)",
+            "COMMIT",
+        )
+        shop.assert_same(task, "t", "m")
+    assert shop.at_target("SELECT id FROM @@.t") == ((2,), (4,), (5,))
+    assert "ENGINE=InnoDB" in shop.at_target("SHOW CREATE TABLE @@.m")[0][1]
+
+
+def test_schema_changes_have_their_session(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP NULL, price DECIMAL(8, 2))",
+        "CREATE TABLE days (id INT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at)) STORED COMMENT 'x')",
+        "CREATE TABLE heap (v INT)",
+        "INSERT INTO heap VALUES (5), (6)",
+        "SET time_zone = '+08:00'",
+        "INSERT INTO t VALUES (1, '2021-01-01 20:00:00', 1)",
+        "INSERT INTO days (id, at) VALUES (1, '2021-01-01 02:00:00')",
+    )
+    with shop.task() as task:
+        task.catch_up()
+        shop.run(
+            "SET time_zone = '+08:00', timestamp = 1000000000.5, auto_increment_increment = 10",
+            "ALTER TABLE t ADD created DATETIME(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6), MODIFY at DATETIME",
+            "SET STATEMENT lock_wait_timeout = 5 FOR ALTER TABLE @@.T MODIFY price DECIMAL(10, 4)",
+            "INSERT INTO t (id, price) VALUES (2, 1.2345)",
+            "INSERT INTO days (id, at) VALUES (2, '2021-01-01 03:00:00')",
+            "ALTER TABLE heap ADD id INT AUTO_INCREMENT PRIMARY KEY",
+            "SET binlog_alter_two_phase = ON",
+            "ALTER TABLE t ADD twice INT DEFAULT 1",
+            "SET NAMES latin1",
+            "ALTER TABLE t ADD a VARBINARY(9) DEFAULT '名', ADD b VARCHAR(9) DEFAULT _utf8mb4'名'",
+            "ALTER TABLE t ADD c TEXT DEFAULT '名'",
+            "CREATE TABLE @@_other.x (id INT COMMENT '名')",
+        )
+        shop.assert_same(task, "t", "days", "heap")
+        shop.run("ALTER TABLE t ADD token CHAR(36) DEFAULT UUID()", "TRUNCATE HEAP")
+        shop.assert_same(task, "t", "heap")
+        assert all(result.is_same for result in compare(task.settings, 0, lambda *_: None))
+
+
+def test_hidden_columns(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY, Mail VARCHAR(40) NOT NULL UNIQUE)",
+        "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')",
+    )
+    with shop.task(hidden=(f"{shop.name}.t.mail",)) as task:
+        task.catch_up()
+        shop.run("INSERT INTO t VALUES (4, 'd')")
+        task.catch_up()
+        assert shop.at_target("SELECT * FROM @@.t ORDER BY id") == ((1, ""), (2, ""), (3, ""), (4, ""))
+        shop.run("ALTER TABLE t RENAME COLUMN mail TO address")
+        with pytest.raises(ReplicationError, match=r"add \w+\.t\.address to hide"):
+            task.catch_up()
+
+
+def test_the_first_copy_loses_no_row_to_a_key(shop: Shop) -> None:
+    shop.run("CREATE TABLE t (id VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)", "INSERT INTO t VALUES ('a'), ('A')")
+    shop.at_target("CREATE DATABASE @@", "CREATE TABLE @@.t (id VARCHAR(9) PRIMARY KEY)")
+    with shop.task() as task, pytest.raises(ReplicationError, match="same value in a unique key of the target"):
+        task.catch_up()
+
+
+def test_a_dropped_database_takes_only_its_tables(shop: Shop) -> None:
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY)", "INSERT INTO t VALUES (1)", "CREATE TABLE @@_other.a (id INT)")
+    other = f"{shop.name}_other"
+    with shop.task(include=(shop.name, other), renamed={other: shop.name}) as task:
+        task.catch_up()
+        shop.at_target("CREATE TABLE @@.own (id INT)")
+        shop.run("CREATE TABLE @@_other.b (id INT)", "DROP TABLE IF EXISTS @@_other.t", "DROP DATABASE @@_other")
+        shop.assert_same(task, "t")
+        assert shop.at_target("SHOW TABLES FROM @@") == (("own",), ("t",))
+        shop.run("CREATE OR REPLACE DATABASE @@")
+        task.catch_up()
+    assert shop.at_target("SHOW TABLES FROM @@") == (("own",),)
+
+
+def test_definitions_are_exact(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY, e ENUM('ok', '👍', '?', 'a\\\\b''') DEFAULT '👍', s SET('👎', 'é'),"
+        " v VARCHAR(9) DEFAULT '👍?', b VARBINARY(4) DEFAULT X'ff27', f FLOAT)",
+        "INSERT INTO t (id, s, f) VALUES (1, 3, 1234567)",
+    )
+    with shop.task() as task:
+        shop.assert_same(task, "t")
+    shop.at_target("INSERT INTO @@.t (id, e) VALUES (2, 4)")
+    assert shop.at_target("SELECT e, v, b FROM @@.t WHERE id = 2") == (("a\\b'", "👍?", b"\xff'"),)
+    shop.at_target("DELETE FROM @@.t WHERE id = 2", "UPDATE @@.t SET f = 1234571")
+    assert [result.changed for result in compare(task.settings, 0, lambda *_: None)] == [["`id` = 1"]]
+
+
+def test_foreign_keys(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE parent (id INT PRIMARY KEY)",
+        "CREATE TABLE owner (id INT PRIMARY KEY)",
+        "CREATE TABLE t (id INT PRIMARY KEY, up INT, p INT, o INT, FOREIGN KEY (up) REFERENCES t (id),"
+        " FOREIGN KEY (p) REFERENCES parent (id), FOREIGN KEY (o) REFERENCES owner (id) ON DELETE CASCADE)",
+        "CREATE TABLE leaf (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON UPDATE CASCADE)",
+        "INSERT INTO parent VALUES (1), (2)",
+        "INSERT INTO owner VALUES (1)",
+        "INSERT INTO t VALUES (1, NULL, 1, NULL), (2, 1, 1, NULL)",
+    )
+    with shop.task("t", "leaf") as task:
+        task.catch_up()
+        shop.run("BEGIN", "DELETE FROM t WHERE id = 2", "DELETE FROM t WHERE id = 1", "COMMIT")
+        shop.run("INSERT INTO t VALUES (3, NULL, 1, NULL), (4, NULL, 1, 1)", "INSERT INTO leaf VALUES (3)")
+        shop.run("UPDATE t SET p = 2", "UPDATE t SET id = 5 WHERE id = 3", "DELETE FROM parent WHERE id = 1")
+        shop.assert_same(task, "t", "leaf")
+        shop.run("DELETE FROM owner")
+        with pytest.raises(ReplicationError, match=r"through a foreign key, .*: include \w+\.owner"):
+            task.catch_up()
+
+
+def test_names_of_what_is_not_copied(shop: Shop) -> None:
+    shop.run(
+        "CREATE SEQUENCE s START WITH 100",
+        "CREATE TABLE t_numbered (id INT PRIMARY KEY DEFAULT NEXTVAL(s), url TEXT, UNIQUE (url))",
+        "CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY HASH (id) PARTITIONS 1",
+        "CREATE TABLE t_ghost (id INT PRIMARY KEY)",
+        "CREATE TABLE old (id INT PRIMARY KEY)",
+        "CREATE VIEW t_view AS SELECT 1",
+        "INSERT INTO t VALUES (1)",
+        "INSERT INTO old VALUES (7)",
+    )
+    with shop.task("t*") as task:
+        task.catch_up()
+        shop.run(
+            "INSERT INTO t_numbered (url) VALUES ('a')",
+            "ALTER TABLE t EXCHANGE PARTITION p0 WITH TABLE old",
+            "RENAME TABLE t_view TO t_other",
+            "CREATE TABLE t_like LIKE old",
+            "CREATE TABLE _gho LIKE t_ghost",
+            "ALTER TABLE _gho ADD v INT",
+            "INSERT INTO _gho VALUES (1, 1)",
+            "RENAME TABLE t_ghost TO _del, _gho TO t_ghost",
+            "INSERT INTO t_ghost VALUES (2, 2)",
+            "DROP TABLE _del",
+        )
+        shop.assert_same(task, "t_numbered", "t", "t_like", "t_ghost")
+
+
+def test_an_empty_table_at_the_target_is_filled(shop: Shop) -> None:
+    shop.run("CREATE TABLE a (id INT PRIMARY KEY)", "CREATE TABLE b LIKE a", "INSERT INTO b VALUES (1)")
+    with shop.task("a") as task:
+        task.catch_up()
+    shop.at_target("CREATE TABLE @@.b (id INT PRIMARY KEY)")
+    shop.run("INSERT INTO a VALUES (1)")
+    with shop.task() as task:
+        shop.assert_same(task, "a", "b")
+
+
+def test_every_character_set_is_decoded_as_the_server_does(shop: Shop) -> None:
+    source = Source(address(shop.source))
+    text = "aü€\x8dЖאก名한ｱ∥①\\~"
+    try:
+        for (charset,) in shop.run("SELECT character_set_name FROM information_schema.character_sets"):
+            if charset != "binary":
+                value = f"CONVERT(_utf8mb4 X'{text.encode().hex()}' USING {charset})"
+                ((data, wanted),) = shop.run(f"SELECT CAST({value} AS BINARY), CONVERT({value} USING utf8mb4)")
+                assert source.charsets.decode(data, charset) == wanted, charset
+    finally:
+        source.close()

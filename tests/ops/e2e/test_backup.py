@@ -12,9 +12,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from kazoo.client import KazooClient
 
-from corral.cli.backup import records
-from corral.cli.backup.archive import Archive
 from corral.cli.main import corral
+from corral.ops.backup import records
+from corral.ops.backup.archive import Archive
 from corral.testing import Broker, Server
 from tests.support.certificates import write_pem, write_trust
 from tests.support.interop.peers import free_port

@@ -9,11 +9,11 @@ from confluent_kafka.admin import AdminClient
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
-from corral.cli.backup import records
-from corral.cli.backup.archive import Archive
-from corral.cli.backup.saving import Backup
 from corral.move.endpoints import Endpoint
 from corral.move.estate import change_settings
+from corral.ops.backup import records
+from corral.ops.backup.archive import Archive
+from corral.ops.backup.saving import Backup
 from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import (
     LIMIT_S,

@@ -1,1 +1,1 @@
-"""``corral backup`` and ``corral restore``."""
+"""The commands ``corral backup`` and ``corral restore``."""

@@ -9,11 +9,6 @@ from typing import TYPE_CHECKING, Final
 import click
 from click.core import ParameterSource
 
-from corral.cli.backup.archive import PLAN, ZNODES, Archive, BackupError
-from corral.cli.backup.plan import Plan
-from corral.cli.backup.restoring import TopicRestore
-from corral.cli.backup.saving import Backup
-from corral.cli.backup.znodes import SavedZnodes, Service
 from corral.cli.messaging.cluster import cluster_options, explain_errors
 from corral.cli.messaging.direct import security
 from corral.cli.messaging.output import printable, progress
@@ -22,6 +17,11 @@ from corral.client import Acl
 from corral.kafka.tiers.stores import StoreError
 from corral.move.endpoints import Endpoint, MoveError
 from corral.move.links import LinkError
+from corral.ops.backup.archive import PLAN, ZNODES, Archive, BackupError
+from corral.ops.backup.plan import Plan
+from corral.ops.backup.restoring import TopicRestore
+from corral.ops.backup.saving import Backup
+from corral.ops.backup.znodes import SavedZnodes, Service
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -7,8 +7,6 @@ from bisect import bisect_left
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.backup.archive import BackupError
-from corral.cli.backup.records import load_batches, prepare_batches
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 from corral.kafka.records.batch import read_records
@@ -17,14 +15,16 @@ from corral.move.bounds import fetch_ends, fetch_firsts
 from corral.move.fetching import walk
 from corral.move.links import PASSING, LinkError, Links, patiently, say
 from corral.move.writing import REFUSED, produce
+from corral.ops.backup.archive import BackupError
+from corral.ops.backup.records import load_batches, prepare_batches
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from corral.cli.backup.archive import Archive, RecordObject
     from corral.move.batches import Copied
     from corral.move.endpoints import Endpoint
     from corral.move.links import Place
+    from corral.ops.backup.archive import Archive, RecordObject
 
 _IN_FLIGHT: Final = 5
 """A broker recognises a repeated batch among the last five of its producer (KIP-98)."""

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 
 import cramjam
 
-from corral.cli.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
@@ -17,14 +16,15 @@ from corral.move.estate import describe_open
 from corral.move.links import LinkError, patiently
 from corral.move.reading import ReadOptions, reading
 from corral.move.topic_settings import batch_limit
+from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from corral.cli.backup.archive import Archive
-    from corral.cli.backup.plan import Topic
     from corral.move.batches import Copied
     from corral.move.endpoints import Endpoint
+    from corral.ops.backup.archive import Archive
+    from corral.ops.backup.plan import Topic
 
 _OBJECT_BYTES: Final = 32 << 20
 _WAIT_S: Final = 1.0

@@ -6,18 +6,18 @@ import asyncio
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.cli.backup.archive import COMPLETE, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
-from corral.cli.backup.plan import Plan, make_plan
-from corral.cli.backup.records import PartitionSaver, inspect_topic
-from corral.cli.backup.znodes import SavedZnodes, save_znodes
 from corral.move.identity import fetch_identities
 from corral.move.links import with_links
+from corral.ops.backup.archive import COMPLETE, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
+from corral.ops.backup.plan import Plan, make_plan
+from corral.ops.backup.records import PartitionSaver, inspect_topic
+from corral.ops.backup.znodes import SavedZnodes, save_znodes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from corral.cli.backup.znodes import Service
     from corral.move.endpoints import Endpoint
+    from corral.ops.backup.znodes import Service
 
 
 class Checked(NamedTuple):

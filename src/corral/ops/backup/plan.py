@@ -6,11 +6,11 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.cli.backup.archive import PLAN, BackupError
 from corral.move.estate import read_settled_ends, read_topics
 from corral.move.group_offsets import CLASSIC, Group, read_groups
 from corral.move.identity import Identity, fetch_identities
 from corral.move.links import with_links
+from corral.ops.backup.archive import PLAN, BackupError
 
 if TYPE_CHECKING:
     from collections.abc import Collection

@@ -11,9 +11,9 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from corral import client
-from corral.cli.backup.archive import ZNODES, BackupError
 from corral.client.encoding import Encoder
 from corral.jute.owner import OwnerKind
+from corral.ops.backup.archive import ZNODES, BackupError
 from corral.subtrees.copying import Policy, hides_passwords
 from corral.subtrees.errors import SubtreeError
 from corral.subtrees.lines import encode, ended_line, header_line, node_line, read_entries, read_header

@@ -8,22 +8,22 @@ from collections import defaultdict
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.backup.appending import Appender
-from corral.cli.backup.archive import BackupError, record_objects
-from corral.cli.backup.records import inspect_topic
 from corral.move.endpoints import TIMEOUT_S, MoveError
 from corral.move.estate import NewTopic, change_settings, create_topics, read_topics
 from corral.move.group_offsets import commit
 from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules
+from corral.ops.backup.appending import Appender
+from corral.ops.backup.archive import BackupError, record_objects
+from corral.ops.backup.records import inspect_topic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from corral.cli.backup.archive import Archive
-    from corral.cli.backup.plan import Topic
-    from corral.cli.backup.records import Contents
     from corral.move.endpoints import Endpoint
     from corral.move.group_offsets import Group
+    from corral.ops.backup.archive import Archive
+    from corral.ops.backup.plan import Topic
+    from corral.ops.backup.records import Contents
 
 _PARTITIONS_AT_ONCE: Final = 4
 _KNOWN_S: Final = 1.0

@@ -58,8 +58,11 @@ ZOO_SYNONYMS: Final = {
     "ZOOKEEPER_SYNC_LIMIT": "ZOO_SYNC_LIMIT",
     "ZOOKEEPER_MAX_CLIENT_CNXNS": "ZOO_MAX_CLIENT_CNXNS",
     "ZOO_SERVER_ID": "ZOO_MY_ID",
+    "ZOO_PORT_NUMBER": "ZOOKEEPER_CLIENT_PORT",
 }
 """The names in the images of Confluent and Bitnami."""
+CONFLUENT_CLASSES: Final = ("authProvider.sasl", "authProvider.x509", "serverCnxnFactory", "ssl.authProvider")
+"""Keys with a variable in Confluent's image that name a Java class. The server checks the name."""
 ZOO_GUARDED: Final = re.compile(
     r"AUTH|SASL|SSL|TLS|SECURE|USER|PASSWORD|DIGEST|ACL|SERVER|PEER|GROUP|WEIGHT|DATA|_PORT_NUMBER"
 )
@@ -96,10 +99,12 @@ OTHER_PLACES: Final = {
 
 def main() -> None:
     """Replace this process by the server, so that it gets the signals of the container."""
-    arguments = sys.argv[1:] or ["broker" if kafka_variables(os.environ) else "server"]
-    if arguments[0] in BROKER_WORDS and len(arguments) == 1:
-        refuse_other_places("broker", os.environ)
+    arguments = sys.argv[1:] or [role_of(os.environ)]
+    if arguments[0] in BROKER_WORDS:
         os.environ.update(store_variables(os.environ))
+        if len(arguments) > 1:
+            run("broker", *with_variables(arguments[1:], os.environ))
+        refuse_other_places("broker", os.environ)
         run("broker", *broker_arguments(os.environ))
     if arguments[0] in SERVER_WORDS and arguments[1:] in ([], ["start-foreground"]):
         refuse_other_places("server", os.environ)
@@ -109,6 +114,15 @@ def main() -> None:
     if arguments[0] in SHELLS:
         os.execvp(arguments[0], arguments)
     run(*arguments)
+
+
+def role_of(environment: Mapping[str, str]) -> str:
+    """The command for a container that has none. Ends if the variables are for both roles."""
+    variables = kafka_variables(environment)
+    for name in ("ZOO_SERVERS", "ZOOKEEPER_SERVERS"):
+        if variables and environment.get(name) and "zookeeper.connect" not in variables:
+            give_up(f"{name} is for a server, and {min(variables.values())} for a broker; name `server` or `broker`")
+    return "broker" if variables else "server"
 
 
 def refuse_other_places(role: str, environment: Mapping[str, str]) -> None:
@@ -145,6 +159,11 @@ def write_configuration(environment: Mapping[str, str]) -> Path:
     write_number(data, environment)
     given = directory / "zoo.cfg"
     if given.exists():
+        for name in filter(confluent_key, environment):
+            if ZOO_GUARDED.search(name):
+                give_up(f"{name} is not followed, because {given} exists; write the setting there")
+        for name in sorted(environment.keys() & {"ZOO_SERVERS", "ZOO_CFG_EXTRA"}):
+            print(f"entrypoint: {name} has no effect, because {given} exists", file=sys.stderr)
         return given
     # The data directory can always be written to, the root of a container often not.
     path = data / "zoo.cfg"
@@ -157,11 +176,16 @@ def write_configuration(environment: Mapping[str, str]) -> Path:
 
 def in_official_names(environment: Mapping[str, str]) -> dict[str, str]:
     """The variables as the image ``zookeeper`` names them. Ends for others about security, members or data."""
-    given = {ZOO_SYNONYMS.get(name, name): value for name, value in environment.items() if value}
+    given = {
+        ZOO_SYNONYMS.get(name, name): value
+        for name, value in environment.items()
+        if value and not is_service_link(name, value)
+    }
     port = given.pop("ZOOKEEPER_CLIENT_PORT", "")
     members = [member.strip() for member in given.pop("ZOOKEEPER_SERVERS", "").split(";") if member.strip()]
     if members:
-        lines = (f"server.{number}={member};{port or 2181}" for number, member in enumerate(members, 1))
+        clients = "" if "ZOOKEEPER_SECURE_CLIENT_PORT" in given and not port else f";{port or 2181}"
+        lines = (f"server.{number}={member}{clients}" for number, member in enumerate(members, 1))
         given["ZOO_SERVERS"] = " ".join(lines)
     elif port:
         given["ZOO_CFG_EXTRA"] = f"clientPort={port} {given.get('ZOO_CFG_EXTRA', '')}"
@@ -170,12 +194,24 @@ def in_official_names(environment: Mapping[str, str]) -> dict[str, str]:
     for name, value in given.items():
         if not name.startswith(("ZOO_", "ZOOKEEPER_")) or name in ZOO_KEYS or ZOO_OTHERS.fullmatch(name):
             continue
-        if is_service_link(name, value) or value.lower() in ("no", "false"):
+        if confluent_key(name) or value.lower() in ("no", "false"):
             continue
         if ZOO_GUARDED.search(name):
             give_up(f"{name} is not followed; write that setting of zoo.cfg into ZOO_CFG_EXTRA or /conf/zoo.cfg")
         print(f"entrypoint: {name} has no effect", file=sys.stderr)
     return given
+
+
+def confluent_key(name: str) -> str | None:
+    """The key of zoo.cfg that a variable of Confluent's image spells, such as ZOOKEEPER_SSL_CLIENT_AUTH."""
+    if not name.startswith("ZOOKEEPER_"):
+        return None
+    # Imported here because a container without such variables starts sooner without them.
+    from corral.system.settings.misspellings import closest_key
+    from corral.zookeeper.server.config.assembly import PLACES
+
+    keys = (PLACES.keys() - {"dataDir", "dataLogDir"}).union(CONFLUENT_CLASSES)
+    return closest_key(name.removeprefix("ZOOKEEPER_"), keys, 1.0)
 
 
 def is_service_link(name: str, value: str) -> bool:
@@ -190,15 +226,19 @@ def configuration_lines(data: Path, logs: Path, environment: Mapping[str, str]) 
     if logs.is_dir() and os.access(logs, os.W_OK):
         settings["dataLogDir"] = str(logs)
     settings |= {key: given[name] for name, key in ZOO_KEYS.items() if name in given}
-    extra = given.get("ZOO_CFG_EXTRA", "").split()
+    extra = [f"{key}={value}" for name, value in given.items() if (key := confluent_key(name))]
+    extra += given.get("ZOO_CFG_EXTRA", "").split()
     # Probes need no commands. The admin port serves them too, if the user wants it or has moved the metrics.
     has_own_ports = any(entry.startswith(("admin.", "metricsProvider.")) for entry in extra)
-    if given.get("ZOO_ADMINSERVER_ENABLED", str(has_own_ports)).lower() == "true":
+    has_admin_port = given.get("ZOO_ADMINSERVER_ENABLED", str(has_own_ports)).lower() == "true"
+    if has_admin_port and "admin.enableserver=false" not in map(str.lower, extra):
         settings |= {"admin.enableServer": "true", "admin.serverPort": ADMIN_PORT}
     else:
         settings |= {"metricsProvider.className": PROMETHEUS, "metricsProvider.httpPort": ADMIN_PORT}
     servers = given.get("ZOO_SERVERS", "").split()
-    for entry in [*(servers or ["clientPort=2181"]), *extra]:
+    # Confluent's image has no port without TLS unless it is asked for one.
+    alone = [] if "ZOOKEEPER_SECURE_CLIENT_PORT" in given else ["clientPort=2181"]
+    for entry in [*(servers or alone), *extra]:
         key, _, value = entry.partition("=")
         settings[key] = value
     return [f"{key}={value}" for key, value in settings.items()]
@@ -219,13 +259,7 @@ def write_number(data: Path, environment: Mapping[str, str]) -> None:
 
 def broker_arguments(environment: Mapping[str, str]) -> list[str]:
     """The arguments of ``corral broker``. They name the variables, because every user can see a command line."""
-    variables = kafka_variables(environment)
-    for name in filter(BITNAMI_SECURITY.fullmatch, variables.values()):
-        give_up(f"{name} is for Bitnami's image, and is not followed; use the variables for Kafka's own settings")
-    if "log.dir" in variables:
-        give_up(f"{variables['log.dir']} is not followed; use KAFKA_LOG_DIRS")
-    if environment.get("CLUSTER_ID"):
-        variables.setdefault("cluster.id", "CLUSTER_ID")
+    variables = followed_variables(environment)
     settings = {key: environment[name] for key, name in variables.items()}
     derived = {**KAFKA_DEFAULTS, **listeners_for(settings)}
     directories = [Path(name.strip()) for name in settings.get("log.dirs", KAFKA_DATA).split(",")]
@@ -249,6 +283,37 @@ def broker_arguments(environment: Mapping[str, str]) -> list[str]:
     return [*place, *(word for option in sorted(options) for word in option)]
 
 
+def with_variables(arguments: list[str], environment: Mapping[str, str]) -> list[str]:
+    """The user's own arguments of ``corral broker``, with the variables. These win over a file."""
+    variables = followed_variables(environment)
+    files = [Path(word) for word in arguments if Path(word).is_file()]
+    named = " ".join([*arguments, *variables, *(file.read_text("latin-1") for file in files)])
+    # The health check of the image needs the admin port.
+    defaults = {} if "admin.server." in named else KAFKA_DEFAULTS
+    options = [f"--override={key}={value}" for key, value in defaults.items()]
+    return [*options, *(f"--override-env={key}={name}" for key, name in variables.items()), *arguments]
+
+
+def followed_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """The names of the variables that the broker gets, by their keys. Ends for others about security or data."""
+    variables = kafka_variables(environment)
+    for key, name in list(variables.items()):
+        if BITNAMI_SECURITY.fullmatch(name):
+            if environment[name] not in ("", "PLAINTEXT"):
+                give_up(
+                    f"{name} is for Bitnami's image, and is not followed; use the variables for Kafka's own settings"
+                )
+            del variables[key]
+        elif key == "log.dir":
+            # Kafka ignores it beside log.dirs. In Bitnami's image it is the directory of the program's own log.
+            if "log.dirs" not in variables:
+                give_up(f"{name} is not followed; use KAFKA_LOG_DIRS")
+            del variables[key]
+    if environment.get("CLUSTER_ID"):
+        variables.setdefault("cluster.id", "CLUSTER_ID")
+    return variables
+
+
 def check_alone(settings: Mapping[str, str], directories: list[Path]) -> None:
     """End if the variables or the volume are those of a broker that has a cluster."""
     voters = settings.get("controller.quorum.voters") or settings.get("controller.quorum.bootstrap.servers") or ""
@@ -266,12 +331,14 @@ def check_alone(settings: Mapping[str, str], directories: list[Path]) -> None:
 
 def kafka_variables(environment: Mapping[str, str]) -> dict[str, str]:
     """The names of the variables by their keys: one underscore is a dot, two are an underscore, three are a hyphen."""
-    variables = {}
+    variables: dict[str, str] = {}
     for name, value in sorted(environment.items()):
         if name.startswith("KAFKA_") and not NOT_SETTINGS.fullmatch(name) and not is_service_link(name, value):
             # Bitnami's image has the longer prefix.
             key = name.removeprefix("KAFKA_").removeprefix("CFG_").lower()
-            variables[re.sub("_+", lambda run: {1: ".", 2: "_", 3: "-"}.get(len(run[0]), run[0]), key)] = name
+            key = re.sub("_+", lambda run: {1: ".", 2: "_", 3: "-"}.get(len(run[0]), run[0]), key)
+            if environment[variables.setdefault(key, name)] != value:
+                give_up(f"{variables[key]} and {name} give {key} different values; remove one")
     return {key: name for key, name in variables.items() if not STORE_FILES.fullmatch(name)}
 
 

@@ -97,12 +97,13 @@ def test_pods_of_the_coordination_service(tmp_path: Path) -> None:
     assert (admin.is_enabled, admin.port, admin.exports_metrics) == (True, 8080, False)
 
 
-def broker_of(environment: dict[str, str]) -> Reading:
+def broker_of(environment: dict[str, str], *own: str) -> Reading:
     """The configuration that `corral broker` reads when the entrypoint starts it."""
     readings = []
     command = click.command()(broker_options(lambda request: readings.append(request.read())))
+    arguments = entrypoint.with_variables(list(own), environment) if own else entrypoint.broker_arguments(environment)
     with mock.patch.dict(os.environ, environment):
-        command.main(entrypoint.broker_arguments(environment), standalone_mode=False)
+        command.main(arguments, standalone_mode=False)
     return readings[0]
 
 
@@ -162,7 +163,8 @@ def test_secrets_are_not_arguments(tmp_path: Path) -> None:
     given |= entrypoint.store_variables(given, tmp_path)
     assert "hunter2" not in " ".join(entrypoint.broker_arguments(given))
     config, warnings = broker_of(given)
-    assert warnings == ("variable KAFKA_UNKNOWN: unknown key unknown is ignored",)
+    assert "variable KAFKA_UNKNOWN: unknown key unknown is ignored" in warnings
+    assert "hunter2" not in str(warnings)
     tls = config.tls
     assert {tls.ssl_keystore_password, tls.ssl_key_password, tls.ssl_truststore_password} == {"hunter2"}
     assert (tls.ssl_keystore_location, config.cluster_id) == (str(tmp_path / "broker.jks"), given["CLUSTER_ID"])
@@ -175,7 +177,6 @@ def test_secrets_are_not_arguments(tmp_path: Path) -> None:
         ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093"}, [], "set KAFKA_ZOOKEEPER_CONNECT"),
         ({"KAFKA_CLIENT_PASSWORDS": "hunter2"}, [], "KAFKA_CLIENT_PASSWORDS is for Bitnami's image"),
         ({"KAFKA_LOG_DIRS": "/a,/b"}, [], "several directories"),
-        ({"KAFKA_LOG_DIR": "/a"}, [], "use KAFKA_LOG_DIRS"),
         ({}, ["meta.properties"], "has the logs of a broker of a cluster"),
         ({"KAFKA_ZOOKEEPER_CONNECT": "a:1"}, ["kafka/meta.properties", "version-2/log.1"], "its own coordination"),
     ],
@@ -204,7 +205,7 @@ def test_variables_of_other_images_for_zookeeper(tmp_path: Path) -> None:
     assert path.stat().st_mode & 0o777 == 0o600
     config = read(path, arguments=(), environment={}).config
     assert (config.server_id, len(config.quorum.members), config.client_port) == (2, 3, 22181)
-    for name in ("ZOO_ENABLE_AUTH", "ZOOKEEPER_SECURE_CLIENT_PORT", "ZOOKEEPER_AUTH_PROVIDER_SASL", "ZOO_SERVERS"):
+    for name in ("ZOO_ENABLE_AUTH", "ZOOKEEPER_SSL_OCPS", "ZOOKEEPER_GROUPS", "ZOOKEEPER_DATA_DIR", "ZOO_SERVERS"):
         with pytest.raises(SystemExit, match=name):
             entrypoint.in_official_names({name: "yes"})
 
@@ -264,3 +265,100 @@ def test_units_are_valid(tmp_path: Path) -> None:
         ["systemd-analyze", "verify", "--man=no", *units], capture_output=True, text=True, timeout=LIMIT_S, check=False
     )
     assert (result.returncode, result.stderr) == (0, "")
+
+
+def server_settings(directory: Path, **variables: str) -> dict[str, str]:
+    """The zoo.cfg that the entrypoint writes."""
+    places = {"ZOO_DATA_DIR": str(directory), "ZOO_CONF_DIR": str(directory / "conf")}
+    lines = entrypoint.write_configuration(places | variables).read_text().splitlines()
+    return dict(line.split("=", 1) for line in lines)
+
+
+def test_confluents_variables_for_zookeeper_are_followed(tmp_path: Path) -> None:
+    secure = {"ZOOKEEPER_SECURE_CLIENT_PORT": "2182"}
+    settings = server_settings(
+        tmp_path,
+        **secure,
+        ZOOKEEPER_SSL_KEYSTORE_PASSWORD="two words",
+        ZOOKEEPER_AUTH_PROVIDER_SASL="a.B",
+        ZOOKEEPER_CLIENT_PORT_ADDRESS="127.0.0.1",
+        ZOOKEEPER_AUTOPURGE_PURGE_INTERVAL="1",
+        ZOOKEEPER_SSL_HOSTNAME_VERIFICATION="false",
+        ZOOKEEPER_ADMIN_ENABLE_SERVER="false",
+    )
+    assert settings.items() >= {
+        ("secureClientPort", "2182"),
+        ("ssl.keyStore.password", "two words"),
+        ("authProvider.sasl", "a.B"),
+        ("clientPortAddress", "127.0.0.1"),
+        ("autopurge.purgeInterval", "1"),
+        ("ssl.hostnameVerification", "false"),
+        ("admin.enableServer", "false"),
+        ("metricsProvider.httpPort", "8080"),  # for the health check
+    }
+    assert "clientPort" not in settings
+    assert server_settings(tmp_path, **secure, ZOOKEEPER_SERVERS="a:1:2")["server.1"] == "a:1:2"
+    assert server_settings(tmp_path, **secure, ZOOKEEPER_CLIENT_PORT="3")["clientPort"] == "3"
+    (tmp_path / "conf").mkdir()
+    (tmp_path / "conf/zoo.cfg").touch()
+    with pytest.raises(SystemExit, match="ZOOKEEPER_SECURE_CLIENT_PORT is not followed, because"):
+        server_settings(tmp_path, **secure)
+
+
+def test_the_client_port_of_a_server(tmp_path: Path) -> None:
+    assert server_settings(tmp_path, ZOO_PORT_NUMBER="2182")["clientPort"] == "2182"
+    # Kubernetes sets this for a service that is called zookeeper-client.
+    assert server_settings(tmp_path, ZOOKEEPER_CLIENT_PORT="tcp://10.0.0.1:2181")["clientPort"] == "2181"
+
+
+def test_the_defaults_of_bitnamis_chart_are_accepted(tmp_path: Path) -> None:
+    given = {
+        "KAFKA_CFG_ZOOKEEPER_CONNECT": "zookeeper",
+        "KAFKA_CFG_LOG_DIRS": str(tmp_path),
+        "KAFKA_LOG_DIR": "/opt/bitnami/kafka/logs",
+        "KAFKA_ZOOKEEPER_PROTOCOL": "PLAINTEXT",
+        "KAFKA_CLIENT_USERS": "",
+        "KAFKA_CFG_AUTHORIZER_CLASS_NAME": "",
+        "KAFKA_CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true",
+        "KAFKA_CFG_SUPER_USERS": "User:admin",
+    }
+    assert broker_of(given).config.storage.directories == (tmp_path,)
+    with pytest.raises(SystemExit, match="use KAFKA_LOG_DIRS"):
+        entrypoint.broker_arguments({"KAFKA_LOG_DIR": "/a"})
+
+
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        ({"ZOO_SERVERS": "server.1=a:1:2", "KAFKA_BROKER_ID": "1"}, "name `server` or `broker`"),
+        ({"KAFKA_LISTENERS": "PLAINTEXT://:1", "KAFKA_CFG_LISTENERS": "SSL://:1"}, "different values"),
+    ],
+)
+def test_variables_that_contradict_each_other(variables: dict[str, str], message: str) -> None:
+    with pytest.raises(SystemExit, match=message):
+        entrypoint.role_of(variables)
+
+
+def test_variables_count_beside_a_file(tmp_path: Path) -> None:
+    file = tmp_path / "server.properties"
+    file.write_text("zookeeper.connect=a:1\nnum.partitions=2\nbroker.id=7\n")
+    given = {"KAFKA_NUM_PARTITIONS": "3", "KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}
+    config = broker_of(given, str(file)).config
+    assert (config.broker_id, config.controller.num_partitions, config.admin.admin_server_port) == (7, 3, 8080)
+    assert config.authorizer.authorizer_class_name is not None
+    file.write_text("zookeeper.connect=a:1\nadmin.server.port=1\n")
+    assert broker_of({}, str(file)).config.admin.admin_server_port == 1
+
+
+def test_a_shell_as_the_command() -> None:
+    command = [sys.executable, str(ENTRYPOINT), "sh", "-c", "echo $KAFKA_BROKER_ID; exit 3"]
+    environment = {**os.environ, "KAFKA_BROKER_ID": "1"}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    assert (done.returncode, done.stdout) == (3, "1\n")
+
+
+def test_a_volume_where_only_another_image_looks(tmp_path: Path) -> None:
+    with mock.patch.dict(entrypoint.OTHER_PLACES, broker={str(tmp_path): "mount it elsewhere"}):
+        entrypoint.refuse_other_places("broker", {"KAFKA_CFG_LOG_DIRS": f"{tmp_path}/data"})
+        with pytest.raises(SystemExit, match="mount it elsewhere"):
+            entrypoint.refuse_other_places("broker", {})

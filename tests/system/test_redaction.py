@@ -26,6 +26,7 @@ from corral.system.settings.redaction import (
         "Authorization",
         "X-Api-Key",
         "OTEL_EXPORTER_OTLP_HEADERS",
+        "DB_PASS",
     ],
 )
 def test_secret_names(name):

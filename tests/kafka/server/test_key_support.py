@@ -107,6 +107,8 @@ def test_keys_of_zoo_cfg_that_are_declared_effective_are_read() -> None:
 @pytest.mark.parametrize("prefix", ["", "listener.name.login.", "listener.name.login.plain."])
 def test_other_values_of_restricted_keys_are_refused(tmp_path: Path, prefix: str) -> None:
     for key, restriction in RESTRICTED.items():
+        if prefix + key == "sasl.jaas.config":
+            continue  # a warning where a listener has SASL
         with pytest.raises(ConfigError, match="line 6") as raised:
             read_text(tmp_path, f"{SASL}{prefix}{key}=com.example.Own")
         assert raised.value.keys == (prefix + key,)
@@ -248,3 +250,47 @@ def test_a_security_property_without_its_prefix_is_refused_only_for_a_start() ->
     with pytest.raises(ConfigError, match=r"the property is called zookeeper\.enforce"):
         zoo.read(None, arguments=(), environment=environment)
     assert len(zoo.read(None, arguments=(), environment=environment, is_to_run=False).notices) == 1
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_refused"),
+    [
+        ("ssl.client.auth=required", True),
+        ("allow.everyone.if.no.acl.found=False", True),
+        (f"sasl.jaas.config={PLAIN}", True),
+        (f"{SASL}control.plane.listener.name=LOGIN", True),
+        ("ssl.keystore.location=/a.jks", False),
+        ("sasl.enabled.mechanisms=PLAIN", False),
+        ("super.users=User:admin", False),
+        ("allow.everyone.if.no.acl.found=true", False),
+        ("zookeeper.ssl.truststore.location=/a.jks", False),
+        (f"{SASL}sasl.jaas.config={PLAIN}", False),
+        (f"{SASL}control.plane.listener.name=PLAINTEXT", False),
+        ("offsets.commit.required.acks=1", False),
+        ("transaction.partition.verification.enable=false", False),
+    ],
+)
+def test_a_key_that_other_settings_leave_without_effect(tmp_path: Path, lines: str, is_refused: bool) -> None:
+    key = lines.splitlines()[-1].partition("=")[0]
+    if is_refused:
+        with pytest.raises(ConfigError, match=f"{key}=.* is refused"):
+            read_text(tmp_path, lines)
+    else:
+        (warning,) = read_text(tmp_path, lines).warnings
+        assert key in warning
+
+
+@pytest.mark.parametrize(
+    ("line", "warning"),
+    [
+        ("requireClientAuthScheme=sasl", "protects nothing without sessionRequireClientSASLAuth=true"),
+        ("enforce.auth.schemes=digest", "protects nothing without enforce.auth.enabled=true"),
+        ("ssl.clientAuth=need", "protects nothing without secureClientPort"),
+        ("audit.enable=no", "is taken as false"),
+        ("sessionRequireClientSASLAuth=off", "is taken as false"),
+    ],
+)
+def test_a_key_of_zoo_cfg_that_leaves_a_check_off_is_named(tmp_path: Path, line: str, warning: str) -> None:
+    path = tmp_path / "zoo.cfg"
+    path.write_text(f"dataDir={tmp_path}\nclientPort=0\n{line}\n")
+    assert warning in zoo.read(path, arguments=(), environment={}).notices[-1].text

@@ -140,6 +140,13 @@ def test_a_port_on_all_addresses(names, path, host, peer, passes):
         assert not guard.is_local({"host": "localhost"}, "127.0.0.1", "1.1")
 
 
+def test_prometheus_in_a_container_reaches_a_port_on_loopback():
+    guard = HttpGuard("127.0.0.1", HostPolicy())
+    assert guard.refusal("GET", "/metrics", {"host": "host.docker.internal:8080"}, "127.0.0.1") is None
+    assert guard.refusal("GET", "/commands/conf", {"host": "host.docker.internal:8080"}, "127.0.0.1")
+    assert guard.refusal("GET", "/metrics", {"host": "other.example:8080"}, "127.0.0.1")
+
+
 def test_a_visitor_behind_a_proxy_only_reads(servers):
     url = f"http://127.0.0.1:{servers['console'][0]}"
     change = (servers["timeline"][0], "/druid/indexer/v1/supervisor/terminateAll")

@@ -1,6 +1,6 @@
 """The dynamic settings of a broker (KIP-226): which changes are accepted, and what the stored ones mean.
 
-A change is accepted only if it takes effect. Kafka also stores keys that it ignores.
+A change is accepted only if it takes effect, or if it tunes what Corral does not have, such as a pool of threads.
 """
 
 from __future__ import annotations
@@ -45,8 +45,10 @@ log: Final = logging.getLogger(__name__)
 _ADVERTISED: Final = "advertised.listeners"
 _HOST_LIMITS: Final = "max.connections.per.ip.overrides"
 _DEFAULTS: Final = f"brokers/{DEFAULT_ENTITY}"
-_TOPIC_DEFAULTS_IN_USE: Final = TOPIC_DEFAULTS - {"log.message.downconversion.enable", "log.preallocate"}
-"""Corral neither converts batches nor preallocates segments."""
+_HOW_TO_EDIT: Final = (
+    "with `corral shell`. If the coordination service runs in the broker's process, start it alone for that:"
+    " `corral server --data-dir DIR`"
+)
 
 RECONFIGURABLE: Final = frozenset(
     {
@@ -118,7 +120,7 @@ class DynamicConfigs:
         except ConfigError as error:
             raise ConfigError(
                 f"a dynamic setting cannot be used: {self._explain(error)}; correct it, or remove it from the znodes"
-                " below /config/brokers with `corral shell`",
+                f" below /config/brokers {_HOW_TO_EDIT}",
                 *error.keys,
             ) from None
         self._entities.on_change(self._changed)
@@ -162,7 +164,7 @@ class DynamicConfigs:
             if _is_harmful_to_ignore(key):
                 raise ConfigError(
                     f"{key} in the znode /config/{entity} is refused, because Corral cannot follow it there; move it to"
-                    " server.properties, and remove it from the znode with `corral shell`",
+                    f" server.properties, and remove it from the znode {_HOW_TO_EDIT}",
                     key,
                 )
             log.warning("the dynamic setting %s in /config/%s has no effect", key, entity)
@@ -210,10 +212,11 @@ class DynamicConfigs:
                 raise ConfigError(f"{key} takes host names only in server.properties; use IP addresses", key)
             if self._takes_effect(key, entity) or self._asks_for_nothing(key, text):
                 continue
+            if key in NO_EFFECT and key in known_keys():
+                _check_number(key, text)
+                continue
             if key.startswith(LISTENER_PREFIX) and (warning := check_listener_key(key, text, self._config.network)):
                 reason = warning
-            elif key in NO_EFFECT:
-                reason = "it tunes what Corral does not have"
             elif key in RESTRICTED:
                 reason = RESTRICTED[key].reason
             elif key in known_keys() or key.startswith(LISTENER_PREFIX):
@@ -226,7 +229,7 @@ class DynamicConfigs:
         if not key.startswith(LISTENER_PREFIX):
             if entity == _DEFAULTS and key in (_ADVERTISED, CORDONED):
                 return False
-            return key in RECONFIGURABLE or key in _TOPIC_DEFAULTS_IN_USE or is_provider_key(key)
+            return key in RECONFIGURABLE or key in TOPIC_DEFAULTS or is_provider_key(key)
         network = self._config.network
         try:
             listener, mechanism, own = split_listener_key(key, network)
@@ -320,7 +323,19 @@ def _broker_keys(error: ConfigError) -> list[str]:
 
 
 def _is_harmful_to_ignore(key: str) -> bool:
-    return is_guarded(key) and not key.endswith(tuple(NO_EFFECT))
+    """Whether Apache's broker would follow a stored key about security or data. It ignores unknown keys too."""
+    if key.startswith(LISTENER_PREFIX):
+        return not key.endswith((*NO_EFFECT, *LISTENER_LIMITS))
+    return is_guarded(key) and key in known_keys() and key not in NO_EFFECT
+
+
+def _check_number(key: str, text: str) -> None:
+    """Apache's brokers in the same cluster read the value too. Raises ConfigError if they could not."""
+    parse = {"INT": int, "SHORT": int, "LONG": int, "DOUBLE": float}.get(known_keys()[key].type, str)
+    try:
+        parse(text)
+    except ValueError:
+        raise ConfigError(f"Invalid value for configuration {key}: Not a number", key) from None
 
 
 def _with_cordon_mark(stored: Mapping[str, str], config: Reconfiguration) -> dict[str, str]:

@@ -66,9 +66,11 @@ class HttpGuard:
         # DNS rebinding needs a name in the public DNS. An IP address is none, nor is a name without a dot.
         if name in self._names or "." not in name or is_loopback(name) or _is_ip_address(name):
             return True
+        is_probe = path.rstrip("/") in self._policy.probe_paths
         if self._is_private:
-            return False
-        if path.rstrip("/") in self._policy.probe_paths or name.endswith(_PRIVATE_DOMAINS):
+            # Prometheus in Docker Desktop reaches the loopback address of its host as host.docker.internal.
+            return is_probe and name.endswith(".internal")
+        if is_probe or name.endswith(_PRIVATE_DOMAINS):
             return True
         # The server is open to the network on purpose, under names that it cannot know unless they are configured.
         return not self._policy.names and not is_loopback(peer)

@@ -13,7 +13,7 @@ REDACTED: Final = "***"
 
 _SECRET_NAME: Final = re.compile(
     r"password|passwd|passphrase|secret|jaas|credentials?$|super\.?digest|authorization$|cookie$|user\.info"
-    r"|keystore\.key$|ssl\.key\.pem|(?:private|api|access|master)\.?key$|(?:^|\.)pwd$|token$|headers$"
+    r"|keystore\.key$|ssl\.key\.pem|(?:private|api|access|master)\.?key$|(?:^|\.)(?:pwd?|pass)$|token$|headers$"
 )
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]{0,30}://"
 _URL: Final = re.compile(_SCHEME + r"\S+|(?<=url: )/\S+")

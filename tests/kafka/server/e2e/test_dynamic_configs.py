@@ -17,6 +17,7 @@ from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataR
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from corral.kafka.server.config import ConfigError
+from corral.kafka.server.config.key_support import NO_EFFECT
 from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.dynamic_configs import RECONFIGURABLE
 from tests.support.kafka.broker_cluster import broker_cluster
@@ -91,15 +92,16 @@ def test_each_key_of_kafka_takes_effect_or_is_refused(tmp_path: Path) -> None:
                     accepted.add(key)
                     if key in of_topics:
                         assert getattr(broker.member.topic_configs["any"], of_topics[key]) == 54321, key
-                    else:
+                    elif key not in NO_EFFECT:
                         assert in_force(broker)[key] == 54321, key
                     assert await alter(client, 0, {key: None}) is None
             texts = {"advertised.listeners", "cordoned.log.dirs", "max.connections.per.ip.overrides"}
-            assert accepted - of_topics.keys() == RECONFIGURABLE - texts
+            assert accepted - of_topics.keys() - NO_EFFECT == RECONFIGURABLE - texts
+            assert {"num.io.threads", "log.cleaner.threads", "sasl.kerberos.min.time.before.relogin"} <= accepted
             assert 54321 not in in_force(broker).values()
             for key, text, reason in (
                 ("log.retention.msec", 1, "the key is unknown"),
-                ("num.io.threads", 2, "tunes what Corral does not have"),
+                ("num.io.threads", "many", "Not a number"),
                 ("listeners", "PLAINTEXT://:1", "does not follow it"),
                 ("principal.builder.class", "a.B", "cannot run Java classes"),
                 ("listener.name.plaintext.ssl.client.auth", "required", "would not use it"),
@@ -166,10 +168,13 @@ def test_stored_settings_that_cannot_be_followed(tmp_path: Path, caplog: pytest.
             await store(cluster, 1, {"listener.security.protocol.map": "PLAINTEXT:SSL"})
             with pytest.raises(ConfigError, match="/config/brokers/1 is refused"):
                 await cluster.start(1)
+            # Earlier versions stored any key, as Kafka does.
+            await store(cluster, "<default>", {"retention.ms": "1", "listener.name.gone.max.connections": "1"})
             await store(cluster, 2, {"num.io.threads": "2", "max.connections": "many", "num.replica.fetchers": "3"})
             broker = await cluster.start(2, cluster_id="5L6g3nShT-eMCtK--X86sw")
             assert broker.fetchers._settings.num_replica_fetchers == 3
             assert "num.io.threads in /config/brokers/2 has no effect" in caplog.text
+            assert "retention.ms in /config/brokers/<default> has no effect" in caplog.text
             assert "max.connections has a wrong value" in caplog.text
             assert "the cluster keeps its id" in caplog.text
             assert broker.connections._max > 1000

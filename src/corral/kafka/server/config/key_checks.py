@@ -17,9 +17,17 @@ from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key, prin
 from corral.system.settings.redaction import redact_value
 
 if TYPE_CHECKING:
-    from corral.kafka.server.config.model import NetworkSettings
+    from corral.kafka.server.config.model import BrokerConfig, NetworkSettings
 
-__all__ = ["EFFECTIVE", "TOPIC_DEFAULTS", "ListenerKey", "check_key", "check_listener_key", "split_listener_key"]
+__all__ = [
+    "EFFECTIVE",
+    "TOPIC_DEFAULTS",
+    "ListenerKey",
+    "check_dependent_key",
+    "check_key",
+    "check_listener_key",
+    "split_listener_key",
+]
 
 TOPIC_DEFAULTS: Final = frozenset(key.name for keys in BROKER_KEYS.values() for key in keys)
 EFFECTIVE: Final = frozenset({*PLACES, *TOPIC_DEFAULTS, *SHARED_KEYS})
@@ -28,13 +36,17 @@ EFFECTIVE: Final = frozenset({*PLACES, *TOPIC_DEFAULTS, *SHARED_KEYS})
 _ALL_KEYS: Final = frozenset({*EFFECTIVE, *NO_EFFECT, *IGNORED, *RESTRICTED, *KRAFT, "config.providers"})
 _CLIENT_KEYS: Final = ("sasl.mechanism", "security.protocol")
 """Many files of brokers have these keys of clients, which Kafka ignores too."""
+_JAAS: Final = "sasl.jaas.config"
+_CONTROL_PLANE: Final = "control.plane.listener.name"
+_DEMANDS: Final = frozenset({("ssl.client.auth", "required"), ("allow.everyone.if.no.acl.found", "false")})
+"""Settings that are written to keep clients out."""
 
 
 def check_key(key: str, text: str) -> str | None:
     """The warning about a key without a listener prefix, if it needs one. Raises ConfigError if it is refused."""
     if key == "inter.broker.protocol.version" and not text.startswith("3.9"):
         return f"{key}={text} has no effect; Corral speaks that of 3.9"
-    if key in EFFECTIVE or key in NO_EFFECT:
+    if key in EFFECTIVE or key in NO_EFFECT or key in (_JAAS, _CONTROL_PLANE):
         return None
     if key in RESTRICTED:
         _check_restricted(key, key, text)
@@ -46,6 +58,37 @@ def check_key(key: str, text: str) -> str | None:
     if key in _CLIENT_KEYS:
         return f"{key} is a setting of clients, and has no effect in a broker"
     return _check_unknown(key)
+
+
+def check_dependent_key(key: str, text: str, config: BrokerConfig) -> str | None:
+    """The warning about a key whose effect depends on other settings. Raises ConfigError if it is refused."""
+    if not text:
+        return None
+    network = config.network
+    protocols = {address.listener: network.protocol(address.listener) for address in network.addresses}
+    has_sasl = any(protocol.startswith("SASL_") for protocol in protocols.values())
+    if key in (_JAAS, _CONTROL_PLANE):
+        # Kafka ignores the first key too. The second must not ask for more protection than the controller gets.
+        as_safe = ("PLAINTEXT", protocols[network.inter_broker_listener])
+        if not (has_sasl if key == _JAAS else protocols.get(text.upper()) in as_safe):
+            _check_restricted(key, key, text)
+        return f"{key} has no effect, because {RESTRICTED[key].reason}"
+    if key in ("ssl.client.auth", "ssl.keystore.location"):
+        is_used = text == "none" or any(protocol.endswith("SSL") for protocol in protocols.values())
+        reason = "no listener has TLS; see listeners"
+    elif key == "sasl.enabled.mechanisms":
+        is_used, reason = has_sasl, "no listener has SASL; see listeners"
+    elif key in ("super.users", "allow.everyone.if.no.acl.found"):
+        is_used = config.authorizer.authorizer_class_name is not None
+        reason = "every client may do everything without authorizer.class.name"
+    elif key in ("zookeeper.ssl.keystore.location", "zookeeper.ssl.truststore.location"):
+        is_used = config.zookeeper_client.enable
+        reason = "the connection is plain text without zookeeper.ssl.client.enable=true"
+    else:
+        return None
+    if not is_used and (key, text.lower()) in _DEMANDS:
+        raise ConfigError(f"{key}={text} is refused, because it would keep nobody out: {reason}", key)
+    return None if is_used else f"{key} has no effect, because {reason}"
 
 
 def _check_restricted(written: str, key: str, text: str) -> None:

@@ -91,6 +91,10 @@ IGNORED: Final = _keys(
     transaction.remove.expired.transaction.cleanup.interval.ms unstable.api.versions.enable
     unstable.feature.versions.enable
     """
+    # Other values ask for less safety than Corral gives.
+    """
+    offsets.commit.required.acks transaction.partition.verification.enable
+    """
 )
 """Keys whose effect Corral lacks, without a risk for security or data. A value other than the default is a warning."""
 
@@ -165,7 +169,9 @@ RESTRICTED: Final = {
     **_restrict(
         _OPENSSL, "ssl.secure.random.implementation", "SHA1PRNG", "NativePRNG", "NativePRNGNonBlocking", "DRBG"
     ),
-    **_restrict("ssl.enabled.protocols chooses among TLSv1.2 and TLSv1.3", "ssl.protocol", "TLS", "TLSv1.2", "TLSv1.3"),
+    **_restrict(
+        "ssl.enabled.protocols chooses among TLSv1.2 and TLSv1.3", "ssl.protocol", "TLS", "SSL", "TLSv1.2", "TLSv1.3"
+    ),
     **_restrict(
         "a broker reads it only for one mechanism of one listener, as listener.name.NAME.MECHANISM.sasl.jaas.config",
         "sasl.jaas.config",
@@ -192,8 +198,6 @@ RESTRICTED: Final = {
     **_restrict("Corral has no eligible leader replicas (KIP-966)", "eligible.leader.replicas.enable", "false"),
     **_restrict("Corral has no two-phase commit (KIP-939)", "transaction.two.phase.commit.enable", "false"),
     **_restrict("Corral has no dead letter queues", "errors.deadletterqueue.auto.create.topics.enable", "false"),
-    **_restrict("Corral always verifies transactions (KIP-890)", "transaction.partition.verification.enable", "true"),
-    **_restrict("all in-sync replicas always acknowledge a committed offset", "offsets.commit.required.acks", "-1"),
     **_restrict("Corral has its own limits for decompressed batches", "max.decompressed.message.bytes", "2147483639"),
 }
 """Keys about security or data whose other values are refused."""

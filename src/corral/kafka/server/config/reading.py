@@ -18,7 +18,7 @@ from corral.client.security import read_security
 from corral.kafka.log.checkpoints import META_PROPERTIES
 from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.server.config.authentication import JAAS_FILE
-from corral.kafka.server.config.key_checks import check_key, check_listener_key
+from corral.kafka.server.config.key_checks import check_dependent_key, check_key, check_listener_key
 from corral.kafka.server.config.key_support import KRAFT
 from corral.kafka.server.config.kraft_keys import without_kraft
 from corral.kafka.server.config.listener_keys import LISTENER_PREFIX
@@ -172,6 +172,7 @@ class _Assembly:
         self._check_client_protocol(network)
         texts |= {PROPERTY_MARK + name: flag.text for name, flag in self._flags.items() if not name.startswith("-")}
         config = BrokerConfig(**values[None], **groups, texts=texts, environment=dict(self._environment))
+        self._check_keys(lambda key, text: check_dependent_key(key, text, config))
         config.console.check_files()
         TopicConfigs(config.broker_id, config.texts)
         read_security(config.zookeeper_client.properties(config.texts))

@@ -21,7 +21,13 @@ from corral.system.settings.sources import PREFIX, PROPERTY_MARK, Entry, Layer, 
 from corral.system.settings.text_files import text_bytes
 from corral.system.settings.values import Directory, Fraction, Names, OneOf, Switch, Whole
 from corral.system.tls.contexts import make_context
-from corral.zookeeper.server.config.guarded_keys import STRICT_SWITCHES, is_guarded, refuse_misspelt, refuse_unsupported
+from corral.zookeeper.server.config.guarded_keys import (
+    doubts_about_protection,
+    is_guarded,
+    is_strict,
+    refuse_misspelt,
+    refuse_unsupported,
+)
 from corral.zookeeper.server.config.membership import Member, Membership, is_ensemble, read_membership
 from corral.zookeeper.server.config.model import (
     ADMIN_WORDS,
@@ -236,6 +242,8 @@ class Assembly:
             raise self.with_places(error) from None
         for key, entry in self.chosen.items():
             self.warn_about_replaced_number(key, entry, config)
+        for doubt in doubts_about_protection(self.chosen, config):
+            self.warn(doubt)
         if config.is_member:
             self.warn_about_ensemble(config)
         places = {entry.key: entry.place for entry in (*lines, *self.chosen.values())}
@@ -548,7 +556,7 @@ def is_unreadable_property(entry: Entry, place: Place) -> bool:
     kind = place.declaration.value
     if place.declaration.source in (Source.FILE, None) or entry.layer is Layer.ARGUMENT:
         return False
-    if STRICT_SWITCHES.fullmatch(entry.key):
+    if is_strict(entry):
         return False
     try:
         kind.parse(entry.text)

@@ -10,11 +10,12 @@ from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key
 from corral.zookeeper.server.config.other_keys import OTHER_KEYS, Support
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from corral.system.settings.sources import Entry
+    from corral.zookeeper.server.config.model import ServerConfig
 
-__all__ = ["GUARDS", "STRICT_SWITCHES", "is_guarded", "refuse_misspelt", "refuse_unsupported"]
+__all__ = ["GUARDS", "doubts_about_protection", "is_guarded", "is_strict", "refuse_misspelt", "refuse_unsupported"]
 
 _GUARDED: Final = re.compile(
     r"^(ssl|secureClientPort|audit\.|console\.|dataLogDir|clientPortAddress|skipACL)|auth|sasl|superuser"
@@ -22,7 +23,7 @@ _GUARDED: Final = re.compile(
     re.IGNORECASE,
 )
 
-STRICT_SWITCHES: Final = re.compile(
+_STRICT_SWITCHES: Final = re.compile(
     r"enforce\.auth\.enabled|sessionRequireClientSASLAuth|audit\.enable|admin\.(forceHttps|needClientAuth)"
     r"|ssl\.(quorum\.)?(crl|ocsp|hostnameVerification|clientHostnameVerification)"
 )
@@ -56,6 +57,26 @@ def is_guarded(key: str) -> bool:
     """Whether a known key is about security or data."""
     other = OTHER_KEYS.get(key)
     return _GUARDED.search(key) is not None and (other is None or other.support is Support.HANDLED or key in GUARDS)
+
+
+def is_strict(entry: Entry) -> bool:
+    """Whether a value that Java cannot read is an error. Java rightly takes ``no`` for false."""
+    return _STRICT_SWITCHES.fullmatch(entry.key) is not None and entry.text.lower() not in ("no", "off", "0")
+
+
+def doubts_about_protection(chosen: Mapping[str, Entry], config: ServerConfig) -> Iterator[str]:
+    """Warnings about keys that look like a protection, but give none without another key."""
+    admin, quorum = config.admin, config.quorum
+    has_quorum_tls = quorum.tls_enabled or quorum.port_unification or admin.force_https or admin.port_unification
+    for keys, is_used, missing in (
+        (("ssl.keyStore.location", "ssl.clientAuth"), config.secure.is_enabled, "secureClientPort"),
+        (("ssl.quorum.keyStore.location",), has_quorum_tls, "sslQuorum=true"),
+        (("enforce.auth.schemes",), config.auth.enforce_auth_enabled, "enforce.auth.enabled=true"),
+        (("requireClientAuthScheme",), config.auth.enforce_auth_enabled, "sessionRequireClientSASLAuth=true"),
+    ):
+        for key in keys:
+            if key in chosen and not is_used:
+                yield f"{chosen[key].place}: {key} protects nothing without {missing}"
 
 
 def refuse_unsupported(entry: Entry, given: Collection[str]) -> None:

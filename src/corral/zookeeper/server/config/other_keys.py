@@ -73,6 +73,8 @@ OTHER_KEYS: Final[Mapping[str, OtherKey]] = {
         group(Support.NOT_SUPPORTED_YET, "security.auth_to_local", harmless="DEFAULT"),
         group(Support.NOT_SUPPORTED_YET, "ssl.authProvider", harmless="x509"),
         group(Support.NOT_SUPPORTED_YET, "audit.impl.class", harmless="org.apache.zookeeper.audit.Slf4jAuditLogger"),
+        # Many guides for Kafka have this key, which Apache's server does not read either.
+        group(Support.NO_EFFECT, "requireClientAuthScheme"),
         group(Support.NO_EFFECT, "ssl.*"),
         group(
             Support.NOT_SUPPORTED_YET,

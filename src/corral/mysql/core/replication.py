@@ -251,7 +251,8 @@ class Replication:
 
 
 _AFTER_CONFLICT: Final = (
-    "The target was changed by others: correct these rows there and start the task again, or set `conflicts`"
+    "The target was changed by others, or its table differs from the source's: correct it there and start the task"
+    " again, or set `conflicts`"
 )
 _FULL: Final = (1021, 1114)
 """The errors for a full disk and a full table."""

@@ -5,6 +5,7 @@ import time
 from collections.abc import Sequence
 
 from bench.errors import BenchError
+from corral.kafka.client.connection import BrokerConnection, answer_of
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.groups import (
     FindCoordinatorRequest,
@@ -19,7 +20,6 @@ from corral.kafka.protocol.messages.groups import (
     SyncGroupResponse,
 )
 from corral.kafka.protocol.schema import Message
-from corral.kafka.replication.broker_connection import BrokerConnection, answer_of
 
 _GROUP = "thousand"
 _TIMEOUT_MS = 300_000

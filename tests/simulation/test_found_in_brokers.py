@@ -8,6 +8,7 @@ from copy import copy
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
+from corral.kafka.client.links import Link
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
@@ -23,7 +24,6 @@ from corral.kafka.protocol.messages.consumer_groups import (
 )
 from corral.kafka.protocol.schema import Message
 from corral.kafka.records.batch import Record, build_batch
-from corral.kafka.replication.links import Link
 from corral.kafka.replication.partition import Partition
 from corral.kafka.server.handlers.controller_messages import obey
 from corral.simulation.kafka.client import TopicPlan

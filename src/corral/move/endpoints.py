@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient
 
-    from corral.kafka.replication.broker_connection import OwnLogin
+    from corral.kafka.client.connection import OwnLogin
     from corral.system.tls.contexts import Contexts
 
 __all__ = ["TIMEOUT_S", "Endpoint", "MoveError", "PartitionError", "silent_logger"]

@@ -6,13 +6,13 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
+from corral.kafka.client.connection import BrokerConnection, LoginRefusedError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from corral.kafka.protocol.messages.data import FetchRequest, ProduceRequest
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCoordinatorResponse
 from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetFetchRequest
 from corral.kafka.protocol.messages.transactions import AddPartitionsToTxnRequest, EndTxnRequest
-from corral.kafka.replication.broker_connection import BrokerConnection, LoginRefusedError
 from corral.move.endpoints import TIMEOUT_S, MoveError
 
 if TYPE_CHECKING:

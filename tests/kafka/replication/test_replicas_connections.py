@@ -8,11 +8,11 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
+from corral.kafka.client.connection import BrokerConnection, answer_of
+from corral.kafka.client.links import Link, Links
 from corral.kafka.protocol.messages.cluster import ApiVersion, ApiVersionsResponse
 from corral.kafka.protocol.messages.data import ListOffsetsRequest, ListOffsetsResponse, ProduceRequest
 from corral.kafka.protocol.schema import Message
-from corral.kafka.replication.broker_connection import BrokerConnection, answer_of
-from corral.kafka.replication.links import Link, Links
 
 PATIENCE_S = 20.0
 API_VERSIONS, LIST_OFFSETS = 18, 2

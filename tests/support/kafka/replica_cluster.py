@@ -276,7 +276,7 @@ class Link:
 
 
 class Links:
-    """See :class:`corral.kafka.replication.links.Links`."""
+    """See :class:`corral.kafka.client.links.Links`."""
 
     def __init__(self, cluster: ReplicaCluster, sender: int) -> None:
         self._cluster = cluster

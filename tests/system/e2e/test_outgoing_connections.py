@@ -20,9 +20,9 @@ from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExp
 
 from corral.console.errors import ConsoleError
 from corral.console.screens.timeline_source import open_source
+from corral.kafka.client.authentication import BearerLogin
 from corral.kafka.security.token_keys import TokenKeys
 from corral.kafka.server.config.bearer_tokens import BearerSettings
-from corral.kafka.server.own_login import BearerLogin
 from corral.mysql.core import webhook
 from corral.mysql.core.settings import Webhook
 from corral.mysql.errors import UnreachableError

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import click
 
 from corral.cli.messaging.cluster import CONNECT_LIMIT_S, TIMEOUT_S, check_reachable
+from corral.kafka.client.connection import BrokerConnection, OwnLogin, PasswordLogin, answer_of
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataResponse
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCoordinatorResponse
-from corral.kafka.replication.broker_connection import BrokerConnection, OwnLogin, PasswordLogin, answer_of
 from corral.sasl.credentials import Credentials
 from corral.sasl.scram import HASHES
 from corral.system.settings.errors import ConfigError
@@ -230,9 +230,9 @@ def security(settings: Mapping[str, str]) -> tuple[OwnLogin | None, Contexts | N
 
 def _bearer_login(settings: Mapping[str, str]) -> OwnLogin:
     """A login with tokens of the server that the settings name."""
+    from corral.kafka.client.authentication import BearerLogin
     from corral.kafka.server.config.authentication import OwnMechanism
     from corral.kafka.server.config.bearer_tokens import BearerSettings
-    from corral.kafka.server.own_login import BearerLogin
     from corral.sasl.jaas import LoginModule
     from corral.system.host import Machine
 

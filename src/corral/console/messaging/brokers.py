@@ -9,18 +9,18 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.kafka.client.connection import BrokerConnection, LoginRefusedError, answer_of
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCoordinatorResponse
-from corral.kafka.replication.broker_connection import BrokerConnection, LoginRefusedError, answer_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
 
     from corral.console.messaging.client_security import ClientSecurity
+    from corral.kafka.client.connection import Done
     from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.replication.broker_connection import Done
 
 T = TypeVar("T")
 

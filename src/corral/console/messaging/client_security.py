@@ -6,7 +6,7 @@ import secrets
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.replication.broker_connection import OwnLogin, PasswordLogin
+from corral.kafka.client.connection import OwnLogin, PasswordLogin
 from corral.sasl.credentials import Credentials
 from corral.sasl.jaas import JaasError, parse_jaas_setting
 from corral.sasl.scram import HASHES

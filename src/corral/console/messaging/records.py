@@ -17,9 +17,9 @@ from corral.kafka.records.legacy import read_message_set
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
     from corral.kafka.protocol.messages.data import AbortedTransaction, FetchPartitionData
-    from corral.kafka.replication.broker_connection import BrokerConnection
 
 _PARTITION_BYTES: Final = 1 << 20
 _ANSWER_BYTES: Final = 8 << 20

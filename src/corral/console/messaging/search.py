@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
     from corral.console.messaging.brokers import Brokers
     from corral.console.messaging.records import FoundRecord
+    from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
-    from corral.kafka.replication.broker_connection import BrokerConnection
 
 _BLOCK_MIN: Final = 50
 _BLOCK_MAX: Final = 20_000

@@ -9,12 +9,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.replication.links import Address, Link
+from corral.kafka.client.links import Address, Link
 
 if TYPE_CHECKING:
+    from corral.kafka.client.connection import Done, OwnLogin
     from corral.kafka.controller.request_batch import LiveBroker
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.replication.broker_connection import Done, OwnLogin
     from corral.system.tls.contexts import Contexts
 
 log = logging.getLogger(__name__)

@@ -24,10 +24,10 @@ from corral.system.repeated_warnings import Complaints
 if TYPE_CHECKING:
     import asyncio
 
+    from corral.kafka.client.connection import BrokerConnection
+    from corral.kafka.client.links import Link, Links
     from corral.kafka.log.partition_log import PartitionLog
-    from corral.kafka.replication.broker_connection import BrokerConnection
     from corral.kafka.replication.fetch_messages import FetchAnswer, FetchedRecords
-    from corral.kafka.replication.links import Link, Links
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.quotas import ReplicationQuota
     from corral.kafka.replication.settings import ReplicationSettings

@@ -19,8 +19,8 @@ from corral.kafka.protocol.messages.brokers import (
 from corral.kafka.protocol.primitives import NO_UUID
 
 if TYPE_CHECKING:
+    from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.replication.broker_connection import BrokerConnection
     from corral.kafka.replication.partition import Partition
     from corral.system.clock import Clock
 

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.client import Client
+from corral.kafka.client.authentication import make_own_login
+from corral.kafka.client.links import Address, Links
 from corral.kafka.controller.channel import Deliveries
 from corral.kafka.controller.lost_disks import wait_for_other_leaders
 from corral.kafka.controller.member import ClusterMember
@@ -38,7 +40,6 @@ from corral.kafka.quotas.throttling import Throttling
 from corral.kafka.replication.fetcher import Fetchers
 from corral.kafka.replication.isr_requests import IsrRequests
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
-from corral.kafka.replication.links import Address, Links
 from corral.kafka.replication.partition import Partition
 from corral.kafka.replication.quotas import ReplicationQuotas
 from corral.kafka.replication.replicas import Replicas
@@ -62,7 +63,6 @@ from corral.kafka.server.network.connection_rates import ConnectionRates
 from corral.kafka.server.network.connections import Connections
 from corral.kafka.server.network.listener_security import ListenerSecurity
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
-from corral.kafka.server.own_login import make_own_login
 from corral.kafka.server.produce.batch_work import BatchWork
 from corral.kafka.server.produce.handler import produce_again, produce_run
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission

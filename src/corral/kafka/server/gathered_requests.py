@@ -10,9 +10,9 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 if TYPE_CHECKING:
+    from corral.kafka.client.connection import Done
+    from corral.kafka.client.links import Link
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.replication.broker_connection import Done
-    from corral.kafka.replication.links import Link
 
 Item = TypeVar("Item")
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
+from corral.kafka.client.connection import BrokerConnection
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetFetchRequest
 from corral.kafka.protocol.messages.transactions import AddPartitionsToTxnRequest
-from corral.kafka.replication.broker_connection import BrokerConnection
 from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:

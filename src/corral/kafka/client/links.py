@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from corral.kafka.replication.broker_connection import BrokerConnection, Done, LoginRefusedError, OwnLogin, answer_of
+from corral.kafka.client.connection import BrokerConnection, Done, LoginRefusedError, OwnLogin, answer_of
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlencode, urlsplit
 
-from corral.kafka.replication.broker_connection import KERBEROS, OwnLogin, PasswordLogin
+from corral.kafka.client.connection import KERBEROS, OwnLogin, PasswordLogin
 from corral.kafka.security.token_keys import token_server_context
 from corral.sasl.credentials import Credentials
 from corral.sasl.exchange import AuthenticationError
@@ -43,7 +43,7 @@ def make_own_login(mechanism: OwnMechanism, machine: Machine) -> OwnLogin:
 
 
 class BearerLogin:
-    """See :class:`~corral.kafka.replication.broker_connection.OwnLogin`."""
+    """See :class:`~corral.kafka.client.connection.OwnLogin`."""
 
     mechanism: Final = "OAUTHBEARER"
 
@@ -94,7 +94,7 @@ class BearerLogin:
 
 
 class TicketLogin:
-    """See :class:`~corral.kafka.replication.broker_connection.OwnLogin`."""
+    """See :class:`~corral.kafka.client.connection.OwnLogin`."""
 
     mechanism: Final = KERBEROS
 

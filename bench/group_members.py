@@ -5,7 +5,7 @@ import time
 from collections.abc import Sequence
 
 from bench.errors import BenchError
-from corral.kafka.client.connection import BrokerConnection, answer_of
+from corral.kafka.client.connection import BrokerConnection, response_of
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.groups import (
     FindCoordinatorRequest,
@@ -39,7 +39,7 @@ class _Member:
         self._joined = JoinGroupResponse()
 
     async def _ask(self, request: Message) -> Message:
-        answer = await answer_of(lambda done: self._connection.send(request, done))
+        answer = await response_of(lambda done: self._connection.send(request, done))
         if answer is None:
             raise BenchError("the broker has closed the connection of a member")
         return answer

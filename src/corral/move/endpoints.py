@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient
 
-    from corral.kafka.client.connection import OwnLogin
+    from corral.kafka.client.connection import Authenticator
     from corral.system.tls.contexts import Contexts
 
 __all__ = ["TIMEOUT_S", "Endpoint", "MoveError", "PartitionError", "silent_logger"]
@@ -44,7 +44,7 @@ class Endpoint:
     """One cluster, with the settings of librdkafka that reach it."""
 
     settings: dict[str, Any]
-    login: OwnLogin | None = None
+    login: Authenticator | None = None
     """For connections without librdkafka, as ``tls``."""
     tls: Contexts | None = None
 

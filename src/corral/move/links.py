@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from corral.kafka.client.connection import BrokerConnection, LoginRefusedError
+from corral.kafka.client.connection import AuthenticationFailedError, BrokerConnection
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from corral.kafka.protocol.messages.data import FetchRequest, ProduceRequest
@@ -240,7 +240,7 @@ class Links:
             login, tls = self._endpoint.login, self._endpoint.tls
             try:
                 connection = await BrokerConnection.open(*place, CLIENT_ID, timeout_s=TIMEOUT_S, login=login, tls=tls)
-            except LoginRefusedError as error:
+            except AuthenticationFailedError as error:
                 raise MoveError(str(error)) from error
             except OSError as error:
                 text = str(error) or "it does not answer"

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from corral.kafka.client.connection import BrokerConnection, answer_of
+from corral.kafka.client.connection import BrokerConnection, response_of
 from corral.kafka.client.links import Link, Links
 from corral.kafka.protocol.messages.cluster import ApiVersion, ApiVersionsResponse
 from corral.kafka.protocol.messages.data import ListOffsetsRequest, ListOffsetsResponse, ProduceRequest
@@ -76,7 +76,7 @@ async def opened(other: Peer, timeout_s: float = PATIENCE_S) -> BrokerConnection
 
 def ask(connection: BrokerConnection | Link) -> asyncio.Future[Message | None]:
     return asyncio.ensure_future(
-        asyncio.wait_for(answer_of(lambda done: connection.send(question(), done)), PATIENCE_S)
+        asyncio.wait_for(response_of(lambda done: connection.send(question(), done)), PATIENCE_S)
     )
 
 
@@ -142,7 +142,7 @@ def test_requests_that_the_broker_does_not_know_are_not_sent() -> None:
             connection = await opened(other)
             assert connection.version(ListOffsetsRequest) == VERSION
             assert connection.version(ProduceRequest) == -1
-            assert await answer_of(lambda done: connection.send(ProduceRequest(), done)) is None
+            assert await response_of(lambda done: connection.send(ProduceRequest(), done)) is None
             assert other.requests.empty()
             connection.close()
 

@@ -20,7 +20,7 @@ from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExp
 
 from corral.console.errors import ConsoleError
 from corral.console.screens.timeline_source import open_source
-from corral.kafka.client.authentication import BearerLogin
+from corral.kafka.client.authentication import BearerAuthenticator
 from corral.kafka.security.token_keys import TokenKeys
 from corral.kafka.server.config.bearer_tokens import BearerSettings
 from corral.mysql.core import webhook
@@ -113,7 +113,9 @@ def read_keys(url):
 
 def fetch_token(url):
     bearer = BearerSettings(sasl_oauthbearer_token_endpoint_url=url)
-    login = BearerLogin(SimpleNamespace(bearer=bearer, module=SimpleNamespace(options={"clientId": "a"})), Machine())
+    login = BearerAuthenticator(
+        SimpleNamespace(bearer=bearer, module=SimpleNamespace(options={"clientId": "a"})), Machine()
+    )
     asyncio.run(login.begin("host"))
 
 

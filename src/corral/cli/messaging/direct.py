@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import click
 
 from corral.cli.messaging.cluster import CONNECT_LIMIT_S, TIMEOUT_S, check_reachable
-from corral.kafka.client.connection import BrokerConnection, OwnLogin, PasswordLogin, answer_of
+from corral.kafka.client.connection import Authenticator, BrokerConnection, PasswordAuthenticator, response_of
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataResponse
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCoordinatorResponse
@@ -165,7 +165,7 @@ class DirectClient:
 
     async def _ask(self, place: Place, request: Message) -> Message | None:
         connection = await self._connect(place)
-        return await answer_of(lambda done: connection.send(request, done))
+        return await response_of(lambda done: connection.send(request, done))
 
     async def _connect(self, place: Place) -> BrokerConnection:
         connection = self._connections.get(place)
@@ -201,7 +201,7 @@ def check(code: int, message: str | None = None) -> None:
         raise click.ClickException(f"{message.rstrip('.')} ({name})" if message else name.lower().replace("_", " "))
 
 
-def security(settings: Mapping[str, str]) -> tuple[OwnLogin | None, Contexts | None]:
+def security(settings: Mapping[str, str]) -> tuple[Authenticator | None, Contexts | None]:
     """Login and TLS, from settings of librdkafka. Raises click.ClickException."""
     unusable = next((name for name in settings if _SECURITY.fullmatch(name) and name not in _USABLE), None)
     if unusable is not None:
@@ -216,7 +216,7 @@ def security(settings: Mapping[str, str]) -> tuple[OwnLogin | None, Contexts | N
             login = _bearer_login(settings)
         elif mechanism in (*HASHES, "PLAIN"):
             user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
-            login = PasswordLogin(Credentials(mechanism, user, password), secrets.token_urlsafe)
+            login = PasswordAuthenticator(Credentials(mechanism, user, password), secrets.token_urlsafe)
         else:
             usable = f"there are PLAIN, {', '.join(HASHES)}, and OAUTHBEARER with {_TOKEN_URL}"
             raise click.ClickException(f"{mechanism} cannot be used here; {usable}")
@@ -228,9 +228,9 @@ def security(settings: Mapping[str, str]) -> tuple[OwnLogin | None, Contexts | N
     return login, tls
 
 
-def _bearer_login(settings: Mapping[str, str]) -> OwnLogin:
+def _bearer_login(settings: Mapping[str, str]) -> Authenticator:
     """A login with tokens of the server that the settings name."""
-    from corral.kafka.client.authentication import BearerLogin
+    from corral.kafka.client.authentication import BearerAuthenticator
     from corral.kafka.server.config.authentication import OwnMechanism
     from corral.kafka.server.config.bearer_tokens import BearerSettings
     from corral.sasl.jaas import LoginModule
@@ -238,7 +238,9 @@ def _bearer_login(settings: Mapping[str, str]) -> OwnLogin:
 
     options = {option: settings[name] for option, name in _OF_TOKENS.items() if name in settings}
     bearer = BearerSettings(sasl_oauthbearer_token_endpoint_url=settings[_TOKEN_URL])
-    return BearerLogin(OwnMechanism("OAUTHBEARER", LoginModule("", "required", options), bearer, None), Machine())
+    return BearerAuthenticator(
+        OwnMechanism("OAUTHBEARER", LoginModule("", "required", options), bearer, None), Machine()
+    )
 
 
 def _tls_settings(settings: Mapping[str, str]) -> TlsSettings:

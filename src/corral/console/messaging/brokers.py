@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
 from corral.console.errors import ConsoleError, UnavailableError
-from corral.kafka.client.connection import BrokerConnection, LoginRefusedError, answer_of
+from corral.kafka.client.connection import AuthenticationFailedError, BrokerConnection, response_of
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCoordinatorResponse
@@ -78,7 +78,7 @@ class Brokers:
                 return await BrokerConnection.open(
                     *address, CLIENT_ID, timeout_s=TIMEOUT_S, login=self._security.login, tls=self._security.tls
                 )
-        except LoginRefusedError as error:
+        except AuthenticationFailedError as error:
             raise UnavailableError(str(error)) from None
         except ssl.SSLError as error:
             raise UnavailableError(f"no TLS with the broker {address.host}:{address.port}: {error}") from None
@@ -215,7 +215,7 @@ async def ask(
         connection.send(request, prepared)
 
     try:
-        found = await answer_of(send)
+        found = await response_of(send)
     except ValueError as error:
         raise ConsoleError(f"the brokers are too old for this, which needs Kafka 3.0 or newer: {error}") from None
     if found is None:

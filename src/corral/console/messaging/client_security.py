@@ -6,7 +6,7 @@ import secrets
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.client.connection import OwnLogin, PasswordLogin
+from corral.kafka.client.connection import Authenticator, PasswordAuthenticator
 from corral.sasl.credentials import Credentials
 from corral.sasl.jaas import JaasError, parse_jaas_setting
 from corral.sasl.scram import HASHES
@@ -27,7 +27,7 @@ class ClientSecurity(NamedTuple):
     """What connections need besides an address."""
 
     protocol: str = PLAINTEXT
-    login: OwnLogin | None = None
+    login: Authenticator | None = None
     tls: Contexts | None = None
 
 
@@ -45,7 +45,7 @@ def read_client_security(path: Path) -> ClientSecurity:
     return ClientSecurity(protocol, login, tls)
 
 
-def _read_login(path: Path, texts: Mapping[str, str]) -> OwnLogin:
+def _read_login(path: Path, texts: Mapping[str, str]) -> Authenticator:
     mechanism = texts.get("sasl.mechanism", "")
     if mechanism not in _MECHANISMS:
         raise ConfigError(f"{path}: the console can log in with {', '.join(_MECHANISMS)}", "sasl.mechanism")
@@ -56,7 +56,7 @@ def _read_login(path: Path, texts: Mapping[str, str]) -> OwnLogin:
         raise ConfigError(f"{path}: sasl.jaas.config: {error}", "sasl.jaas.config") from None
     except KeyError as error:
         raise ConfigError(f"{path}: sasl.jaas.config has no {error.args[0]}", "sasl.jaas.config") from None
-    return PasswordLogin(credentials, secrets.token_hex)
+    return PasswordAuthenticator(credentials, secrets.token_hex)
 
 
 def _read_tls(texts: Mapping[str, str]) -> TlsSettings:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlencode, urlsplit
 
-from corral.kafka.client.connection import KERBEROS, OwnLogin, PasswordLogin
+from corral.kafka.client.connection import KERBEROS, Authenticator, PasswordAuthenticator
 from corral.kafka.security.token_keys import token_server_context
 from corral.sasl.credentials import Credentials
 from corral.sasl.exchange import AuthenticationError
@@ -32,18 +32,18 @@ _USED: Final = 0.8
 """The part of a token's time after which the next one is fetched."""
 
 
-def make_own_login(mechanism: OwnMechanism, machine: Machine) -> OwnLogin:
+def make_authenticator(mechanism: OwnMechanism, machine: Machine) -> Authenticator:
     """The login that the settings ask for."""
     if mechanism.name == "OAUTHBEARER":
-        return BearerLogin(mechanism, machine)
+        return BearerAuthenticator(mechanism, machine)
     if mechanism.name == KERBEROS:
-        return TicketLogin(mechanism)
+        return KerberosAuthenticator(mechanism)
     options = mechanism.module.options
-    return PasswordLogin(Credentials(mechanism.name, options["username"], options["password"]), machine.nonce)
+    return PasswordAuthenticator(Credentials(mechanism.name, options["username"], options["password"]), machine.nonce)
 
 
-class BearerLogin:
-    """See :class:`~corral.kafka.client.connection.OwnLogin`."""
+class BearerAuthenticator:
+    """See :class:`~corral.kafka.client.connection.Authenticator`."""
 
     mechanism: Final = "OAUTHBEARER"
 
@@ -93,8 +93,8 @@ class BearerLogin:
         return str(json.loads(response.successful_body())["access_token"])
 
 
-class TicketLogin:
-    """See :class:`~corral.kafka.client.connection.OwnLogin`."""
+class KerberosAuthenticator:
+    """See :class:`~corral.kafka.client.connection.Authenticator`."""
 
     mechanism: Final = KERBEROS
 

@@ -46,7 +46,7 @@ _USED_OF_LOGIN: Final = 0.8
 """The part of a login's time after which a new connection is opened, so that no request comes too late."""
 
 
-class OwnLogin(Protocol):
+class Authenticator(Protocol):
     """How this broker logs in at others."""
 
     @property
@@ -60,7 +60,7 @@ class OwnLogin(Protocol):
         """Begin a login at a host. Raises AuthenticationError."""
 
 
-class PasswordLogin(NamedTuple):
+class PasswordAuthenticator(NamedTuple):
     """A login with a name and a password."""
 
     credentials: Credentials
@@ -68,20 +68,20 @@ class PasswordLogin(NamedTuple):
 
     @property
     def mechanism(self) -> str:
-        """See :class:`OwnLogin`."""
+        """See :class:`Authenticator`."""
         return self.credentials.mechanism
 
     @property
     def user(self) -> str:
-        """See :class:`OwnLogin`."""
+        """See :class:`Authenticator`."""
         return self.credentials.user
 
     async def begin(self, _: str) -> ClientExchange:
-        """See :class:`OwnLogin`."""
+        """See :class:`Authenticator`."""
         return self.credentials.begin(self.make_nonce())
 
 
-class LoginRefusedError(ConnectionError):
+class AuthenticationFailedError(ConnectionError):
     """The other broker does not let this one in, or has not proved that it knows the password."""
 
 
@@ -115,7 +115,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
         client_id: str,
         *,
         timeout_s: float,
-        login: OwnLogin | None = None,
+        login: Authenticator | None = None,
         tls: Contexts | None = None,
     ) -> Self:
         """Connect, ask which versions the broker knows, and log in. Raises OSError.
@@ -126,7 +126,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
         _, connection = await dial(lambda: cls(client_id, timeout_s), host, port, timeout_s=timeout_s, tls=context)
         connection._versions[_API_VERSIONS] = 0
         try:
-            answer = await answer_of(lambda done: connection.send(ApiVersionsRequest(), done))
+            answer = await response_of(lambda done: connection.send(ApiVersionsRequest(), done))
         except BaseException:
             connection.close()
             raise
@@ -143,7 +143,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
                 await connection._log_in(login, host)
             except AuthenticationError as error:
                 connection.close()
-                raise LoginRefusedError(
+                raise AuthenticationFailedError(
                     f"cannot log in at the broker {host}:{port} as {login.user!r}: {error}"
                 ) from None
             except BaseException:
@@ -151,10 +151,10 @@ class BrokerConnection(asyncio.BufferedProtocol):
                 raise
         return connection
 
-    async def _log_in(self, login: OwnLogin, host: str) -> None:
+    async def _log_in(self, login: Authenticator, host: str) -> None:
         """Raises AuthenticationError, ConnectionError."""
         mechanism = login.mechanism
-        chosen = await answer_of(lambda done: self.send(SaslHandshakeRequest(mechanism=mechanism), done))
+        chosen = await response_of(lambda done: self.send(SaslHandshakeRequest(mechanism=mechanism), done))
         if not isinstance(chosen, SaslHandshakeResponse):
             raise ConnectionError("the connection was lost during the login")
         if chosen.error_code:
@@ -165,7 +165,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
         lifetime_ms = 0
         while token or not exchange.is_done:
             request = SaslAuthenticateRequest(auth_bytes=token)
-            answer = await answer_of(functools.partial(self.send, request))
+            answer = await response_of(functools.partial(self.send, request))
             if not isinstance(answer, SaslAuthenticateResponse):
                 raise ConnectionError("the connection was lost during the login")
             if answer.error_code:
@@ -315,7 +315,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
         return bool(self._waiting) or not self.is_ending
 
 
-async def answer_of(send: Callable[[Done], None]) -> Message | None:
+async def response_of(send: Callable[[Done], None]) -> Message | None:
     """Wait for what ``send`` hands to its argument."""
     answered: asyncio.Future[Message | None] = asyncio.get_running_loop().create_future()
 

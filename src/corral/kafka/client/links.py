@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from corral.kafka.client.connection import BrokerConnection, Done, LoginRefusedError, OwnLogin, answer_of
+from corral.kafka.client.connection import AuthenticationFailedError, Authenticator, BrokerConnection, Done, response_of
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
@@ -28,7 +28,7 @@ class Link:
         address: Callable[[], Address | None],
         client_id: str,
         timeout_s: float,
-        login: OwnLogin | None = None,
+        login: Authenticator | None = None,
         tls: Contexts | None = None,
     ) -> None:
         """``address`` tells where the broker listens now; None if it does not run."""
@@ -80,7 +80,7 @@ class Link:
                 )
             self.was_refused = False
             self._refusal = ""
-        except (LoginRefusedError, ssl.SSLError) as error:
+        except (AuthenticationFailedError, ssl.SSLError) as error:
             self.was_refused = False
             if str(error) != self._refusal:
                 self._refusal = str(error)
@@ -116,7 +116,7 @@ class Links:
         address: Callable[[int], Address | None],
         client_id: str,
         timeout_s: float,
-        login: OwnLogin | None = None,
+        login: Authenticator | None = None,
         tls: Contexts | None = None,
     ) -> None:
         """``address`` tells where a broker listens; None if it does not run."""
@@ -140,7 +140,7 @@ class Links:
 
     async def ask(self, broker_id: int, request: Message) -> Message | None:
         """Send a request once, and return the answer; None if there is none."""
-        return await answer_of(lambda done: self.to(broker_id).send(request, done))
+        return await response_of(lambda done: self.to(broker_id).send(request, done))
 
     def close(self) -> None:
         """Give everything up."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.links import Address, Link
 
 if TYPE_CHECKING:
-    from corral.kafka.client.connection import Done, OwnLogin
+    from corral.kafka.client.connection import Authenticator, Done
     from corral.kafka.controller.request_batch import LiveBroker
     from corral.kafka.protocol.schema import Message
     from corral.system.tls.contexts import Contexts
@@ -33,7 +33,7 @@ class Deliveries:
         listener: str,
         client_id: str,
         timeout_s: float,
-        login: OwnLogin | None = None,
+        login: Authenticator | None = None,
         tls: Contexts | None = None,
     ) -> None:
         """``find`` tells what the controller knows of a broker. ``listener`` is the name of the one between brokers."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.client import Client
-from corral.kafka.client.authentication import make_own_login
+from corral.kafka.client.authentication import make_authenticator
 from corral.kafka.client.links import Address, Links
 from corral.kafka.controller.channel import Deliveries
 from corral.kafka.controller.lost_disks import wait_for_other_leaders
@@ -265,7 +265,7 @@ class Broker:
 
         client_id = f"broker-{self.config.broker_id}"
         mechanism = self.config.own_mechanism()
-        login = None if mechanism is None else make_own_login(mechanism, self._machine)
+        login = None if mechanism is None else make_authenticator(mechanism, self._machine)
         tls = self.security.to_brokers
         self.links = Links(address, client_id, settings.replica_socket_timeout_ms / 1000, login, tls)
         self.deliveries = Deliveries(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from corral.sasl.exchange import AuthenticationError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
 _FIRST: Final = re.compile(
     r"n,(?:a=((?:[\x02-+\--<>-\x7f]|=2C|=3D)+))?,\x01"
@@ -70,9 +70,10 @@ class OAuthBearerServer:
 class OAuthBearerClient:
     """See :class:`~corral.sasl.exchange.ClientExchange`."""
 
-    def __init__(self, token: str) -> None:
+    def __init__(self, token: str, extensions: Mapping[str, str] | None = None) -> None:
         self.is_done = False
-        self._token = f"n,,\x01auth=Bearer {token}\x01\x01".encode()
+        pairs = "".join(f"{name}={value}\x01" for name, value in (extensions or {}).items())
+        self._token = f"n,,\x01auth=Bearer {token}\x01{pairs}\x01".encode()
 
     def answer(self, token: bytes) -> bytes:
         """The only message, and then nothing."""

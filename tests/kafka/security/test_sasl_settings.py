@@ -54,7 +54,7 @@ def test_a_file_with_users(tmp_path: Path) -> None:
     config = configured(tmp_path, f"{text}inter.broker.listener.name=CLIENTS", flags)
     own = config.own_mechanism()
     assert own is not None
-    assert (own.name, own.module.options["username"], own.module.options["password"]) == ("PLAIN", "broker", "s3cret")
+    assert (own.mechanism, own.options["username"], own.options["password"]) == ("PLAIN", "broker", "s3cret")
     jaas.write_text(f"clients.KafkaServer {{ {MODULE} user_bob=b; }};\nKafkaServer {{ {USERS} }};")
     module = configured(tmp_path, text, flags).mechanisms("CLIENTS")["PLAIN"].module
     assert module is not None

@@ -12,7 +12,6 @@ import struct
 import threading
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler
-from types import SimpleNamespace
 
 import pymysql
 import pytest
@@ -20,7 +19,7 @@ from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExp
 
 from corral.console.errors import ConsoleError
 from corral.console.screens.timeline_source import open_source
-from corral.kafka.client.authentication import BearerAuthenticator
+from corral.kafka.client.authentication import BearerAuthenticator, SaslSettings
 from corral.kafka.security.token_keys import TokenKeys
 from corral.kafka.server.config.bearer_tokens import BearerSettings
 from corral.mysql.core import webhook
@@ -112,10 +111,7 @@ def read_keys(url):
 
 
 def fetch_token(url):
-    bearer = BearerSettings(sasl_oauthbearer_token_endpoint_url=url)
-    login = BearerAuthenticator(
-        SimpleNamespace(bearer=bearer, module=SimpleNamespace(options={"clientId": "a"})), Machine()
-    )
+    login = BearerAuthenticator(SaslSettings("OAUTHBEARER", {"clientId": "a"}, url), Machine())
     asyncio.run(login.begin("host"))
 
 

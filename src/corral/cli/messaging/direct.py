@@ -230,17 +230,11 @@ def security(settings: Mapping[str, str]) -> tuple[Authenticator | None, Context
 
 def _bearer_login(settings: Mapping[str, str]) -> Authenticator:
     """A login with tokens of the server that the settings name."""
-    from corral.kafka.client.authentication import BearerAuthenticator
-    from corral.kafka.server.config.authentication import OwnMechanism
-    from corral.kafka.server.config.bearer_tokens import BearerSettings
-    from corral.sasl.jaas import LoginModule
+    from corral.kafka.client.authentication import BearerAuthenticator, SaslSettings
     from corral.system.host import Machine
 
     options = {option: settings[name] for option, name in _OF_TOKENS.items() if name in settings}
-    bearer = BearerSettings(sasl_oauthbearer_token_endpoint_url=settings[_TOKEN_URL])
-    return BearerAuthenticator(
-        OwnMechanism("OAUTHBEARER", LoginModule("", "required", options), bearer, None), Machine()
-    )
+    return BearerAuthenticator(SaslSettings("OAUTHBEARER", options, settings[_TOKEN_URL]), Machine())
 
 
 def _tls_settings(settings: Mapping[str, str]) -> TlsSettings:

@@ -1,87 +1,120 @@
-"""How this broker logs in at others: with a password, a token of OAUTHBEARER, or a ticket of Kerberos."""
+"""SASL authentication at brokers: with a password, an OAUTHBEARER token, or a Kerberos ticket."""
 
 from __future__ import annotations
 
 import base64
 import json
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlencode, urlsplit
 
 from corral.kafka.client.connection import KERBEROS, Authenticator, PasswordAuthenticator
-from corral.kafka.security.token_keys import token_server_context
+from corral.kafka.client.tls_properties import read_store
 from corral.sasl.credentials import Credentials
 from corral.sasl.exchange import AuthenticationError
+from corral.sasl.jaas import LoginModule
 from corral.sasl.kerberos import KerberosClient, KerberosError, Keys
 from corral.sasl.oauthbearer import OAuthBearerClient
 from corral.system.http.client import basic_authorization, fetch
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_url
+from corral.system.tls.contexts import client_context
 
 if TYPE_CHECKING:
-    from corral.kafka.server.config.authentication import OwnMechanism
+    import ssl
+    from collections.abc import Mapping
+
     from corral.sasl.exchange import ClientExchange
     from corral.system.host import Machine
+    from corral.system.tls.key_stores import StoreFile
 
-_LIMIT_S: Final = 10.0
-"""For an answer of the server that gives tokens."""
-_ANSWER_BYTES_MAX: Final = 1 << 20
-_LIFETIME_S: Final = 3600
-"""Of a token that this broker writes itself."""
-_USED: Final = 0.8
-"""The part of a token's time after which the next one is fetched."""
+BEARER: Final = "OAUTHBEARER"
+UNSECURED_SUBJECT: Final = "unsecuredLoginStringClaim_sub"
+"""The option that names the user of an unsigned token, which the client writes itself."""
+EXTENSION: Final = "extension_"
+"""The prefix of options that are SASL extensions (KIP-342)."""
+_TOKEN_TIMEOUT_S: Final = 10.0
+_RESPONSE_BYTES_MAX: Final = 1 << 20
+_UNSECURED_LIFETIME_S: Final = 3600
+_REFRESH_AFTER: Final = 0.8
+"""The part of a token's lifetime after which the next one is fetched."""
 
 
-def make_authenticator(mechanism: OwnMechanism, machine: Machine) -> Authenticator:
-    """The login that the settings ask for."""
-    if mechanism.name == "OAUTHBEARER":
-        return BearerAuthenticator(mechanism, machine)
-    if mechanism.name == KERBEROS:
-        return KerberosAuthenticator(mechanism)
-    options = mechanism.module.options
-    return PasswordAuthenticator(Credentials(mechanism.name, options["username"], options["password"]), machine.nonce)
+@dataclass(frozen=True, slots=True)
+class SaslSettings:
+    """How a client or a broker authenticates at brokers."""
+
+    mechanism: str
+    options: Mapping[str, str] = field(repr=False)
+    """Named as the options of Java's login modules."""
+    token_url: str | None = field(default=None, repr=False)
+
+    @property
+    def extensions(self) -> dict[str, str]:
+        """What is sent together with a token."""
+        return {key.removeprefix(EXTENSION): text for key, text in self.options.items() if key.startswith(EXTENSION)}
+
+
+def make_authenticator(settings: SaslSettings, machine: Machine) -> Authenticator:
+    """The authenticator of a mechanism. Raises ConfigError."""
+    if settings.mechanism == BEARER:
+        return BearerAuthenticator(settings, machine)
+    if settings.mechanism == KERBEROS:
+        return KerberosAuthenticator(settings)
+    credentials = Credentials(settings.mechanism, settings.options["username"], settings.options["password"])
+    return PasswordAuthenticator(credentials, machine.nonce)
+
+
+def token_server_store(options: Mapping[str, str]) -> StoreFile | None:
+    """The trust store for the OAuth server, if a login module names one."""
+    store = read_store(dict(options), "ssl.truststore")
+    return store and replace(store, setting=f"{store.setting} in sasl.jaas.config")
+
+
+def token_server_context(options: Mapping[str, str]) -> ssl.SSLContext | None:
+    """The TLS context with :func:`token_server_store`. Raises ConfigError."""
+    store = token_server_store(options)
+    return None if store is None else client_context(store)
 
 
 class BearerAuthenticator:
-    """See :class:`~corral.kafka.client.connection.Authenticator`."""
+    """OAUTHBEARER with a token from an OAuth server (KIP-768) or a file, or with an unsigned one."""
 
-    mechanism: Final = "OAUTHBEARER"
+    mechanism: Final = BEARER
 
-    def __init__(self, mechanism: OwnMechanism, machine: Machine) -> None:
-        assert mechanism.bearer is not None
-        self._options = mechanism.module.options
-        self._url = mechanism.bearer.sasl_oauthbearer_token_endpoint_url
+    def __init__(self, settings: SaslSettings, machine: Machine) -> None:
+        self._settings = settings
         self._machine = machine
-        self.user = self._options.get("clientId", self._options.get("unsecuredLoginStringClaim_sub", ""))
+        self.user = settings.options.get("clientId", settings.options.get(UNSECURED_SUBJECT, ""))
         self._token = ""
-        self._next_ms = 0
-        """When the next token is fetched."""
+        self._refresh_ms = 0
 
     async def begin(self, _: str) -> ClientExchange:
-        """Log in with the token from before while it is valid."""
-        if self._machine.clock.wall_ms() >= self._next_ms:
-            try:
-                await self._machine.run_aside(self._fetch)
-            except (OSError, ConfigError, ValueError, KeyError, TypeError, OverflowError) as error:
-                raise AuthenticationError(f"there is no token from {redact_url(self._url or '')}: {error}") from None
-        return OAuthBearerClient(self._token)
+        """Authenticate with the last token until it is due to be refreshed."""
+        if self._machine.clock.wall_ms() >= self._refresh_ms:
+            await self._machine.run_aside(self.fetch_token)
+        return OAuthBearerClient(self._token, self._settings.extensions)
 
-    def _fetch(self) -> None:
-        """Raises OSError or ConfigError, and for a malformed token the errors of its parsing."""
-        now_ms = self._machine.clock.wall_ms()
-        parts = urlsplit(self._url or "")
-        if self._url is None:
-            claims = {"sub": self.user, "iat": now_ms // 1000, "exp": now_ms // 1000 + _LIFETIME_S}
-            token = f"{_encode({'alg': 'none'})}.{_encode(claims)}."
-        elif parts.scheme == "file":
-            token = Path(unquote(parts.path)).read_text("ascii").strip()
-        else:
-            token = self._ask(self._url)
-        expires_ms = int(_decode(token)["exp"]) * 1000
-        self._token, self._next_ms = token, now_ms + int((expires_ms - now_ms) * _USED)
+    def fetch_token(self) -> tuple[str, int]:
+        """A new token, and its expiry in seconds since the epoch. It blocks. Raises AuthenticationError."""
+        now_ms, url = self._machine.clock.wall_ms(), self._settings.token_url
+        try:
+            if url is None:
+                claims = {"sub": self.user, "iat": now_ms // 1000, "exp": now_ms // 1000 + _UNSECURED_LIFETIME_S}
+                token = f"{_encode({'alg': 'none'})}.{_encode(claims)}."
+            elif urlsplit(url).scheme == "file":
+                token = Path(unquote(urlsplit(url).path)).read_text("ascii").strip()
+            else:
+                token = self._request_token(url)
+            expires_s = int(_decode(token)["exp"])
+            self._token, self._refresh_ms = token, now_ms + int((expires_s * 1000 - now_ms) * _REFRESH_AFTER)
+        except (OSError, ValueError, KeyError, TypeError, OverflowError) as error:
+            raise AuthenticationError(f"there is no token from {redact_url(url or '')}: {error}") from None
+        return token, expires_s
 
-    def _ask(self, url: str) -> str:
-        options = self._options
+    def _request_token(self, url: str) -> str:
+        options = self._settings.options
         form = {"grant_type": "client_credentials"} | ({"scope": options["scope"]} if "scope" in options else {})
         headers = {
             "Authorization": basic_authorization(options.get("clientId", ""), options.get("clientSecret", "")),
@@ -89,28 +122,26 @@ class BearerAuthenticator:
             "Content-Type": "application/x-www-form-urlencoded",
         }
         body, context = urlencode(form).encode(), token_server_context(options)
-        response = fetch(url, body, headers, timeout_s=_LIMIT_S, max_bytes=_ANSWER_BYTES_MAX, context=context)
+        response = fetch(url, body, headers, timeout_s=_TOKEN_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX, context=context)
         return str(json.loads(response.successful_body())["access_token"])
 
 
 class KerberosAuthenticator:
-    """See :class:`~corral.kafka.client.connection.Authenticator`."""
+    """GSSAPI with a keytab, or with the tickets of ``kinit``."""
 
     mechanism: Final = KERBEROS
 
-    def __init__(self, mechanism: OwnMechanism) -> None:
+    def __init__(self, settings: SaslSettings) -> None:
         """Raises ConfigError."""
-        assert mechanism.kerberos is not None
-        options = mechanism.module.options
-        self._service = mechanism.kerberos.sasl_kerberos_service_name or options["serviceName"]
+        self._service = settings.options["serviceName"]
         try:
-            self._keys = Keys.of_module(mechanism.module)
+            self._keys = Keys.of_module(LoginModule("", "required", settings.options))
         except KerberosError as error:
             raise ConfigError(f"GSSAPI cannot be used: {error}", "sasl.mechanism.inter.broker.protocol") from None
         self.user = self._keys.principal or ""
 
     async def begin(self, host: str) -> ClientExchange:
-        """Log in with a ticket for the broker at a host."""
+        """Authenticate with a ticket for the broker at a host."""
         return KerberosClient(self._keys, self._service, host)
 
 
@@ -122,6 +153,6 @@ def _decode(token: str) -> dict[str, Any]:
     """The claims of a token. Raises ValueError."""
     parts = token.split(".")
     if len(parts) != 3:
-        raise ValueError("the answer is not a token")
+        raise ValueError("the response is not a token")
     claims: dict[str, Any] = json.loads(base64.urlsafe_b64decode(parts[1] + "=" * (-len(parts[1]) % 4)))
     return claims

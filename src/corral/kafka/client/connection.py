@@ -1,4 +1,4 @@
-"""A connection to another broker: requests go out at once, and the answers come in the same order."""
+"""A connection to a broker: requests go out at once, and the responses come in the same order."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import itertools
 import struct
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar, cast
 
+from corral.kafka.client.errors import DisconnectedError, UnsupportedError
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
@@ -21,33 +22,39 @@ from corral.kafka.protocol.messages.security import (
 )
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.sasl.exchange import AuthenticationError
+from corral.system.net.address import Address
 from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from corral.kafka.protocol.schema import Message
     from corral.sasl.credentials import Credentials
     from corral.sasl.exchange import ClientExchange
     from corral.system.tls.contexts import Contexts
 
-Done = Callable[["Message | None"], None]
-"""Gets an answer. None: the connection is lost, and the request may have been handled or not.
+T = TypeVar("T")
+R = TypeVar("R", bound="Message")
 
-Records in the answer lie in a buffer that is used again after the call.
+Done = Callable[["Message | None"], None]
+"""Gets a response. None: the connection is lost, and the request may have been handled or not.
+
+Records in the response lie in a buffer that is used again after the call.
 """
 Read = Callable[[memoryview, int, int], Any]
-"""Reads the body of an answer that begins at a position and has a version. Raises ProtocolError."""
+"""Reads the body of a response that begins at a position and has a version. Raises ProtocolError."""
 
 _HEAD: Final = struct.Struct(">ihhih")
 _SIZE: Final = struct.Struct(">i")
 _BUFFER_BYTES: Final = 64 << 10
 _API_VERSIONS: Final = 18
 KERBEROS: Final = "GSSAPI"
-_USED_OF_LOGIN: Final = 0.8
-"""The part of a login's time after which a new connection is opened, so that no request comes too late."""
+_USED_OF_SESSION: Final = 0.8
+"""The part of a SASL session's lifetime (KIP-368) after which a new connection is opened."""
 
 
 class Authenticator(Protocol):
-    """How this broker logs in at others."""
+    """The client's side of one SASL mechanism."""
 
     @property
     def mechanism(self) -> str: ...
@@ -57,11 +64,11 @@ class Authenticator(Protocol):
         """For messages."""
 
     async def begin(self, host: str) -> ClientExchange:
-        """Begin a login at a host. Raises AuthenticationError."""
+        """Begin to authenticate at a host. Raises AuthenticationError."""
 
 
 class PasswordAuthenticator(NamedTuple):
-    """A login with a name and a password."""
+    """PLAIN or SCRAM."""
 
     credentials: Credentials
     make_nonce: Callable[[], str]
@@ -82,29 +89,33 @@ class PasswordAuthenticator(NamedTuple):
 
 
 class AuthenticationFailedError(ConnectionError):
-    """The other broker does not let this one in, or has not proved that it knows the password."""
+    """The broker refuses the credentials, or has not proved that it knows the password."""
 
 
 class BrokerConnection(asyncio.BufferedProtocol):
     """Made by :meth:`open`."""
 
-    def __init__(self, client_id: str, timeout_s: float) -> None:
+    def __init__(self, client_id: str, timeout_s: float, address: Address) -> None:
+        self.address = address
         self._client_id = client_id.encode()
         self._timeout_s = timeout_s
         self._versions: dict[int, int] = {}
         """The highest version of each request that both sides know."""
         self._numbers = itertools.count(1)
         self._waiting: deque[tuple[int, int, int, Read, Callable[[Any], None]]] = deque()
-        """Number, version, start of the body, and what reads and gets the answer."""
+        """Number, version, start of the body, and what reads and gets the response."""
         self._buffer = memoryview(bytearray(_BUFFER_BYTES))
         self._end = 0
         """How much of the buffer is filled."""
         self._needed = _SIZE.size
         self._timer: asyncio.TimerHandle | None = None
+        self._raw_token: asyncio.Future[bytes | None] | None = None
+        """Gets the next frame during SASL with a broker before Kafka 1.0, which has no headers there."""
         self.is_lost = False
+        self._loss: OSError = ConnectionResetError("the broker has closed the connection")
         self.is_ending = False
-        """Whether the login will soon count no more: new requests belong on another connection."""
-        self._login_end: asyncio.TimerHandle | None = None
+        """Whether the SASL session ends soon: new requests belong on another connection."""
+        self._session_end: asyncio.TimerHandle | None = None
         self.on_lost: Callable[[], None] | None = None
 
     @classmethod
@@ -118,63 +129,80 @@ class BrokerConnection(asyncio.BufferedProtocol):
         login: Authenticator | None = None,
         tls: Contexts | None = None,
     ) -> Self:
-        """Connect, ask which versions the broker knows, and log in. Raises OSError.
+        """Connect, negotiate versions (KIP-35), and authenticate. Raises OSError.
 
-        A broker that does not answer for ``timeout_s`` loses the connection.
+        A broker that does not respond for ``timeout_s`` loses the connection.
         """
-        context = None if tls is None else tls.current()
-        _, connection = await dial(lambda: cls(client_id, timeout_s), host, port, timeout_s=timeout_s, tls=context)
-        connection._versions[_API_VERSIONS] = 0
+        context, address = None if tls is None else tls.current(), Address(host, port)
+        _, connection = await dial(
+            lambda: cls(client_id, timeout_s, address), *address, timeout_s=timeout_s, tls=context
+        )
         try:
-            answer = await response_of(lambda done: connection.send(ApiVersionsRequest(), done))
+            await connection._negotiate()
+            if login is not None:
+                try:
+                    await connection._authenticate(login)
+                except AuthenticationError as error:
+                    text = f"cannot log in at the broker {address} as {login.user!r}: {error}"
+                    raise AuthenticationFailedError(text) from None
         except BaseException:
             connection.close()
             raise
-        if not isinstance(answer, ApiVersionsResponse) or answer.error_code:
-            connection.close()
-            raise ConnectionError(f"{host}:{port} does not say which requests it knows")
-        for each in answer.api_keys:
-            api = APIS.get(each.api_key)
-            if api is not None:
-                known = api.request.VERSIONS
-                connection._versions[each.api_key] = min(each.max_version, known[-1])
-        if login is not None:
-            try:
-                await connection._log_in(login, host)
-            except AuthenticationError as error:
-                connection.close()
-                raise AuthenticationFailedError(
-                    f"cannot log in at the broker {host}:{port} as {login.user!r}: {error}"
-                ) from None
-            except BaseException:
-                connection.close()
-                raise
         return connection
 
-    async def _log_in(self, login: Authenticator, host: str) -> None:
-        """Raises AuthenticationError, ConnectionError."""
-        mechanism = login.mechanism
-        chosen = await response_of(lambda done: self.send(SaslHandshakeRequest(mechanism=mechanism), done))
-        if not isinstance(chosen, SaslHandshakeResponse):
-            raise ConnectionError("the connection was lost during the login")
+    async def _handshake(self, request: Message, response_type: type[R]) -> R:
+        """As :meth:`request`, but raises the OSError that ended the connection."""
+        response = await response_of(functools.partial(self.send, request))
+        if not isinstance(response, response_type):
+            raise self._loss
+        return response
+
+    async def _negotiate(self) -> None:
+        self._versions[_API_VERSIONS] = 0
+        response = await self._handshake(ApiVersionsRequest(), ApiVersionsResponse)
+        if response.error_code:
+            raise ConnectionError(f"{self.address} refuses ApiVersions (error {response.error_code})")
+        for offered in response.api_keys:
+            api = APIS.get(offered.api_key)
+            if api is not None:
+                self._versions[offered.api_key] = min(offered.max_version, api.request.VERSIONS[-1])
+
+    async def _authenticate(self, authenticator: Authenticator) -> None:
+        """Raises AuthenticationError, OSError."""
+        mechanism = authenticator.mechanism
+        chosen = await self._handshake(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse)
         if chosen.error_code:
-            raise AuthenticationError(f"it does not take {mechanism} ({ErrorCode(chosen.error_code).name})")
-        exchange = await login.begin(host)
+            offered = ", ".join(chosen.mechanisms) or "none"
+            name = ErrorCode(chosen.error_code).name
+            raise AuthenticationError(f"it does not take {mechanism} ({name}); supported mechanisms: {offered}")
+        exchange = await authenticator.begin(self.address.host)
         # Kerberos asks its server here for a ticket.
         token = await asyncio.to_thread(exchange.answer, b"") if mechanism == KERBEROS else exchange.answer(b"")
         lifetime_ms = 0
         while token or not exchange.is_done:
-            request = SaslAuthenticateRequest(auth_bytes=token)
-            answer = await response_of(functools.partial(self.send, request))
-            if not isinstance(answer, SaslAuthenticateResponse):
-                raise ConnectionError("the connection was lost during the login")
-            if answer.error_code:
-                raise AuthenticationError(answer.error_message or ErrorCode(answer.error_code).name)
-            lifetime_ms = answer.session_lifetime_ms
-            token = b"" if exchange.is_done else exchange.answer(answer.auth_bytes)
+            if self.version(SaslHandshakeRequest) == 0:
+                challenge = await self._exchange_raw(token, is_last=exchange.is_done and mechanism == KERBEROS)
+            else:
+                response = await self._handshake(SaslAuthenticateRequest(auth_bytes=token), SaslAuthenticateResponse)
+                if response.error_code:
+                    raise AuthenticationError(response.error_message or ErrorCode(response.error_code).name)
+                challenge, lifetime_ms = response.auth_bytes, response.session_lifetime_ms
+            token = b"" if exchange.is_done else exchange.answer(challenge)
         if lifetime_ms > 0:
-            usable_s = lifetime_ms / 1000 * _USED_OF_LOGIN
-            self._login_end = asyncio.get_running_loop().call_later(usable_s, self._end_when_idle)
+            usable_s = lifetime_ms / 1000 * _USED_OF_SESSION
+            self._session_end = asyncio.get_running_loop().call_later(usable_s, self._end_when_idle)
+
+    async def _exchange_raw(self, token: bytes, *, is_last: bool) -> bytes:
+        """One step of SASL before KIP-152. The last token of Kerberos gets no response."""
+        self._transport.write(_SIZE.pack(len(token)) + token)
+        if is_last:
+            return b""
+        self._raw_token = asyncio.get_running_loop().create_future()
+        async with asyncio.timeout(self._timeout_s):
+            challenge = None if self.is_lost else await self._raw_token
+        if challenge is None:
+            raise AuthenticationError("it has closed the connection; the credentials may be wrong")
+        return challenge
 
     def _end_when_idle(self) -> None:
         self.is_ending = True
@@ -185,16 +213,47 @@ class BrokerConnection(asyncio.BufferedProtocol):
         """The version in which requests of a type are sent; -1 if the broker does not know them."""
         return self._versions.get(request.API_KEY, -1)
 
+    def limit_versions(self, max_versions: Mapping[int, int]) -> None:
+        """Send at most these versions, by API key."""
+        self._versions = {key: min(known, max_versions.get(key, known)) for key, known in self._versions.items()}
+
+    async def request(self, request: Message, response_type: type[R]) -> R:
+        """Send a request and wait for the response. Raises DisconnectedError, UnsupportedError."""
+        return await self.request_decoded(request, response_type.decode)
+
+    async def request_decoded(self, request: Message, decode: Callable[[memoryview, int, int], T]) -> T:
+        """As :meth:`request`. ``decode`` gets the frame, the version and the position of the body.
+
+        It must copy the records that it keeps, because the next response overwrites them.
+        """
+        name, version = APIS[request.API_KEY].name, self.version(type(request))
+        if version < 0:
+            raise UnsupportedError(f"the broker {self.address} does not support {name} requests")
+        response: asyncio.Future[T | None] = asyncio.get_running_loop().create_future()
+        try:
+            self._send(request, version, decode, functools.partial(_resolve, response))
+        except ValueError as error:
+            raise UnsupportedError(f"the broker {self.address} cannot take this {name} request: {error}") from None
+        decoded = await response
+        if decoded is None:
+            reason = "does not respond in time" if isinstance(self._loss, TimeoutError) else "has closed the connection"
+            raise DisconnectedError(f"the broker {self.address} {reason} ({name} request)")
+        return decoded
+
     def send(self, request: Message, done: Done) -> None:
-        """Send a request; ``done`` gets the answer."""
+        """Send a request; ``done`` gets the response."""
         version = self.version(type(request))
         if self.is_lost or version < 0:
             done(None)
-            return
+        else:
+            self._send(request, version, APIS[request.API_KEY].response.decode, done)
+
+    def _send(
+        self, request: Message, version: int, decode: Callable[[memoryview, int, int], Any], done: Callable[[Any], None]
+    ) -> None:
         is_flexible = version in request.FLEXIBLE
         out = self.begin(is_flexible=is_flexible)
         request.write(out, version)
-        decode = APIS[request.API_KEY].response.decode
         self.send_encoded(
             out,
             request.API_KEY,
@@ -222,9 +281,9 @@ class BrokerConnection(asyncio.BufferedProtocol):
         *,
         is_flexible: bool = True,
     ) -> None:
-        """Send what was written after :meth:`begin`. ``done`` gets what ``read`` makes of the answer, or None.
+        """Send what was written after :meth:`begin`. ``done`` gets what ``read`` makes of the response, or None.
 
-        ``is_flexible`` is about the answer.
+        ``is_flexible`` is about the response.
         """
         if self.is_lost:
             done(None)
@@ -237,7 +296,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
         self._transport.write(out)
 
     def _watch(self, oldest: int) -> None:
-        """Give the connection up if this request is not answered in time."""
+        """Give the connection up if this request gets no response in time."""
         self._timer = asyncio.get_running_loop().call_later(self._timeout_s, self._check, oldest)
 
     def _check(self, oldest: int) -> None:
@@ -245,6 +304,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
         if self._waiting:
             number = self._waiting[0][0]
             if number <= oldest:
+                self._loss = TimeoutError("the broker does not respond in time")
                 self.close()
             else:
                 self._watch(number)
@@ -262,7 +322,11 @@ class BrokerConnection(asyncio.BufferedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.BaseProtocol."""
         self.is_lost = True
-        for timer in (self._timer, self._login_end):
+        if isinstance(exc, OSError):
+            self._loss = exc
+        if self._raw_token is not None:
+            _resolve(self._raw_token, None)
+        for timer in (self._timer, self._session_end):
             if timer is not None:
                 timer.cancel()
         waiting, self._waiting = self._waiting, deque()
@@ -286,42 +350,57 @@ class BrokerConnection(asyncio.BufferedProtocol):
             (size,) = _SIZE.unpack_from(buffer, start)
             needed = _SIZE.size + size
             if end - start < needed:
+                if not self._is_expected(buffer[start + _SIZE.size : end], size):
+                    self.close()
+                    return
                 break
-            if not self._answer(buffer[start + _SIZE.size : start + needed]):
+            if not self._deliver(buffer[start + _SIZE.size : start + needed]):
                 self.close()
                 return
             start += needed
             needed = _SIZE.size
         left = end - start
         if needed > len(buffer):
-            # Large answers come again: the next ones fit.
+            # Large responses come again: the next ones fit.
             self._buffer = memoryview(bytearray(needed))
         if start or self._buffer is not buffer:
             self._buffer[:left] = buffer[start:end]
         self._end = left
         self._needed = needed
 
-    def _answer(self, frame: memoryview) -> bool:
-        """Hand an answer over. False if it is none, or the last one: then the connection has to be closed."""
-        if not self._waiting or len(frame) < _SIZE.size or _SIZE.unpack_from(frame)[0] != self._waiting[0][0]:
+    def _is_expected(self, frame: memoryview, size: int) -> bool:
+        """Whether the start of a frame can be the next response. A TLS alert or HTTP would look like a huge frame."""
+        if size > _BUFFER_BYTES and (self._raw_token is not None or len(self._versions) == 1):
+            return False
+        if self._raw_token is not None:
+            return True
+        return bool(self._waiting) and (len(frame) < _SIZE.size or _SIZE.unpack_from(frame)[0] == self._waiting[0][0])
+
+    def _deliver(self, frame: memoryview) -> bool:
+        """Hand a response over. False if it is none, or the last one: then the connection has to be closed."""
+        if self._raw_token is not None:
+            _resolve(self._raw_token, bytes(frame))
+            self._raw_token = None
+            return True
+        if len(frame) < _SIZE.size or not self._is_expected(frame, len(frame)):
             return False
         _, version, position, read, done = self._waiting.popleft()
         try:
-            answer = read(frame, position, version)
+            response = read(frame, position, version)
         except ProtocolError:
             done(None)
             return False
-        done(answer)
+        done(response)
         return bool(self._waiting) or not self.is_ending
+
+
+def _resolve(future: asyncio.Future[T], value: T) -> None:
+    if not future.done():
+        future.set_result(value)
 
 
 async def response_of(send: Callable[[Done], None]) -> Message | None:
     """Wait for what ``send`` hands to its argument."""
-    answered: asyncio.Future[Message | None] = asyncio.get_running_loop().create_future()
-
-    def done(answer: Message | None) -> None:
-        if not answered.done():
-            answered.set_result(answer)
-
-    send(done)
-    return await answered
+    response: asyncio.Future[Message | None] = asyncio.get_running_loop().create_future()
+    send(functools.partial(_resolve, response))
+    return await response

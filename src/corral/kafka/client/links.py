@@ -1,4 +1,4 @@
-"""Connections to other brokers, opened when there is something to send."""
+"""A broker's connections to other brokers. They take callbacks, and leave routing and retries to the caller."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Link:
         self._login = login
         self._tls = tls
         self._refusal = ""
-        """Why the last login or handshake failed. The next attempt comes soon, and mostly ends in the same way."""
+        """Why the last authentication or handshake failed. The next attempt mostly ends in the same way."""
         self._connection: BrokerConnection | None = None
         self._waiting: list[Callable[[BrokerConnection | None], None]] = []
         self._connecting: asyncio.Task[None] | None = None
@@ -60,7 +60,7 @@ class Link:
             self._connecting = asyncio.get_running_loop().create_task(self._open())
 
     def send(self, request: Message, done: Done) -> None:
-        """Send a request once. ``done`` gets the answer, or None."""
+        """Send a request once. ``done`` gets the response, or None."""
 
         def use(connection: BrokerConnection | None) -> None:
             if connection is None:
@@ -98,7 +98,7 @@ class Link:
             use(connection)
 
     def close(self) -> None:
-        """Give everything up. Requests under way are answered with None."""
+        """Give everything up. Requests in flight get None."""
         self._is_closed = True
         if self._connecting is not None:
             self._connecting.cancel()
@@ -139,7 +139,7 @@ class Links:
         return Link(lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls)
 
     async def ask(self, broker_id: int, request: Message) -> Message | None:
-        """Send a request once, and return the answer; None if there is none."""
+        """Send a request once, and return the response; None if there is none."""
         return await response_of(lambda done: self.to(broker_id).send(request, done))
 
     def close(self) -> None:

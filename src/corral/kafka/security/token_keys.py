@@ -7,16 +7,13 @@ import json
 import logging
 import ssl
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.system.http.client import fetch
 from corral.system.settings.redaction import redact_url
-from corral.system.tls.contexts import client_context
-from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     import jwt
 
@@ -114,17 +111,3 @@ class TokenKeys:
         if not keys:
             raise ValueError("none of the keys can be used")
         self._keys = keys
-
-
-def token_server_context(options: Mapping[str, str]) -> ssl.SSLContext | None:
-    """For the server of tokens, if a login module names a trust store for it. Raises ConfigError."""
-    location = options.get("ssl.truststore.location")
-    if location is None:
-        return None
-    store = StoreFile(
-        setting="ssl.truststore.location in sasl.jaas.config",
-        path=Path(location),
-        type=options.get("ssl.truststore.type", "PEM" if location.endswith(".pem") else "JKS"),
-        password=options.get("ssl.truststore.password", ""),
-    )
-    return client_context(store)

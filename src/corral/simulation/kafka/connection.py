@@ -9,6 +9,7 @@ from corral.kafka.client.connection import BrokerConnection
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetFetchRequest
 from corral.kafka.protocol.messages.transactions import AddPartitionsToTxnRequest
+from corral.system.net.address import Address
 from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:
@@ -44,7 +45,9 @@ class ClientConnection(BrokerConnection):
 
         The client knows the versions of the broker, which saves much of the time.
         """
-        _, connection = await dial(lambda: cls(client_id, timeout_s), host, port, timeout_s=timeout_s)
+        _, connection = await dial(
+            lambda: cls(client_id, timeout_s, Address(host, port)), host, port, timeout_s=timeout_s
+        )
         connection._versions = _VERSIONS
         return connection
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.client.authentication import SaslSettings
 from corral.kafka.server.config.bearer_tokens import BEARER_KEYS, HANDLER, BearerSettings, UnsecuredRules
 from corral.kafka.server.config.kerberos import KERBEROS_KEYS, KerberosSettings
 from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
@@ -124,18 +125,9 @@ def read_mechanisms(settings: AuthenticationSettings, listener: str, texts: Mapp
     return mechanisms
 
 
-class OwnMechanism(NamedTuple):
-    """How this broker logs in at others."""
-
-    name: str
-    module: LoginModule
-    bearer: BearerSettings | None
-    kerberos: KerberosSettings | None
-
-
 def read_own_mechanism(
     settings: AuthenticationSettings, listener: str, mechanisms: Mapping[str, Mechanism]
-) -> OwnMechanism:
+) -> SaslSettings:
     """``listener`` is the one between brokers. Raises ConfigError."""
     name = settings.sasl_mechanism_inter_broker_protocol
     if name not in mechanisms:
@@ -156,13 +148,15 @@ def read_own_mechanism(
             )
     elif name == "GSSAPI":
         assert kerberos is not None
-        if kerberos.sasl_kerberos_service_name is None and "serviceName" not in options:
+        if kerberos.sasl_kerberos_service_name:
+            options = {**options, "serviceName": kerberos.sasl_kerberos_service_name}
+        if "serviceName" not in options:
             raise ConfigError(
                 "sasl.kerberos.service.name is missing: the first part of the principals of brokers", _BETWEEN_BROKERS
             )
     elif module is None or not {"username", "password"} <= options.keys():
         raise ConfigError(f"{key} needs username and password, with which this broker logs in at others", key)
-    return OwnMechanism(name, module or LoginModule("", "required", {}), bearer, kerberos)
+    return SaslSettings(name, options, None if bearer is None else bearer.sasl_oauthbearer_token_endpoint_url)
 
 
 def _check_handler(mechanism: str, prefixes: Sequence[str], texts: Mapping[str, str]) -> None:

@@ -14,6 +14,7 @@ from dataclasses import Field, dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from corral.kafka.client.authentication import SaslSettings
 from corral.kafka.controller.controller import ControllerSettings
 from corral.kafka.groups.config import GroupConfig
 from corral.kafka.log.dirs.manager import ManagerSettings
@@ -33,7 +34,6 @@ from corral.kafka.server.config.addresses import (
 from corral.kafka.server.config.authentication import (
     AuthenticationSettings,
     Mechanism,
-    OwnMechanism,
     read_mechanisms,
     read_own_mechanism,
 )
@@ -295,7 +295,7 @@ class BrokerConfig:
             return {}
         return read_mechanisms(self.authentication, listener, self.texts)
 
-    def own_mechanism(self) -> OwnMechanism | None:
+    def own_mechanism(self) -> SaslSettings | None:
         """How this broker logs in at others; None if it need not. Raises ConfigError."""
         listener = self.network.inter_broker_listener
         mechanisms = self.mechanisms(listener)

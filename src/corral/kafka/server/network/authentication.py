@@ -10,6 +10,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.authentication import token_server_context
 from corral.kafka.metadata.znodes import sanitize
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest
@@ -22,7 +23,7 @@ from corral.kafka.protocol.messages.security import (
 from corral.kafka.security.authorizer import note_refused_client
 from corral.kafka.security.bearer_tokens import SignedTokens, UnsecuredTokens
 from corral.kafka.security.scram import decode_credential
-from corral.kafka.security.token_keys import TokenKeys, token_server_context
+from corral.kafka.security.token_keys import TokenKeys
 from corral.kafka.server.config.bearer_tokens import UnsecuredRules
 from corral.kafka.server.config.kerberos import local_name, parse_rules
 from corral.sasl.exchange import AuthenticationError

@@ -1,0 +1,90 @@
+"""The SASL settings of client properties, in Java's names and in librdkafka's."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.client.authentication import BEARER, EXTENSION, UNSECURED_SUBJECT, SaslSettings
+from corral.kafka.client.connection import KERBEROS
+from corral.sasl.jaas import JaasError, parse_jaas_file, parse_jaas_setting
+from corral.sasl.scram import HASHES
+from corral.system.settings.errors import ConfigError
+from corral.system.settings.sources import entries_of_flags
+from corral.system.settings.text_files import text_of
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+_JAAS: Final = "sasl.jaas.config"
+_JAAS_FILE: Final = "java.security.auth.login.config"
+TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"
+_MECHANISMS: Final = ("PLAIN", *HASHES, BEARER, KERBEROS)
+_OPTIONS: Final = {
+    "sasl.username": "username",
+    "sasl.password": "password",
+    "sasl.oauthbearer.client.credentials.client.id": "clientId",
+    "sasl.oauthbearer.client.credentials.client.secret": "clientSecret",
+    "sasl.oauthbearer.client.id": "clientId",
+    "sasl.oauthbearer.client.secret": "clientSecret",
+    "sasl.oauthbearer.scope": "scope",
+    "sasl.kerberos.service.name": "serviceName",
+    "sasl.kerberos.principal": "principal",
+    "sasl.kerberos.keytab": "keyTab",
+}
+"""Settings that stand for an option of Java's login module."""
+
+
+def read_sasl(unread: dict[str, str], environment: Mapping[str, str]) -> SaslSettings:
+    """Take the SASL settings out of ``unread``. Raises ConfigError."""
+    mechanism = unread.pop("sasl.mechanism", KERBEROS)
+    mechanism = unread.pop("sasl.mechanisms", mechanism).upper()
+    if mechanism not in _MECHANISMS:
+        raise ConfigError(f"sasl.mechanism has to be one of {', '.join(_MECHANISMS)}", "sasl.mechanism")
+    options = _login_options(unread.pop(_JAAS, ""), environment)
+    options |= {option: value for key, option in _OPTIONS.items() if (value := unread.pop(key, ""))}
+    url = unread.pop(TOKEN_URL, "") or None
+    if mechanism == BEARER:
+        options |= _bearer_options(unread)
+        if url is None and UNSECURED_SUBJECT not in options:
+            raise ConfigError(f"{BEARER} needs {TOKEN_URL}", TOKEN_URL)
+    elif mechanism == KERBEROS:
+        if "username" in options:
+            raise ConfigError("a username needs sasl.mechanism=PLAIN or SCRAM; the default is GSSAPI", "sasl.mechanism")
+        options.setdefault("serviceName", "kafka")
+    elif options.get("tokenauth", "").lower() == "true":
+        raise ConfigError(f"{_JAAS}: delegation tokens (tokenauth) are not supported; use a SCRAM user", _JAAS)
+    elif missing := [option for option in ("username", "password") if option not in options]:
+        raise ConfigError(f"{_JAAS} has no {' and '.join(missing)}, which {mechanism} needs", _JAAS)
+    return SaslSettings(mechanism, options, url)
+
+
+def _login_options(setting: str, environment: Mapping[str, str]) -> dict[str, str]:
+    """The options of the login module in the setting, or else in the JAAS file that ``KAFKA_OPTS`` names."""
+    flags = {flag.name: flag.text for flag in entries_of_flags(environment, ("KAFKA_OPTS",))}
+    try:
+        if setting:
+            return dict(parse_jaas_setting(setting).options)
+        if _JAAS_FILE in flags:
+            modules = parse_jaas_file(text_of(Path(flags[_JAAS_FILE]).read_bytes()), flags).get("KafkaClient")
+            return dict(modules[0].options) if modules else {}
+    except (JaasError, ValueError, OSError) as error:
+        raise ConfigError(f"{_JAAS if setting else flags[_JAAS_FILE]} cannot be read: {error}", _JAAS) from None
+    return {}
+
+
+def _bearer_options(unread: dict[str, str]) -> dict[str, str]:
+    """librdkafka's settings for OAUTHBEARER, as options of Java's login module."""
+    # The token URL already says where tokens come from.
+    unread.pop("sasl.oauthbearer.method", None)
+    options = {}
+    for pair in filter(None, unread.pop("sasl.oauthbearer.extensions", "").split(",")):
+        name, _, value = pair.strip().partition("=")
+        options[EXTENSION + name] = value
+    if location := unread.pop("https.ca.location", ""):
+        options |= {"ssl.truststore.location": location, "ssl.truststore.type": "PEM"}
+    if unread.pop("enable.sasl.oauthbearer.unsecure.jwt", "").lower() in ("true", "1"):
+        for pair in unread.pop("sasl.oauthbearer.config", "").split():
+            name, _, value = pair.partition("=")
+            options[UNSECURED_SUBJECT if name == "principal" else name] = value
+    return options

@@ -123,7 +123,8 @@ class Services:
         if self.coordination is not None:
             # A broker that was killed took its coordination service with it, and so its session has not expired.
             for identity in filter(None, read_identities(self.config.storage.directories)):
-                await remove_registration(zookeeper, identity.broker_id)
+                if identity.broker_id is not None:
+                    await remove_registration(zookeeper, identity.broker_id)
         self.broker = self.make_broker(zookeeper)
         await self.broker.start()
         self._watches = [asyncio.create_task(self._end_with_either())]

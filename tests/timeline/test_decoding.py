@@ -90,7 +90,7 @@ def test_avro(tmp_path: Path, registry: str, monkeypatch: pytest.MonkeyPatch) ->
         [record] = decode(message)
         assert as_json(record) == '{"at":7,"user":"ann","raw":"AP8="}'
         with pytest.raises(UnreadableError):
-            decode(b"\x00\x00\x00\x00\x06zz")
+            decode(b"\x00\x00\x00\x00\x05zz")
 
 
 def test_protobuf(tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ def test_protobuf(tmp_path: Path) -> None:
     path = tmp_path / "clicks.toml"
     path.write_text('topic = "clicks"\nformat = { type = "protobuf", schema = "shop.proto", message = "Click" }')
     decode = make_decoder(read_file(path).format)
-    assert decode(CLICK) == [{"at": "7", "user": "ann"}]
+    assert decode(CLICK) == [{"at": 7, "user": "ann"}]
     with pytest.raises(UnreadableError, match="does not fit"):
         decode(b"\x08")
     path.write_text('topic = "clicks"\nformat = { type = "protobuf", schema = "shop.proto", message = "Clack" }')
@@ -119,7 +119,7 @@ def test_compiled_protobuf(tmp_path: Path) -> None:
     path = tmp_path / "shop.desc"
     path.write_bytes(described.SerializeToString())
     decode = make_decoder(Format("protobuf", {"descriptor": f"file://{path}", "message": "shop.Click"}))
-    assert decode(CLICK) == [{"at": "7", "user": "ann"}]
+    assert decode(CLICK) == [{"at": 7, "user": "ann"}]
     with pytest.raises(SpecificationError, match="cannot read"):
         make_decoder(Format("protobuf", {"descriptor": str(tmp_path / "none"), "message": "Click"}))
 

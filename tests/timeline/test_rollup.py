@@ -7,58 +7,19 @@ import random
 from collections import defaultdict
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, NamedTuple
 
 import pytest
 
 from corral.timeline.columns import Column, ColumnType, Merge
 from corral.timeline.engine import connect
-from corral.timeline.expressions.scope import Scope
 from corral.timeline.rollup.roller import Roller
 from corral.timeline.rollup.times import read_time
 from corral.timeline.specification.druid import read_druid
 from corral.timeline.specification.short import read_short
+from tests.support.timeline_messages import NOON_MS, Sent, sent
 
-NOON_MS = 1767268800000
 NOON = datetime.fromtimestamp(NOON_MS / 1000, UTC).replace(tzinfo=None)
 EPOCH = datetime.fromtimestamp(0, UTC).replace(tzinfo=None)
-
-
-class Sent(NamedTuple):
-    """What is needed of a message of confluent_kafka."""
-
-    data: bytes | None
-    number: int = 0
-    name: bytes | None = None
-    more: list[tuple[str, bytes]] | None = None
-
-    def topic(self):
-        return "clicks"
-
-    def partition(self):
-        return 3
-
-    def offset(self):
-        return self.number
-
-    def timestamp(self):
-        return 1, NOON_MS
-
-    def key(self):
-        return self.name
-
-    def value(self):
-        return self.data
-
-    def headers(self):
-        return self.more
-
-
-def sent(*values: Any, **more: Any) -> list[Sent]:
-    return [
-        Sent(value if value is None or isinstance(value, bytes) else json.dumps(value).encode(), number, **more)
-        for number, value in enumerate(values)
-    ]
 
 
 def roll(given, messages, select="SELECT *", now_ms=NOON_MS):
@@ -126,7 +87,7 @@ def test_random_messages_as_a_simple_program_rolls_them_up():
 
 def test_each_problem_has_its_reason():
     messages = sent(
-        {"at": 1, "size": "much"}, b"{", b"[1]", None, {"at": "soon"}, {}, b'{"at": 1} {"at": 2}', {"at": 1, "size": 1}
+        {"at": 0, "size": "much"}, b"{", b"[1]", None, {"at": "soon"}, {}, b'{"at": 0} {"at": 0}', {"at": 0, "size": 1}
     )
     rows, rolled, _ = roll({"time": "at", "measures": {"n": "count", "size": "sum(size)"}}, messages)
     assert rows == [(EPOCH, 4, 1.0)]
@@ -183,9 +144,9 @@ def test_sketches_can_have_a_longer_step():
 
 def test_dimensions_are_found():
     given = {"time": "at", "dimensions": "all", "measures": {"n": "count"}}
-    messages = sent({"at": 1, "a": 1, "b": "x", "c": {"d": 1}}, {"at": 1, "a": 1.5, "e": None, "f": True})
+    messages = sent({"at": 0, "a": 1, "b": "x", "c": {"d": 1}}, {"at": 0, "a": 1.5, "e": None, "f": True})
     rows, _, columns = roll(given, messages, "SELECT a, b, f, n")
-    assert rows == [(1.0, "x", None, 1), (1.5, None, "true", 1)]
+    assert rows == [("1", "x", None, 1), ("1.5", None, "true", 1)]
     assert {column.name: column.type for column in columns if column.merge is None} == {
         "__time": ColumnType.TIME,
         "a": ColumnType.DOUBLE,
@@ -195,7 +156,7 @@ def test_dimensions_are_found():
 
 
 def test_without_rollup_each_record_is_a_row():
-    messages = sent(*[{"at": 1, "a": "x", "size": 2}] * 3)
+    messages = sent(*[{"at": 0, "a": "x", "size": 2}] * 3)
     given = {
         "time": "at",
         "dimensions": ["a"],
@@ -256,10 +217,9 @@ TIMES = [
 def test_times_as_people_write_them():
     with connect() as connection:
         for text, format_, zone in TIMES:
-            scope = Scope({})
             connection.execute("CREATE OR REPLACE TABLE t AS SELECT $1 AS text", [text])
-            sql = read_time("text", format_, zone, scope)
-            found = connection.execute(f"SELECT {sql} FROM t", scope.parameters).fetchall()
+            sql = read_time("text", format_, zone)
+            found = connection.execute(f"SELECT {sql} FROM t").fetchall()
             assert found == [(NOON,)], (text, format_)
 
 

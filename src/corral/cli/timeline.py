@@ -69,8 +69,10 @@ def list_data_sets(home: Path, as_json: bool) -> None:
 @with_data
 def status(home: Path, name: str | None, as_json: bool) -> None:
     """Show what was read into data sets, and how much of it could be used."""
+    from corral.timeline.rollup.missing import describe
     from corral.timeline.rollup.roller import Counts
     from corral.timeline.storage import is_written
+    from corral.timeline.tasks.task import MISSED
 
     catalog = _catalog(home)
     for each in [name] if name else catalog.names():
@@ -83,11 +85,12 @@ def status(home: Path, name: str | None, as_json: bool) -> None:
         }
         rows = sum(segment.rows for segment in manifest.segments)
         is_running = is_written(home / each)
+        missed, warnings = manifest.counters.get(MISSED, 0), describe(manifest.report)
         if as_json:
             print_json(
                 {"name": each, "running": is_running, "rows": rows, "files": len(manifest.segments)}
                 | counts._asdict()
-                | {"offsets": offsets}
+                | {"offsets": offsets, MISSED: missed, "missingFields": manifest.report.missing, "warnings": warnings}
             )
             continue
         click.echo(
@@ -102,6 +105,10 @@ def status(home: Path, name: str | None, as_json: bool) -> None:
             click.echo(f"  cannot be read: {counts.unparseable:,}")
         if counts.unparseable or counts.processedWithError:
             click.echo(f"  the reasons: corral timeline errors {each}")
+        if missed:
+            click.echo(f"  deleted by the topic before they were read: {missed:,}")
+        for warning in warnings:
+            click.echo(f"  warning: {warning}")
         for place, offset in offsets.items():
             click.echo(f"  {place}: up to offset {offset}")
 
@@ -144,4 +151,3 @@ timeline.add_command(run)
 timeline.add_command(query)
 timeline.add_command(check)
 timeline.add_command(serve)
-timeline.add_command(query)

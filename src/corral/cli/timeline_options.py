@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import re
 import signal
 import threading
 from contextlib import contextmanager
@@ -13,6 +14,7 @@ import click
 
 from corral.cli.files.options import report_storage_errors
 from corral.cli.messaging.client_properties import translate_client_properties
+from corral.system.settings.redaction import redact_url
 from corral.timeline import DEFAULT_FOLDER
 
 if TYPE_CHECKING:
@@ -21,13 +23,22 @@ if TYPE_CHECKING:
     from corral.timeline.specification.model import Specification
 
 
+class _LocalFolder(click.Path):
+    """Refuses a URL, which would otherwise become a local folder such as ``s3:``."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if re.match(r"[A-Za-z][A-Za-z0-9+.-]+://", str(value)):
+            self.fail(f"{redact_url(str(value))} is a URL, but data sets can only be in a local folder", param, ctx)
+        return super().convert(value, param, ctx)
+
+
 def with_data(command: Callable[..., Any]) -> Callable[..., Any]:
     """The option for the folder, and errors in one line."""
 
     @click.option(
         "--data-dir",
         "home",
-        type=click.Path(path_type=Path, file_okay=False),
+        type=_LocalFolder(path_type=Path, file_okay=False),
         default=DEFAULT_FOLDER,
         envvar="CORRAL_TIMELINE",
         show_default=True,

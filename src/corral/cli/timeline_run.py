@@ -43,13 +43,19 @@ def _read(path: Path) -> Specification:
 def check(files: Sequence[Path], as_json: bool) -> None:
     """Read specifications, and show which columns the data sets will have."""
     from corral.timeline.errors import TimelineError
+    from corral.timeline.rollup.fields import names_in_filters, names_in_transforms
 
     for path in files:
         try:
             given = _read(path)
+            names_in_transforms(given)
+            names_in_filters(given)
         except TimelineError as error:
             raise click.ClickException(str(error)) from error
-        rows = [(column.name, column.type.value, column.merge or "dimension") for column in given.columns()[1:]]
+        rows = [
+            (column.name, "auto" if column.is_auto else column.type.value, column.merge or "dimension")
+            for column in given.columns()[1:]
+        ]
         if not as_json:
             source = given.pattern or ", ".join(given.topics)
             click.echo(f"{given.name}: from {source} at {given.client['bootstrap.servers']}")
@@ -62,6 +68,11 @@ def check(files: Sequence[Path], as_json: bool) -> None:
 @_files
 @click.option("--once", is_flag=True, help="End when everything is stored, instead of following.")
 @click.option("--port", type=click.IntRange(0, 65535), help="Answer queries there, too; 0 takes a free port.")
+@click.option(
+    "--rebind",
+    type=click.Choice(["committed", "earliest"]),
+    help="Where to continue if a topic is in another cluster, or was created again.",
+)
 @server_options
 @json_option
 @with_data
@@ -72,6 +83,7 @@ def run(
     port: int | None,
     files: Sequence[Path],
     once: bool,
+    rebind: str | None,
     limits: Limits,
     as_json: bool,
 ) -> None:
@@ -80,7 +92,8 @@ def run(
     A file is a specification in the short form (TOML or YAML), or one of Druid's for Kafka (JSON). After a crash the
     next run continues where the data ends.
     """
-    from corral.timeline.tasks.task import Task
+    from corral.timeline.tasks.reader import Rebind
+    from corral.timeline.tasks.task import MISSED, Task
 
     stopped = threading.Event()
     tasks = []
@@ -88,7 +101,17 @@ def run(
         given = _read(path)
         settings = client_settings(given, path)
         check_reachable(settings["bootstrap.servers"])
-        tasks.append(Task(given, settings, home, stopped, follows=not once, limits=limits))
+        tasks.append(
+            Task(
+                given,
+                settings,
+                home,
+                stopped,
+                follows=not once,
+                limits=limits,
+                rebind=Rebind(rebind) if rebind else None,
+            )
+        )
     names = [task.specification.name for task in tasks]
     if len(set(names)) < len(names):
         raise click.ClickException(f"two files have the same data set: {', '.join(sorted(names))}")
@@ -103,17 +126,30 @@ def run(
             click.echo(f"Reading {', '.join(names)} until you stop it. In another terminal: corral timeline status")
         failures = _run_all(tasks, stopped)
     for task in tasks:
-        result = {"name": task.specification.name} | task.counts._asdict()
+        result = (
+            {"name": task.specification.name} | task.counts._asdict() | {MISSED: task.missed, "warnings": task.warnings}
+        )
         if as_json:
             print_json(result)
         else:
-            counts = task.counts
-            click.echo(
-                f"{task.specification.name}: {counts.processed + counts.processedWithError:,} records stored, "
-                f"{counts.thrownAway:,} thrown away, {counts.unparseable:,} cannot be read"
-            )
+            for warning in task.warnings:
+                print_error(f"Warning: {task.name}: {warning}")
+            click.echo(_summarize(task))
     if failures:
         raise failures[0]
+
+
+def _summarize(task: Task) -> str:
+    counts = task.counts
+    summary = f"{task.name}: {counts.processed + counts.processedWithError:,} records stored"
+    if counts.processedWithError:
+        summary += f" ({counts.processedWithError:,} of them without a value that is wrong)"
+    summary += f", {counts.thrownAway:,} thrown away, {counts.unparseable:,} cannot be read"
+    if task.missed:
+        summary += f", {task.missed:,} deleted by the topic before they were read"
+    if counts.processedWithError or counts.unparseable:
+        summary += f"; the reasons: corral timeline errors {task.name}"
+    return summary
 
 
 def _run_all(tasks: Sequence[Task], stopped: threading.Event) -> list[Exception]:

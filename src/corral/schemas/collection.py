@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from corral.schemas.kinds import Schema, SchemaError, make_schema
 from corral.schemas.protobuf_fields import from_zigzag, read_fields, read_varint
+from corral.schemas.protobuf_values import View
 from corral.schemas.registry import load_schema
 
 Decoder = Callable[[bytes, str], "tuple[str, Any] | None"]
@@ -27,7 +28,9 @@ _FIRST_MESSAGE: Final = (0,)
 class Schemas:
     """All schemas that are known for one cluster. It is used by several threads."""
 
-    def __init__(self, registry: str | None = None, folder: Path | None = None) -> None:
+    def __init__(self, registry: str | None = None, folder: Path | None = None, view: View = View.DISPLAY) -> None:
+        """``view`` applies to Protobuf schemas of the registry."""
+        self._view = view
         self.registry = registry
         self.folder = folder
         self._given: OrderedDict[str, Schema] = OrderedDict()
@@ -67,7 +70,7 @@ class Schemas:
                 if isinstance(schema, Schema):
                     return f"{schema.kind}, schema {number}", _decode_after_header(schema, data)
                 if wanted in ("avro", "protobuf"):
-                    raise schema
+                    raise schema.with_traceback(None)
             local = self._find_in_folder(topic, part)
             if local is not None and wanted in ("auto", local.kind.lower()):
                 return local.kind, _decode(local, data)
@@ -84,7 +87,7 @@ class Schemas:
             found = self._by_id.get((registry, number))
             if found is None:
                 try:
-                    found = load_schema(registry, number)
+                    found = load_schema(registry, number, self._view)
                 except SchemaError as error:
                     found = error
                 self._by_id[registry, number] = found

@@ -11,6 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from corral.schemas.protobuf_imports import CONFLUENT_FILES, google_type_folders
+from corral.schemas.protobuf_values import View, to_dict
+
 _COMPILE_S: Final = 30.0
 
 
@@ -18,7 +21,15 @@ class SchemaError(Exception):
     """A schema is missing or wrong, or does not fit to the data."""
 
 
-class RegistryUnreachableError(SchemaError):
+class SchemaUnavailableError(SchemaError):
+    """The schema that a record names cannot be loaded or used. The record itself may be valid."""
+
+
+class UnknownSchemaError(SchemaUnavailableError):
+    """The registry says that it has no schema with this id. It may be the wrong registry."""
+
+
+class RegistryUnreachableError(SchemaUnavailableError):
     """The schema registry does not answer now. The schema may exist."""
 
 
@@ -41,13 +52,14 @@ def make_schema(kind: str, text: str, message: str = "", imports: Path | None = 
 
 
 def make_avro(text: str, named: dict[str, Any] | None = None) -> Schema:
-    """``named`` are types of other schemas that this one uses. Raises SchemaError."""
+    """``named`` has the types of referenced schemas, and receives the types of this one. Raises SchemaError."""
     try:
         import fastavro
     except ImportError:
         raise SchemaError("Avro needs a library: pip install 'corral[schemas]'") from None
     try:
-        parsed = fastavro.parse_schema(json.loads(text), named_schemas=dict(named or {}))
+        # Registries accept a default of the wrong type, and reading with the writer's schema uses no default.
+        parsed = fastavro.parse_schema(json.loads(text), named_schemas=named, _ignore_default_error=True)
     except Exception as error:
         raise SchemaError(f"this is not a schema of Avro: {error}") from None
 
@@ -64,18 +76,20 @@ def make_avro(text: str, named: dict[str, Any] | None = None) -> Schema:
     return Schema("Avro", decode)
 
 
-def make_protobuf(files: dict[str, str], wanted: str, imports: Path | None) -> Schema:
+def make_protobuf(files: dict[str, str], wanted: str, imports: Path | None, view: View = View.DISPLAY) -> Schema:
     """Compile files; the first one has the messages. Raises SchemaError."""
     main = next(iter(files))
-    return make_protobuf_of_descriptors(_compile(files, main, imports), wanted, main)
+    return make_protobuf_of_descriptors(_compile(files, main, imports), wanted, main, view)
 
 
-def make_protobuf_of_descriptors(compiled: bytes, wanted: str, main: str | None = None) -> Schema:
+def make_protobuf_of_descriptors(
+    compiled: bytes, wanted: str, main: str | None = None, view: View = View.DISPLAY
+) -> Schema:
     """A schema from what protoc has written. ``main`` is the file with the messages: else the last one, or the one that
     has the ``wanted`` message. Raises SchemaError.
     """
     try:
-        from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
+        from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
         from google.protobuf.message import DecodeError
     except ImportError:
         raise SchemaError("Protobuf needs libraries: pip install 'corral[schemas]'") from None
@@ -117,7 +131,7 @@ def make_protobuf_of_descriptors(compiled: bytes, wanted: str, main: str | None 
             message = message_factory.GetMessageClass(pool.FindMessageTypeByName(name)).FromString(data)
         except (DecodeError, IndexError) as error:
             raise SchemaError(f"the data does not fit to the schema: {error}") from None
-        return json_format.MessageToDict(message, preserving_proto_field_name=True, descriptor_pool=pool)
+        return to_dict(message, pool, view)
 
     return Schema("Protobuf", decode)
 
@@ -130,7 +144,7 @@ def _compile(files: dict[str, str], main: str, imports: Path | None) -> bytes:
         raise SchemaError("schemas of Protobuf need a compiler: pip install 'corral[schemas]'") from None
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        for file, text in files.items():
+        for file, text in (CONFLUENT_FILES | files).items():
             path = (directory / file).resolve()
             if not path.is_relative_to(directory.resolve()):
                 raise SchemaError(f"{file!r} cannot be the name of a schema")
@@ -139,6 +153,7 @@ def _compile(files: dict[str, str], main: str, imports: Path | None) -> bytes:
         output = directory / "compiled"
         places = [directory, *([imports] if imports is not None else []), Path(grpc_tools.__path__[0]) / "_proto"]
         command = [sys.executable, "-m", "grpc_tools.protoc", *(f"-I{place}" for place in places)]
+        command += [f"-Igoogle/type={folder}" for folder in google_type_folders()]
         command += ["--include_imports", f"--descriptor_set_out={output}", main]
         try:
             ended = subprocess.run(command, capture_output=True, timeout=_COMPILE_S, check=False)

@@ -7,37 +7,67 @@ import urllib.parse
 from http import HTTPStatus
 from typing import Any, Final
 
-from corral.schemas.kinds import RegistryUnreachableError, Schema, SchemaError, make_avro, make_protobuf
+from corral.schemas.kinds import (
+    RegistryUnreachableError,
+    Schema,
+    SchemaError,
+    SchemaUnavailableError,
+    UnknownSchemaError,
+    make_avro,
+    make_protobuf,
+)
+from corral.schemas.protobuf_values import View
 from corral.system.http.client import fetch
 from corral.system.net.urls import parse_url
 from corral.system.settings.redaction import redact_url
 
 _ANSWER_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 4 << 20
+_REFERENCES_MAX: Final = 500
 
 
-def load_schema(registry: str, number: int) -> Schema:
-    """The schema with a number. Raises SchemaError."""
-    found = _ask_registry(registry, f"schemas/ids/{number}")
-    kind = str(found.get("schemaType", "AVRO"))
-    references = {each["name"]: _load_reference(registry, each) for each in found.get("references") or ()}
-    text = str(found.get("schema", ""))
-    if kind == "PROTOBUF":
-        return make_protobuf({f"schema-{number}.proto": text, **references}, "", None)
-    if kind == "AVRO":
+def load_schema(registry: str, number: int, view: View = View.DISPLAY) -> Schema:
+    """The schema with an id. Raises SchemaUnavailableError."""
+    response = _ask_registry(registry, f"schemas/ids/{number}", UnknownSchemaError)
+    kind = str(response.get("schemaType", "AVRO"))
+    text = str(response.get("schema", ""))
+    if kind == "JSON":
+        return Schema("JSON", lambda data, _: _load_json(data))
+    if kind not in ("AVRO", "PROTOBUF"):
+        raise SchemaUnavailableError(f"schema {number} of the registry has the type {kind}, which is not supported")
+    try:
+        references: dict[str, str] = {}
+        _load_references(registry, response, references, set())
+        if kind == "PROTOBUF":
+            return make_protobuf({f"schema-{number}.proto": text, **references}, "", None, view)
         named: dict[str, Any] = {}
-        if references:
-            import fastavro
-
-            for each in references.values():
-                fastavro.parse_schema(json.loads(each), named_schemas=named)
+        for reference in references.values():
+            make_avro(reference, named)
         return make_avro(text, named)
-    return Schema("JSON", lambda data, _: _load_json(data))
+    except SchemaUnavailableError:
+        raise
+    except (SchemaError, KeyError, TypeError, ValueError) as error:
+        raise SchemaUnavailableError(f"schema {number} of the registry cannot be used: {error}") from None
 
 
-def _load_reference(registry: str, reference: dict[str, Any]) -> str:
-    subject = urllib.parse.quote(str(reference["subject"]), safe="")
-    return str(_ask_registry(registry, f"subjects/{subject}/versions/{int(reference['version'])}").get("schema", ""))
+def _load_references(registry: str, schema: dict[str, Any], texts: dict[str, str], visited: set[str]) -> None:
+    """Add the tree of a schema's references to ``texts``, each after those that it depends on."""
+    for reference in schema.get("references") or ():
+        name = str(reference["name"])
+        if name in visited:
+            continue
+        visited.add(name)
+        if len(visited) > _REFERENCES_MAX:
+            raise SchemaError(f"it has more than {_REFERENCES_MAX} references")
+        subject = urllib.parse.quote(str(reference["subject"]), safe="")
+        # A soft-deleted version still belongs to the schemas that refer to it.
+        path = f"subjects/{subject}/versions/{int(reference['version'])}"
+        try:
+            response = _ask_registry(registry, path, UnknownSchemaError)
+        except UnknownSchemaError:
+            response = _ask_registry(registry, f"{path}?deleted=true", SchemaUnavailableError)
+        _load_references(registry, response, texts, visited)
+        texts[name] = str(response.get("schema", ""))
 
 
 def _load_json(data: bytes) -> Any:
@@ -64,8 +94,8 @@ def _escape_user_info(address: str) -> str:
     return f"{scheme}{separator}{urllib.parse.quote(user_info, safe='%:')}{at}{location}"
 
 
-def _ask_registry(registry: str, path: str) -> dict[str, Any]:
-    """Only status 404 says that a schema does not exist. After any other failure, the records may still be valid."""
+def _ask_registry(registry: str, path: str, not_found: type[SchemaError]) -> dict[str, Any]:
+    """Raises ``not_found`` for status 404, and RegistryUnreachableError for any other failure."""
     name = f"the schema registry at {redact_url(registry)}"
     try:
         response = fetch(
@@ -75,7 +105,7 @@ def _ask_registry(registry: str, path: str) -> dict[str, Any]:
     except (OSError, ValueError) as error:
         raise RegistryUnreachableError(f"{name} does not answer: {error}") from None
     if response.status == HTTPStatus.NOT_FOUND:
-        raise SchemaError(f"the schema registry does not have {path} ({response.status})")
+        raise not_found(f"the schema registry does not have {path} ({response.status})")
     if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
         raise RegistryUnreachableError(f"{name} refuses access ({response.status}): check the user and the password")
     if not response.is_success:

@@ -6,9 +6,10 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from corral.timeline import manifest as manifests
-from corral.timeline.columns import quote, stored_types, text
+from corral.timeline.columns import Merge, quote, stored_types, text
 from corral.timeline.errors import TimelineError
 from corral.timeline.manifest import Manifest, Segment
+from corral.timeline.sketch_format import find_conflict
 
 
 class UnknownDataSetError(TimelineError):
@@ -59,11 +60,20 @@ class Catalog:
             for segment in manifest.segments
             if (end_ms is None or segment.start_ms < end_ms) and (start_ms is None or segment.end_ms > start_ms)
         ]
-        return select_rows(self.home / manifest.name, manifest, segments)
+        selected = {name: quote(name) for name in stored_types(manifest.columns)}
+        conflict = find_conflict(manifest)
+        for column in manifest.columns:
+            selected[column.name] = column.read()
+            if conflict is not None and column.merge is Merge.STATE:
+                # Only queries that use the sketch fail.
+                name = quote(column.name)
+                selected[column.name] = f"CASE WHEN {name} IS NULL THEN {name} ELSE error({text(conflict)}) END"
+        columns = ", ".join(f"{sql} AS {quote(name)}" for name, sql in selected.items())
+        return f"SELECT {columns} FROM ({select_rows(self.home / manifest.name, manifest, segments)})"
 
 
 def select_rows(directory: Path, manifest: Manifest, segments: Iterable[Segment]) -> str:
-    """A SELECT that reads some files of a data set. It has all columns, also if no file has them."""
+    """A SELECT that reads some files of a data set. It has all columns in their stored types, even new ones."""
     types = stored_types(manifest.columns)
     empty = ", ".join(f"NULL::{kind} AS {quote(name)}" for name, kind in types.items())
     files = ", ".join(text(str(directory / segment.file)) for segment in segments)
@@ -71,5 +81,5 @@ def select_rows(directory: Path, manifest: Manifest, segments: Iterable[Segment]
         return f"SELECT {empty} WHERE false"
     return (
         f"SELECT {', '.join(map(quote, types))} FROM (SELECT {empty} WHERE false UNION ALL BY NAME "
-        f"SELECT * FROM read_parquet([{files}], union_by_name = true))"
+        f"SELECT * FROM read_parquet([{files}], union_by_name = true, hive_partitioning = false))"
     )

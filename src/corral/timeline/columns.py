@@ -19,6 +19,9 @@ class ColumnType(enum.StrEnum):
     FLOAT = "float"
     DOUBLE = "double"
     JSON = "json"
+    LONGS = "longs"
+    DOUBLES = "doubles"
+    STRINGS = "strings"
     DISTINCT = "distinct"
     """The state of ``approx_count_distinct``."""
     QUANTILES = "quantiles"
@@ -44,12 +47,21 @@ SQL_TYPES: Final = {
     ColumnType.FLOAT: "FLOAT",
     ColumnType.DOUBLE: "DOUBLE",
     ColumnType.JSON: "JSON",
+    ColumnType.LONGS: "BIGINT[]",
+    ColumnType.DOUBLES: "DOUBLE[]",
+    ColumnType.STRINGS: "VARCHAR[]",
     ColumnType.DISTINCT: 'STRUCT("precision" UTINYINT, registers UTINYINT[])',
     ColumnType.QUANTILES: (
         'STRUCT("count" UBIGINT, "min" DOUBLE, "max" DOUBLE, centroids STRUCT(mean DOUBLE, weight DOUBLE)[])'
     ),
 }
-"""The types of DuckDB in which the files hold the columns."""
+"""The types of the columns in DuckDB."""
+ELEMENTS: Final = {
+    ColumnType.LONGS: ColumnType.LONG,
+    ColumnType.DOUBLES: ColumnType.DOUBLE,
+    ColumnType.STRINGS: ColumnType.STRING,
+}
+"""The array types, and the types of their elements."""
 
 
 class Column(NamedTuple):
@@ -58,6 +70,37 @@ class Column(NamedTuple):
     name: str
     type: ColumnType
     merge: Merge | None = None
+    is_auto: bool = False
+    """Whether the type is the narrowest one that holds all values so far."""
+    is_multi_value: bool = False
+    """Whether a row of this string dimension can have several values. Those are stored as a JSON array."""
+
+    @property
+    def stored_type(self) -> str:
+        """The type in the files. An auto column keeps each value's text, so that widening loses nothing."""
+        return "VARCHAR" if self.is_auto and self.type is not ColumnType.LONG else SQL_TYPES[self.type]
+
+    def read(self) -> str:
+        """SQL that converts the stored value to the type of the column."""
+        name = quote(self.name)
+        if self.stored_type == SQL_TYPES[self.type]:
+            return name
+        if self.type is ColumnType.JSON:
+            return f"CASE WHEN json_valid({name}) THEN CAST({name} AS JSON) ELSE to_json({name}) END"
+        return f"TRY_CAST({split_values(name) if self.type in ELEMENTS else name} AS {SQL_TYPES[self.type]})"
+
+
+def split_values(stored: str) -> str:
+    """SQL for the VARCHAR[] of a text that is one value or a JSON array. Null stays null."""
+    return (
+        f"(CASE WHEN starts_with({stored}, '[') AND json_valid({stored}) "
+        f"THEN TRY(json_extract_string({stored}, '$[*]')) WHEN {stored} IS NOT NULL THEN [{stored}] END)"
+    )
+
+
+def join_values(values: str) -> str:
+    """SQL for the text of a VARCHAR[] in a multi-value dimension. An empty list is null, as in Druid."""
+    return f"(CASE WHEN len({values}) > 1 THEN CAST(to_json({values}) AS VARCHAR) ELSE ({values})[1] END)"
 
 
 def moment(column: str) -> str:
@@ -73,7 +116,7 @@ def stored_types(columns: Iterable[Column]) -> dict[str, str]:
     """The name and the type in DuckDB of each column in the files."""
     types = {}
     for column in columns:
-        types[column.name] = SQL_TYPES[column.type]
+        types[column.name] = column.stored_type
         if column.merge in (Merge.FIRST, Merge.LAST):
             types[moment(column.name)] = SQL_TYPES[ColumnType.TIME]
     return types

@@ -16,10 +16,13 @@ from corral.schemas.collection import Schemas
 from corral.schemas.kinds import (
     RegistryUnreachableError,
     SchemaError,
+    SchemaUnavailableError,
+    UnknownSchemaError,
     make_avro,
     make_protobuf,
     make_protobuf_of_descriptors,
 )
+from corral.schemas.protobuf_values import View
 from corral.timeline.errors import SpecificationError, TimelineError
 
 if TYPE_CHECKING:
@@ -28,7 +31,10 @@ if TYPE_CHECKING:
 
 Record = Mapping[str, Any]
 Decoder = Callable[[bytes], list[Record]]
-"""Gets the value of a message, and returns its records, mostly one. Raises UnreadableError."""
+"""Gets the value of a message, and returns its records, mostly one.
+
+Raises UnreadableError for a damaged message, and TimelineError if the task must not pass the message.
+"""
 
 _JSON: Final = json.JSONDecoder()
 _REGISTRY_S: Final = 60.0
@@ -51,14 +57,14 @@ def make_decoder(format_: Format) -> Decoder:
     if format_.kind == "regex":
         return _make_regex(options)
     try:
-        return _with_schema(_find_schema(format_.kind, options))
+        return _with_schema(_find_schema(format_.kind, options), options.get("skips_unknown", False))
     except SchemaError as error:
         raise SpecificationError("format", str(error)) from error
 
 
 def _text(data: bytes) -> str:
     try:
-        return data.decode()
+        return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         raise UnreadableError(f"not UTF-8: {error.reason} at byte {error.start}") from None
 
@@ -103,7 +109,7 @@ def _make_csv(options: Mapping[str, Any]) -> Decoder:
             lines = lines[1:]
         records: list[Record] = []
         for line in lines:
-            if len(line) > len(names):
+            if any(line[len(names) :]):
                 raise UnreadableError(f"{len(line)} values for {len(names)} columns")
             # As in Druid, nothing between two delimiters is null.
             records.append(
@@ -135,23 +141,24 @@ Decode = Callable[[bytes], Any]
 
 def _find_schema(kind: str, options: Mapping[str, Any]) -> Decode:
     """What decodes data with the schema that the options name. Raises SchemaError."""
+    view = options.get("view", View.VALUES)
     if "registry" in options:
-        return _ask_registry(options["registry"], kind)
+        return _ask_registry(options["registry"], kind, view)
     if "schemas" in options:
         return _choose_schema({int(number): make_avro(json.dumps(each)) for number, each in options["schemas"].items()})
     if "schema" in options:
         schema = make_avro(json.dumps(options["schema"]))
     elif "descriptor" in options:
-        schema = make_protobuf_of_descriptors(_read_descriptors(options["descriptor"]), options["message"])
+        schema = make_protobuf_of_descriptors(_read_descriptors(options["descriptor"]), options["message"], view=view)
     elif kind == "avro":
         schema = make_avro(options["text"])
     else:
-        schema = make_protobuf({"schema.proto": options["text"]}, options["message"], Path(options["folder"]))
+        schema = make_protobuf({"schema.proto": options["text"]}, options["message"], Path(options["folder"]), view)
     return lambda data: schema.decode(data, (0,))
 
 
-def _ask_registry(address: str, kind: str) -> Decode:
-    schemas = Schemas(registry=address)
+def _ask_registry(address: str, kind: str, view: View) -> Decode:
+    schemas = Schemas(registry=address, view=view)
     decoder = schemas.decoder("", "value", None)
 
     def decode(data: bytes) -> Any:
@@ -159,10 +166,9 @@ def _ask_registry(address: str, kind: str) -> Decode:
         while True:
             try:
                 found = decoder(data, kind)
-            except RegistryUnreachableError as error:
-                # The messages are fine: they must not be taken for ones that cannot be read.
+            except RegistryUnreachableError:
                 if time.monotonic() > limit_s:
-                    raise TimelineError(str(error)) from error
+                    raise
                 time.sleep(_REGISTRY_PAUSE_S)
                 schemas.forget_failures()
             else:
@@ -176,8 +182,10 @@ def _choose_schema(schemas: Mapping[int, Schema]) -> Decode:
 
     def decode(data: bytes) -> Any:
         number = int.from_bytes(data[1:5], "big")
-        if data[:1] != b"\x01" or number not in schemas:
-            raise SchemaError("the data does not begin with the number of a schema that is known")
+        if data[:1] != b"\x01" or len(data) < 5:
+            raise SchemaError("the data does not begin with the number of a schema")
+        if number not in schemas:
+            raise UnknownSchemaError(f"the specification has no schema {number}")
         return schemas[number].decode(data[5:], (0,))
 
     return decode
@@ -191,10 +199,17 @@ def _read_descriptors(place: str) -> bytes:
         raise SchemaError(f"cannot read {path}: {error.strerror}") from None
 
 
-def _with_schema(decode: Decode) -> Decoder:
+def _with_schema(decode: Decode, skips_unknown: bool) -> Decoder:
     def decode_record(data: bytes) -> list[Record]:
         try:
             record = decode(data)
+        except UnknownSchemaError as error:
+            if skips_unknown:
+                raise UnreadableError(str(error)) from None
+            advice = "if such records are damaged, set skip_unknown_schemas = true in the format"
+            raise TimelineError(f"{error}. Check where the schemas come from; {advice}") from None
+        except SchemaUnavailableError as error:
+            raise TimelineError(str(error)) from None
         except SchemaError as error:
             raise UnreadableError(str(error)) from None
         if not isinstance(record, dict):

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
+from corral.move.identity import Identity
 from corral.system.disk.filesystem import REAL, FileSystem, replace_file
 from corral.system.errors import StorageError
 from corral.system.settings.redaction import redact_tree
@@ -19,6 +20,10 @@ from corral.timeline.expressions.periods import Interval
 
 FILE: Final = "manifest.json"
 FORMAT: Final = 1
+_EXTENDED_FORMAT: Final = 2
+"""Has auto columns or row state, which versions that know only format 1 would misread."""
+FIRST_SKETCH_FORMAT: Final = "92a514fd2dd9fdd4"
+"""That of DuckDB 2.0, which wrote all manifests that name none."""
 
 
 class Segment(NamedTuple):
@@ -29,6 +34,25 @@ class Segment(NamedTuple):
     end_ms: int
     rows: int
     size: int
+
+
+class StateFile(NamedTuple):
+    """A part of the checkpoint of :mod:`corral.timeline.rollup.row_state`."""
+
+    file: str
+    first_version: int
+    last_version: int
+    rows: int
+
+
+class FieldReport(NamedTuple):
+    """What records have shown about the fields that the specification reads."""
+
+    seen: frozenset[str] = frozenset()
+    missing: Mapping[str, str | None] = {}
+    """The fields that no record has had, each with the nearest one that exists."""
+    has_changes: bool = False
+    """Whether change records were read as events."""
 
 
 @dataclass(frozen=True)
@@ -46,6 +70,12 @@ class Manifest:
     """As it was submitted."""
     version: int = 0
     """Goes up by one with each commit."""
+    identities: Mapping[str, Identity] = field(default_factory=dict)
+    """For each topic, the log to which its offsets belong."""
+    report: FieldReport = field(default_factory=FieldReport)
+    state_files: tuple[StateFile, ...] = ()
+    sketch_format: str = FIRST_SKETCH_FORMAT
+    """How the DuckDB that wrote the sketches computes them."""
 
     def times(self, start_ms: int | None = None, end_ms: int | None = None) -> Interval | None:
         """The interval of the rows between two times, if there can be any."""
@@ -72,14 +102,16 @@ class Manifest:
 
 def write(directory: Path, manifest: Manifest, filesystem: FileSystem = REAL) -> None:
     """Replace the manifest of a data set. Raises StorageError; then the old one holds."""
+    is_extended = manifest.state_files or any(column.is_auto for column in manifest.columns)
     content = {
-        "format": FORMAT,
+        "format": _EXTENDED_FORMAT if is_extended else FORMAT,
         "name": manifest.name,
         "version": manifest.version,
-        "columns": [
-            {"name": column.name, "type": column.type} | ({"merge": column.merge} if column.merge else {})
-            for column in manifest.columns
-        ],
+        "columns": [{key: value for key, value in column._asdict().items() if value} for column in manifest.columns],
+        "identities": {topic: identity._asdict() for topic, identity in manifest.identities.items()},
+        "report": manifest.report._asdict() | {"seen": sorted(manifest.report.seen)},
+        "state_files": [file._asdict() for file in manifest.state_files],
+        "sketch_format": manifest.sketch_format,
         "offsets": manifest.offsets,
         "counters": manifest.counters,
         "specification": manifest.specification,
@@ -94,12 +126,19 @@ def read(directory: Path) -> Manifest:
     data = path.read_bytes()
     try:
         content = json.loads(data)
-        if content["format"] != FORMAT:
+        if content["format"] not in (FORMAT, _EXTENDED_FORMAT):
             raise StorageError(f"format {content['format']} is of another version of Corral", path)
+        report = content.get("report", {})
         return Manifest(
             name=content["name"],
             columns=tuple(
-                Column(each["name"], ColumnType(each["type"]), Merge(each["merge"]) if "merge" in each else None)
+                Column(
+                    each["name"],
+                    ColumnType(each["type"]),
+                    Merge(each["merge"]) if "merge" in each else None,
+                    each.get("is_auto", False),
+                    each.get("is_multi_value", False),
+                )
                 for each in content["columns"]
             ),
             segments=tuple(Segment(**each) for each in content["segments"]),
@@ -111,6 +150,10 @@ def read(directory: Path) -> Manifest:
             # Earlier versions stored some passwords of registries here.
             specification=redact_tree(content["specification"]),
             version=content["version"],
+            identities={topic: Identity(**ids) for topic, ids in content.get("identities", {}).items()},
+            report=FieldReport(**report | {"seen": frozenset(report.get("seen", ()))}),
+            state_files=tuple(StateFile(**each) for each in content.get("state_files", ())),
+            sketch_format=content.get("sketch_format", FIRST_SKETCH_FORMAT),
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise StorageError(f"not a manifest: {error!r}", path) from error

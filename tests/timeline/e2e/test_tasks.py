@@ -17,14 +17,17 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 import requests
 from click.testing import CliRunner
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.cli.timeline import timeline
 from corral.testing import Broker
 from corral.timeline.catalog import Catalog, UnknownDataSetError
 from corral.timeline.engine import connect
+from corral.timeline.errors import TimelineError
+from corral.timeline.manifest import Manifest
 from corral.timeline.specification.short import read_short
+from corral.timeline.tasks.reader import Reader
 from corral.timeline.tasks.task import Limits, Task
 from tests.support.paths import REPOSITORY
 
@@ -243,12 +246,102 @@ def test_records_that_are_gone(broker: Broker, tmp_path: Path) -> None:
     admin = AdminClient({"bootstrap.servers": broker.address})
     for future in admin.delete_records([TopicPartition("short-lived", 0, 6)]).values():
         future.result()
-    assert "2 records stored" in run(tmp_path, *command)
+    assert "2 records stored, 0 thrown away, 0 cannot be read, 3 deleted by the topic" in run(tmp_path, *command)
+    assert json.loads(run(tmp_path, "status", "--json"))["missedOffsets"] == 3
     assert ask(tmp_path, "short-lived", "SELECT sum(count)") == [(5,)]
 
     for future in admin.delete_topics(["short-lived"]).values():
         future.result()
     wait_until(lambda: "short-lived" not in admin.list_topics().topics)
     create(broker, "short-lived")
-    write(broker, "short-lived", [{}])
+    # More records than before, so the stored offset exists in the new topic, too.
+    write(broker, "short-lived", [{}] * 20)
     assert "If the topic was created again, delete the data set" in run(tmp_path, *command, status=1)
+    assert ask(tmp_path, "short-lived", "SELECT sum(count)") == [(5,)]
+    assert "20 records stored" in run(tmp_path, *command, "--rebind", "earliest")
+    assert "0 records stored" in run(tmp_path, *command, "--rebind", "earliest")
+    assert ask(tmp_path, "short-lived", "SELECT sum(count)") == [(25,)]
+
+
+def test_offsets_belong_to_their_cluster(broker: Broker, tmp_path: Path) -> None:
+    specification = tmp_path / "moved.toml"
+    command = ("run", str(specification), "--once")
+    specification.write_text(f'topic = "moved"\nservers = "{broker.address}"')
+    create(broker, "moved")
+    write(broker, "moved", [{}] * 6)
+    run(tmp_path, *command)
+    with Broker() as target:
+        # The target lacks the first two records, which the source had deleted.
+        create(target, "moved")
+        write(target, "moved", [{}] * 8)
+        specification.write_text(f'topic = "moved"\nservers = "{target.address}"')
+        assert "is another cluster than before" in run(tmp_path, *command, status=1)
+        assert "has no offset for moved-0" in run(tmp_path, *command, "--rebind", "committed", status=1)
+        consumer = Consumer({"bootstrap.servers": target.address, "group.id": "corral-timeline-moved"})
+        consumer.commit(offsets=[TopicPartition("moved", 0, 4)], asynchronous=False)
+        consumer.close()
+        run(tmp_path, *command, "--rebind", "committed")
+    assert ask(tmp_path, "moved", "SELECT sum(count)") == [(10,)]
+
+
+def test_a_topic_that_is_created_again_while_it_is_read(broker: Broker, tmp_path: Path) -> None:
+    create(broker, "again")
+    write(broker, "again", [{}] * 3)
+    given = read_short({"topic": "again"}, tmp_path)
+    settings = {"bootstrap.servers": str(broker.address), "topic.metadata.refresh.interval.ms": 200}
+    reader = Reader(given, settings, Manifest("again", ()), threading.Event())
+
+    def has_records() -> bool:
+        return bool(reader.gather(records=100, size=1 << 20, seconds=0.2).messages)
+
+    try:
+        wait_until(lambda: has_records() and reader.positions["again", 0] == 3)
+        admin = AdminClient({"bootstrap.servers": broker.address})
+        admin.delete_topics(["again"])["again"].result()
+        wait_until(lambda: "again" not in admin.list_topics().topics)
+        create(broker, "again")
+        write(broker, "again", [{}] * 10)
+        with pytest.raises(TimelineError, match="again"):
+            wait_until(has_records)
+    finally:
+        reader.close()
+
+
+def test_mistakes_are_reported(broker: Broker, tmp_path: Path) -> None:
+    create(broker, "typos")
+    write(broker, "typos", [{"size": "1,5", "op": "c", "after": {"region": "a"}}])
+    specification = tmp_path / "typos.toml"
+    specification.write_text(f"""
+        topic = "typos"
+        servers = "{broker.address}"
+        dimensions = ["region"]
+        measures = {{ a = "sum(szie)", b = "sum(size)" }}
+    """)
+    output = run(tmp_path, "run", str(specification), "--once")
+    assert "1 records stored (1 of them without a value that is wrong)" in output
+    for shown in (output, run(tmp_path, "status")):
+        assert "the field szie; the nearest field is size" in shown
+        assert "the field region; the nearest field is after.region" in shown
+        assert 'format = "changes"' in shown
+    write(broker, "typos", [{"region": "a"}])
+    run(tmp_path, "run", str(specification), "--once")
+    assert json.loads(run(tmp_path, "status", "--json"))["missingFields"] == {"szie": "size"}
+
+    result = CliRunner().invoke(timeline, ["run", str(specification), "--once", "--data-dir", "s3://bucket/tl"])
+    assert (result.exit_code, "only be in a local folder" in result.output) == (2, True)
+    specification.write_text('topic = "typos"\nwhere = "a >"')
+    assert "a value was expected" in CliRunner().invoke(timeline, ["check", str(specification)]).output
+
+
+def test_a_change_that_cannot_be_retracted_holds_the_offset(broker: Broker, tmp_path: Path) -> None:
+    create(broker, "partial")
+    write(broker, "partial", [{"op": "c", "after": {"id": 1}}, {"op": "u", "before": None, "after": {"id": 1}}])
+    specification = tmp_path / "partial.toml"
+    specification.write_text(f'topic = "partial"\nservers = "{broker.address}"\nformat = "changes"')
+    output = run(tmp_path, "run", str(specification), "--once", status=1)
+    assert "partial-0 at offset 1: the change record does not have the whole row" in output
+    assert Catalog(tmp_path).manifest("partial").offsets["partial"][0] <= 1
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    for future in admin.delete_records([TopicPartition("partial", 0, 2)]).values():
+        future.result()
+    assert "allow_gaps" in run(tmp_path, "run", str(specification), "--once", status=1)

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corral.timeline.errors import SpecificationError
-from corral.timeline.expressions.functions import parse_time
 from corral.timeline.expressions.granularity import parse_granularity
 from corral.timeline.expressions.joda import to_strftime
 from corral.timeline.expressions.periods import parse_zone
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.texts import matches_search
+from corral.timeline.expressions.time_parsing import parse_time
 from corral.timeline.expressions.values import as_double, as_string, as_time
 
 _Function = Callable[[str, dict[str, Any], Scope, str], str]
@@ -86,7 +86,7 @@ def _search_query(text: str, function: dict[str, Any], scope: Scope, place: str)
 
 
 def _time(text: str, function: dict[str, Any], scope: Scope, place: str) -> str:
-    read = scope.bind(to_strftime(function.get("timeFormat"), f"{place}.timeFormat"))
+    read = to_strftime(function.get("timeFormat"), f"{place}.timeFormat")
     write = scope.bind(to_strftime(function.get("resultFormat"), f"{place}.resultFormat"))
     return f"coalesce(strftime({parse_time(text, read, None)}, {write}), {text})"
 

@@ -38,6 +38,8 @@ class _Filter:
     def column(self) -> Value:
         """The column that the filter is about, after its extraction function."""
         value = self.scope.find(str(self.need("dimension", "column")))
+        if value.text is not None:
+            value = Value(value.text, ValueType.STRING)
         function = self.given.get("extractionFn")
         return value if function is None else extract(value, function, self.scope, f"{self.place}.extractionFn")
 

@@ -31,6 +31,15 @@ _INSTANT: Final = re.compile(
     r"(Z|[+-]\d\d(?::?\d\d)?)?",
     re.IGNORECASE | re.ASCII,
 )
+_OFFSET: Final = re.compile(r"([+-]\d\d)(?::?(\d\d))?", re.ASCII)
+_FRACTIONAL_OFFSETS: Final = {
+    "-09:30": "Pacific/Marquesas",
+    "+04:30": "Asia/Kabul",
+    "+05:30": "Asia/Kolkata",
+    "+06:30": "Asia/Yangon",
+    "+09:30": "Australia/Darwin",
+}
+"""Zones whose offset has not changed since 1970."""
 
 
 class Period(NamedTuple):
@@ -179,11 +188,21 @@ def parse_intervals(given: object, place: str = "intervals") -> list[Interval]:
 
 def parse_zone(name: object, place: str = "timeZone") -> ZoneInfo | None:
     """A time zone by its name; None for UTC."""
-    if name is None or name in {"UTC", "Etc/UTC", "Z", "GMT", "+00:00", ""}:
+    if name in (None, "UTC", "Etc/UTC", "Z", "GMT", "+00:00", ""):
         return None
     try:
         if isinstance(name, str):
-            return ZoneInfo(name)
+            return ZoneInfo(_zone_of_offset(name) or name)
     except (KeyError, ValueError, OSError):  # for unknown names, paths, and folders of zones
         pass
     raise SpecificationError(place, f"{name!r} is not a known time zone such as Europe/Zurich")
+
+
+def _zone_of_offset(name: str) -> str | None:
+    """The name of a zone with a fixed offset such as -04:00, because DuckDB needs a name."""
+    offset = _OFFSET.fullmatch(name)
+    if offset is None:
+        return None
+    if offset[2] in (None, "00"):
+        return f"Etc/GMT{-int(offset[1]):+d}"  # These names have the opposite sign.
+    return _FRACTIONAL_OFFSETS.get(f"{offset[1]}:{offset[2]}")

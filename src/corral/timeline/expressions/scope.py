@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import enum
+import math
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
-from corral.timeline.columns import Column, ColumnType, quote
+from corral.timeline.columns import Column, ColumnType, quote, text
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.periods import Interval
@@ -35,6 +37,8 @@ class Value(NamedTuple):
 
     sql: str
     type: ValueType
+    text: str | None = None
+    """For a number that a record wrote as text or as a boolean: SQL for that text, which string operations use."""
 
 
 MISSING: Final = Value("CAST(NULL AS VARCHAR)", ValueType.STRING)
@@ -47,6 +51,9 @@ _TYPES: Final = {
     ColumnType.FLOAT: ValueType.DOUBLE,
     ColumnType.DOUBLE: ValueType.DOUBLE,
     ColumnType.JSON: ValueType.JSON,
+    ColumnType.LONGS: ValueType.LONGS,
+    ColumnType.DOUBLES: ValueType.DOUBLES,
+    ColumnType.STRINGS: ValueType.STRINGS,
     ColumnType.DISTINCT: ValueType.DISTINCT,
     ColumnType.QUANTILES: ValueType.QUANTILES,
 }
@@ -95,3 +102,21 @@ class Scope:
     def names(self) -> list[str]:
         """All columns, computed ones last."""
         return list(dict.fromkeys([*self._columns, *self._virtual]))
+
+
+class Literals(Scope):
+    """Writes values into the SQL instead of numbering them, so that an expression can be repeated or dropped."""
+
+    def bind(self, value: object) -> str:
+        """The value as SQL writes it."""
+        if value is None:
+            return "NULL"
+        if isinstance(value, bool):
+            return str(value).upper()
+        if isinstance(value, list | tuple):
+            return f"[{', '.join(map(self.bind, value))}]"
+        if isinstance(value, datetime):
+            return f"TIMESTAMP '{value}'"
+        if isinstance(value, float) and not math.isfinite(value):
+            return f"CAST('{value}' AS DOUBLE)"
+        return text(value) if isinstance(value, str) else repr(value)

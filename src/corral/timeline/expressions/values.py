@@ -28,6 +28,8 @@ def as_string(value: Value) -> str:
     """SQL for a VARCHAR."""
     if value.type is ValueType.STRING:
         return value.sql
+    if value.text is not None:
+        return value.text
     if value.type in ARRAYS:
         return f"CAST(to_json({value.sql}) AS VARCHAR)"
     return f"CAST({plain(value).sql} AS VARCHAR)"

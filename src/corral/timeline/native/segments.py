@@ -13,7 +13,7 @@ from corral.timeline.native.aggregation import cell
 from corral.timeline.native.fields import read_flag, read_list, read_object
 from corral.timeline.native.scan import shown
 from corral.timeline.specification.druid import is_druid
-from corral.timeline.specification.short import read_length
+from corral.timeline.specification.short import read_stored_length
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,6 +31,9 @@ _TYPES: Final = {
     ColumnType.FLOAT: "FLOAT",
     ColumnType.DOUBLE: "DOUBLE",
     ColumnType.JSON: "COMPLEX<json>",
+    ColumnType.LONGS: "ARRAY<LONG>",
+    ColumnType.DOUBLES: "ARRAY<DOUBLE>",
+    ColumnType.STRINGS: "ARRAY<STRING>",
     ColumnType.DISTINCT: "COMPLEX<hyperUnique>",
     ColumnType.QUANTILES: "COMPLEX<quantilesDoublesSketch>",
 }
@@ -105,7 +108,7 @@ def _describe(
         described[column.name] = {
             "typeSignature": _TYPES[column.type],
             "type": "COMPLEX" if _TYPES[column.type].startswith("COMPLEX") else _TYPES[column.type],
-            "hasMultipleValues": False,
+            "hasMultipleValues": column.is_multi_value,
             "hasNulls": bool(nulls),
             "size": 0,
             "cardinality": distinct + bool(nulls) if is_text and "cardinality" in analyses else None,
@@ -155,7 +158,7 @@ def _read_origin(manifest: Manifest) -> _Origin:
 
 
 def _granularity(length: object) -> dict[str, str]:
-    return {"type": "period", "period": str(read_length(length, "step"))}
+    return {"type": "period", "period": str(read_stored_length(length))}
 
 
 def _analyse(

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from corral.timeline.changes import read_images
 from corral.timeline.decoding import UnreadableError, as_json, decode_json
+from corral.timeline.errors import TimelineError
 
 if TYPE_CHECKING:
     import duckdb
 
+    from corral.timeline.changes import Image
     from corral.timeline.decoding import Decoder
     from corral.timeline.specification.model import Envelope
 
 _SEPARATOR: Final = "\x1e"
 """JSON text cannot contain it."""
+_DEFAULTS: Final = {"message": "record", "kafka": "NULL", "weight": "1", "row_key": "''"}
 
 
 class Message(Protocol):
@@ -51,7 +55,11 @@ class Loaded(NamedTuple):
 
 
 class Loader:
-    """Puts messages into the table ``messages``: the position of the message, its text as JSON, and Kafka's fields."""
+    """Puts messages into the table ``messages``: a row for each record.
+
+    Its columns are the position of the ``message``, the ``value`` and the ``kafka`` fields as JSON, and the ``weight``
+    and ``row_key`` of a :class:`~corral.timeline.changes.Image`.
+    """
 
     def __init__(
         self,
@@ -60,6 +68,8 @@ class Loader:
         envelope: Envelope | None,
         kafka_fields: Sequence[str],
         key_decoder: Decoder | None,
+        *,
+        reads_changes: bool = False,
     ) -> None:
         """``kafka_fields`` are those of the envelope that are needed."""
         self._connection = connection
@@ -67,63 +77,81 @@ class Loader:
         self._envelope = envelope
         self._kafka_fields = kafka_fields
         self._key_decoder = key_decoder
+        self._reads_changes = reads_changes
 
     def load(self, messages: Sequence[Message]) -> Loaded:
         """Replace the table by these messages. JSON text is taken as it is: DuckDB finds out whether it can be read."""
         values = [message.value() for message in messages]
         positions: Sequence[int] = range(len(values))
+        size = sum(map(len, filter(None, values)))
+        if self._reads_changes:
+            return Loaded(0, size, self.decode(messages, positions))
         if None in values:
             positions = [position for position, value in enumerate(values) if value is not None]
             values = [value for value in values if value is not None]
         empty = len(messages) - len(values)
-        size = sum(map(len, values))
-        if self._decoder is decode_json:
-            joined = b"\x1e".join(values)
-            if joined.count(b"\x1e") < max(len(values), 1):
-                try:
-                    text = joined.decode()
-                except UnicodeDecodeError:
-                    pass
-                else:
-                    self._fill(messages, text, positions, is_complete=not empty)
-                    return Loaded(empty, size, [])
-        return Loaded(empty, size, self.decode(messages, positions))
+        if self._decoder is not decode_json:
+            return Loaded(empty, size, self.decode(messages, positions))
+        text = _join_if_text(values)
+        if text is None:
+            # Only the damaged messages take the way through Python: two parsers could read the others differently.
+            text = _SEPARATOR.join([_join_if_text([value]) or "" for value in values])
+        self._fill(messages, text, positions, {} if not empty else {"message": positions})
+        return Loaded(empty, size, [])
 
     def decode(self, messages: Sequence[Message], positions: Sequence[int]) -> list[Problem]:
-        """Replace the table by the records of some messages. A message can have several, or none that can be read."""
+        """Replace the table by the records of some messages. A message can have several, or none that can be read.
+
+        Raises TimelineError at a message that the task must not pass.
+        """
         problems = []
         texts: list[str] = []
         places: list[int] = []
+        images: list[Image] = []
         for position in positions:
+            message = messages[position]
             try:
-                records = self._decoder(messages[position].value())
+                if self._reads_changes:
+                    changed = read_images(self._decoder, message.topic() or "", message.key(), message.value())
+                    images += changed
+                    records = [image.row for image in changed]
+                else:
+                    records = self._decoder(message.value())
             except UnreadableError as error:
                 problems.append(Problem(position, str(error)))
                 continue
+            except TimelineError as error:
+                place = f"{message.topic()}-{message.partition()} at offset {message.offset()}"
+                raise TimelineError(f"{place}: {error}. The data set stays before this record") from None
             texts += map(as_json, records)
             places += [position] * len(records)
         # Half of a surrogate pair, which JSON can write, is not text for others.
         text = _SEPARATOR.join(texts).encode("utf-8", "replace").decode()
-        self._fill(messages, text, places, is_complete=False)
+        columns: dict[str, Iterable[object]] = {"message": places}
+        if images:
+            columns |= {"weight": (image.weight for image in images), "row_key": (image.key for image in images)}
+        self._fill(messages, text, places, columns)
         return problems
 
-    def _fill(self, messages: Sequence[Message], text: str, positions: Sequence[int], *, is_complete: bool) -> None:
-        columns = "NULL::INTEGER AS message, NULL::VARCHAR AS value, NULL::VARCHAR AS kafka WHERE false"
-        parameters: list[object] = []
-        if positions:
-            columns = f"unnest(string_split($1, chr({ord(_SEPARATOR)}))) AS value"
-            parameters.append(text)
-            if self._kafka_fields:
-                parameters.append(_SEPARATOR.join([self._kafka_text(messages[position]) for position in positions]))
-                columns += f", unnest(string_split($2, chr({ord(_SEPARATOR)}))) AS kafka"
-            else:
-                columns += ", NULL::VARCHAR AS kafka"
-            if is_complete:
-                columns = f"row_number() OVER () - 1 AS message, value, kafka FROM (SELECT {columns})"
-            else:
-                parameters.append(list(positions))
-                columns = f"unnest(${len(parameters)}) AS message, {columns}"
-        self._connection.execute(f"CREATE OR REPLACE TEMP TABLE messages AS SELECT {columns}", parameters)
+    def _fill(
+        self, messages: Sequence[Message], text: str, positions: Sequence[int], columns: dict[str, Iterable[object]]
+    ) -> None:
+        """Each column travels as one text, which is much faster than a list. Missing columns get their defaults."""
+        if self._kafka_fields:
+            columns["kafka"] = (self._kafka_text(messages[position]) for position in positions)
+        texts = {"value": text} | {name: _SEPARATOR.join(map(str, values)) for name, values in columns.items()}
+        split = ", ".join(
+            f"unnest(string_split(${number}, chr({ord(_SEPARATOR)}))) AS {name}" for number, name in enumerate(texts, 1)
+        )
+        selected = {name: name if name in texts else default for name, default in _DEFAULTS.items()}
+        self._connection.execute(
+            "CREATE OR REPLACE TEMP TABLE messages AS SELECT row_number() OVER () - 1 AS record, "
+            f"TRY_CAST({selected['message']} AS INTEGER) AS message, value, "
+            f"CAST({selected['kafka']} AS VARCHAR) AS kafka, "
+            f"TRY_CAST({selected['weight']} AS INTEGER) AS weight, {selected['row_key']} AS row_key "
+            f"FROM (SELECT {split}) WHERE {bool(positions)}",
+            list(texts.values()),
+        )
 
     def _kafka_text(self, message: Message) -> str:
         """The fields that Kafka adds, as JSON."""
@@ -159,3 +187,14 @@ class Loader:
             except (UnreadableError, IndexError):
                 return None
         return data.decode("utf-8", "replace")
+
+
+def _join_if_text(values: Sequence[bytes]) -> str | None:
+    """None if a value is not UTF-8, or contains the separator."""
+    joined = _SEPARATOR.encode().join(values)
+    if joined.count(_SEPARATOR.encode()) >= max(len(values), 1):
+        return None
+    try:
+        return joined.decode()
+    except UnicodeDecodeError:
+        return None

@@ -6,12 +6,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, Merge, moment, quote
-from corral.timeline.expressions.scope import Scope
+from corral.timeline.expressions.scope import Literals
 
 if TYPE_CHECKING:
     import duckdb
 
     from corral.timeline.expressions.granularity import Granularity
+    from corral.timeline.specification.model import Specification
 
 _LONG_MAX: Final = 9223372036854775807
 _SKETCHES_AT_ONCE: Final = 5_000
@@ -47,7 +48,7 @@ def group(
     by = ", ".join(names)
     same = " AND ".join(f"fine.{name} IS NOT DISTINCT FROM wide.{name}" for name in names)
     columns = ["fine.*", *(f"wide.{quote(name)}" for name in sketches)]
-    step = sketch_step.floor(f"{source}.{TIME}", Scope({}))
+    step = sketch_step.floor(f"{source}.{TIME}", Literals({}))
     return (
         f"SELECT {', '.join(columns)} FROM (SELECT {', '.join(fine)} FROM {source} GROUP BY {by}) AS fine "
         f"LEFT JOIN (SELECT {', '.join([f'min({source}.{TIME}) AS {TIME}', *names[1:], *wide])} FROM {source} "
@@ -55,7 +56,7 @@ def group(
     )
 
 
-def merge(columns: Iterable[Column], source: str, sketch_step: Granularity | None) -> str:
+def _merge(columns: Iterable[Column], source: str, given: Specification) -> str:
     """A SELECT that merges the rows of a data set with equal times and dimensions."""
     keys: list[str] = []
     values: dict[str, str] = {}
@@ -72,15 +73,27 @@ def merge(columns: Iterable[Column], source: str, sketch_step: Granularity | Non
             )
         elif column.merge in (Merge.FIRST, Merge.LAST):
             values |= first_or_last(column, name, time)
+        elif given.reads_changes and column.type is not ColumnType.LONG:
+            values[column.name] = as_stored(_decimal_sum(name), column.type)
         else:
             values[column.name] = as_stored(f"{column.merge}({name})", column.type)
-    return group(source, keys, values, sketches, sketch_step)
+    return group(source, keys, values, sketches, given.sketch_step)
 
 
-def merge_table(
-    connection: duckdb.DuckDBPyConnection, table: str, columns: Sequence[Column], sketch_step: Granularity | None
+def _decimal_sum(value: str) -> str:
+    """A sum without rounding errors if all values are decimals, so that a retracted amount leaves no remainder."""
+    decimal = f"TRY_CAST(CAST({value} AS VARCHAR) AS DECIMAL(28, 10))"
+    is_exact = f"bool_and(CAST(CAST({decimal} AS VARCHAR) AS DOUBLE) IS NOT DISTINCT FROM {value})"
+    return f"CASE WHEN {is_exact} THEN CAST(CAST(sum({decimal}) AS VARCHAR) AS DOUBLE) ELSE fsum({value}) END"
+
+
+def merge_rows(
+    connection: duckdb.DuckDBPyConnection, table: str, columns: Sequence[Column], given: Specification
 ) -> None:
-    """Merge the rows of a table with equal times and dimensions."""
+    """Merge the rows of a table with equal times and dimensions, if the specification rolls up."""
+    if not given.is_rolled_up:
+        return
+    sketch_step = given.sketch_step
     execute = connection.execute
     parts = 1
     if any(column.merge is Merge.STATE for column in columns):
@@ -88,7 +101,7 @@ def merge_table(
         # DuckDB needs up to 50 kB for each sketch that it merges, and does not count them as its memory.
         parts = rows // _SKETCHES_AT_ONCE + 1
     execute(f"CREATE TABLE merged AS SELECT * FROM {table} LIMIT 0")
-    time = TIME if sketch_step is None else sketch_step.floor(TIME, Scope({}))
+    time = TIME if sketch_step is None else sketch_step.floor(TIME, Literals({}))
     keys = ", ".join(
         [time, *(quote(column.name) for column in columns if column.merge is None and column.name != TIME)]
     )
@@ -99,17 +112,20 @@ def merge_table(
             execute(
                 f"CREATE OR REPLACE TEMP VIEW {source} AS SELECT * FROM {table} WHERE hash({keys}) % {parts} = {part}"
             )
-        execute(f"INSERT INTO merged BY NAME {merge(columns, source, sketch_step)}")
+        execute(f"INSERT INTO merged BY NAME {_merge(columns, source, given)}")
+    if given.reads_changes:
+        is_zero = " AND ".join(f"coalesce({quote(column.name)}, 0) = 0" for column in columns if column.merge)
+        execute(f"DELETE FROM merged WHERE {is_zero}")
     execute("DROP VIEW IF EXISTS part_of_rows")
     execute(f"DROP TABLE {table}")
     execute(f"ALTER TABLE merged RENAME TO {table}")
 
 
 def first_or_last(column: Column, value: str, time: str) -> dict[str, str]:
-    """The value and its time."""
+    """The value and its time. Among equal times the value decides, because rows have no order."""
     extreme = "min" if column.merge is Merge.FIRST else "max"
     return {
-        column.name: f"arg_{extreme}({value}, {time})",
+        column.name: f"arg_{extreme}({value}, CASE WHEN {time} IS NOT NULL THEN row({time}, {value}) END)",
         moment(column.name): f"{extreme}(CASE WHEN {value} IS NOT NULL THEN {time} END)",
     }
 

@@ -2,34 +2,46 @@
 
 from __future__ import annotations
 
-import json
+import enum
+import logging
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, quote, stored_types
 from corral.timeline.decoding import make_decoder
-from corral.timeline.expressions.scope import ValueType
+from corral.timeline.expressions.scope import Value, ValueType
+from corral.timeline.manifest import FieldReport
+from corral.timeline.rollup import row_state
 from corral.timeline.rollup.batch import Loader, Message, Problem
-from corral.timeline.rollup.grouping import as_stored, first_or_last, group, merge_table
-from corral.timeline.rollup.records import MOMENT, READABLE, Records, input_of, names_in_expressions, time_of
+from corral.timeline.rollup.discovery import keeps_objects, list_keys, widen
+from corral.timeline.rollup.fields import Field, FieldTable, names_in_filters, names_in_transforms, paths_of
+from corral.timeline.rollup.grouping import as_stored, first_or_last, group, merge_rows
+from corral.timeline.rollup.kinds import ARRAY_KINDS, Kind
+from corral.timeline.rollup.missing import update_report
+from corral.timeline.rollup.records import MOMENT, Records, dimension_of, input_of, time_from, time_of
 from corral.timeline.specification.model import Function, Specification
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     import duckdb
+
+log = logging.getLogger("corral.timeline")
 
 _DISCOVERED_MAX: Final = 1000
 _PROBLEMS_MAX: Final = 1000
 """Of one batch, with their reasons. All are counted."""
 _ROW: Final = " row"
 """The column with the number of a record. A field cannot have this name by accident."""
-_NUMBERS: Final = {
-    "UBIGINT": ColumnType.LONG,
-    "BIGINT": ColumnType.LONG,
-    "DOUBLE": ColumnType.DOUBLE,
-}
-_WIDTH: Final = (ColumnType.LONG, ColumnType.DOUBLE, ColumnType.STRING)
-"""Each type can hold the values of those before it."""
+
+
+class _Outcome(enum.IntEnum):
+    """What becomes of a record. A change with two row images counts once, with the larger outcome."""
+
+    THROWN_AWAY = 0
+    STORED = 1
+    STORED_WITH_ERROR = 2
+    UNPARSEABLE = 3
+    NOT_JSON = 4
 
 
 class Counts(NamedTuple):
@@ -62,9 +74,19 @@ class Roller:
         self._given = specification
         self._connection = connection
         self.columns = tuple(columns)
-        self._in_expressions = names_in_expressions(specification)
+        self.report = FieldReport()
+        """Which fields of the specification records have had."""
+        self._is_full = False
+        in_transforms, in_filters = names_in_transforms(specification), names_in_filters(specification)
+        self._in_expressions = {*in_transforms, *in_filters}
+        named = [specification.time.field, *(column.name for column in specification.dimensions), *in_filters]
+        for measure in specification.measures:
+            named += [measure.field or TIME, measure.time]
+        computed = {transform.name for transform in specification.transforms} - {TIME}
+        self._names = list(dict.fromkeys([*(name for name in named if name not in computed), *in_transforms]))
+        """The fields that the specification reads from records."""
         envelope = specification.envelope
-        self._kafka = set() if envelope is None else {name for name in self._names() if envelope.has(name)}
+        self._kafka = {name for name in self._names if envelope and envelope.has(name)} | {*self._found_in_kafka()}
         key_format = None if envelope is None else envelope.key_format
         self._loader = Loader(
             connection,
@@ -72,33 +94,18 @@ class Roller:
             envelope,
             sorted(self._kafka),
             None if key_format is None else make_decoder(key_format),
+            reads_changes=specification.reads_changes,
         )
         types = stored_types(self.columns)
         connection.execute(f"CREATE TABLE pending ({', '.join(f'{quote(name)} {types[name]}' for name in types)})")
+        self.row_state = row_state.RowState(connection, self.columns) if specification.reads_changes else None
 
-    def _names(self) -> set[str]:
-        """All names that can be those of fields."""
-        given = self._given
-        names = {given.time.field, *self._in_expressions, *(column.name for column in self._dimensions())}
-        for measure in given.measures:
-            names |= {measure.field or "", measure.time}
-        return names | self._found_in_kafka()
-
-    def _found_in_kafka(self) -> set[str]:
+    def _found_in_kafka(self) -> list[str]:
         """The fields of Kafka that become dimensions by themselves. Headers must be named."""
         given, envelope = self._given, self._given.envelope
         if envelope is None or not (given.discovers and envelope.is_discovered):
-            return set()
-        return {envelope.timestamp, envelope.topic, envelope.key} - given.excluded
-
-    def _dimensions(self) -> list[Column]:
-        """Those that are filled. The data set may have others from an earlier specification."""
-        given = self._given
-        return [
-            column
-            for column in self.columns
-            if column.merge is None and column.name != TIME and (given.discovers or column in given.dimensions)
-        ]
+            return []
+        return sorted({envelope.timestamp, envelope.topic, envelope.key} - given.excluded)
 
     def add(self, messages: Sequence[Message], now_ms: int) -> Rolled:
         """Add messages to the pending rows."""
@@ -122,35 +129,111 @@ class Roller:
     def _add_loaded(self, now_ms: int) -> tuple[Counts, list[Problem], list[int]]:
         """Add the records in the table ``messages``. Last come the positions of those that are not objects."""
         execute = self._connection.execute
-        if self._given.discovers:
-            self._discover()
-        records = Records(self._given, self._dimensions(), self._kafka, self._types_in_expressions()).select()
-        execute(f"CREATE OR REPLACE TEMP TABLE records AS {records.sql}", records.parameters)
-        used = f"{quote(MOMENT)} IS NOT NULL AND passes AND {self._in_time(now_ms)}"
-        [(processed, partly, thrown, wrong, unreadable)] = execute(
-            f"SELECT count(*) FILTER ({used} AND problem IS NULL), count(*) FILTER ({used} AND problem IS NOT NULL), "
-            f"count(*) FILTER ({quote(MOMENT)} IS NOT NULL AND NOT ({used})), "
-            f"count(*) FILTER (readable AND {quote(MOMENT)} IS NULL), count(*) FILTER (NOT readable) FROM records"
-        ).fetchall()
-        if processed or partly:
-            filled = (self.columns[0], *self._dimensions(), *(measure.column for measure in self._given.measures))
-            names = ", ".join(map(quote, stored_types(filled)))
-            execute(f"CREATE OR REPLACE TEMP VIEW used AS SELECT *, rowid AS {quote(_ROW)} FROM records WHERE {used}")
-            execute(f"INSERT INTO pending ({names}) SELECT {names} FROM ({self._select_rows('used')})")
+        records, dimensions = self._select_records()
+        moment = quote(MOMENT)
+        outcome = (
+            f"CASE WHEN NOT readable THEN {_Outcome.NOT_JSON} WHEN weight IS NULL THEN {_Outcome.THROWN_AWAY} "
+            f"WHEN weight = 0 THEN {_Outcome.STORED} "
+            f"WHEN {moment} IS NULL OR passes IS NULL THEN {_Outcome.UNPARSEABLE} "
+            f"WHEN NOT (passes AND {self._in_time(now_ms)}) THEN {_Outcome.THROWN_AWAY} "
+            f"WHEN problem IS NULL THEN {_Outcome.STORED} ELSE {_Outcome.STORED_WITH_ERROR} END"
+        )
+        execute(f"CREATE OR REPLACE TEMP TABLE records AS SELECT *, {outcome} AS outcome FROM ({records})")
+        counted = "records"
+        is_used = f"outcome IN ({_Outcome.STORED}, {_Outcome.STORED_WITH_ERROR})"
+        names = [f"{dimension_of(index)} AS {quote(name)}" for index, name in enumerate(dimensions)]
+        if self.row_state is not None:
+            counted = "(SELECT max(outcome) AS outcome FROM records GROUP BY message)"
+            self._add_changes(self.row_state, names, is_used, now_ms)
+        else:
+            # The names of the time and of the inputs of measures begin with a space.
+            selected = ", ".join([TIME, f"record AS {quote(_ROW)}", "COLUMNS('^ ')", *names])
+            execute(f"CREATE OR REPLACE TEMP VIEW used AS SELECT {selected} FROM records WHERE {is_used}")
+            execute(f"INSERT INTO pending BY NAME {self._select_rows('used', dimensions)}")
+        totals = dict(execute(f"SELECT outcome, count(*) FROM {counted} GROUP BY outcome").fetchall())
+        thrown, processed, partly, wrong, unreadable = (totals.get(outcome, 0) for outcome in _Outcome)
         problems, left = [], []
         if partly or wrong:
-            found = execute(
-                f"SELECT message, problem, {quote(MOMENT)} IS NOT NULL FROM records WHERE readable AND "
-                f"problem IS NOT NULL AND (({used}) OR {quote(MOMENT)} IS NULL) ORDER BY message LIMIT {_PROBLEMS_MAX}"
+            rows = execute(
+                f"SELECT message, problem, {is_used} FROM records WHERE outcome IN "
+                f"({_Outcome.STORED_WITH_ERROR}, {_Outcome.UNPARSEABLE}) ORDER BY record LIMIT {_PROBLEMS_MAX}"
             ).fetchall()
-            problems = [Problem(*row) for row in found]
+            problems = [Problem(*row) for row in rows]
         if unreadable:
-            left = [row[0] for row in execute("SELECT message FROM records WHERE NOT readable ORDER BY 1").fetchall()]
+            rows = execute("SELECT DISTINCT message FROM records WHERE NOT readable ORDER BY 1").fetchall()
+            left = [row[0] for row in rows]
         return Counts(processed, 0, partly, thrown, wrong), problems, left
+
+    def _select_records(self) -> tuple[str, list[str]]:
+        """The SELECT for the batch, and the names of its dimensions. Columns are added and widened on the way."""
+        given = self._given
+        spellings = self._discover_names() if given.discovers else {}
+        found = [name for names in spellings.values() for name in names]
+        paths = {name: paths_of(given, name) for name in [*self._names, *found]}
+        typed = [column.name for column in given.dimensions if column.is_auto or column.type is ColumnType.JSON]
+        table = FieldTable(
+            given, self._connection, paths, typed={*self._in_expressions, *found, *typed}, kafka=self._kafka
+        )
+        table.add_transforms([each for each in given.transforms if each.name == given.time.field != TIME])
+        time_field = table.fields[given.time.field]
+        table.time = Value(time_from(time_field, given.time), ValueType.TIME)
+        table.add_transforms([each for each in given.transforms if each.name != given.time.field or each.name == TIME])
+        optional = {TIME, given.time.field} if given.time.missing is not None else {TIME}
+        expected = [name for name in self._names if name not in optional]
+        self.report = update_report(self.report, expected, table, self._connection)
+        dimensions = self._update_dimensions(table, spellings)
+        return Records(given, table).select(dimensions, time_field), [column.name for column in dimensions]
+
+    def _discover_names(self) -> dict[str, list[str]]:
+        """The fields that are dimensions without being named. DuckDB's columns ignore case, so spellings share one."""
+        given = self._given
+        taken = {column.name.lower() for column in given.columns()}
+        taken |= {column.name.lower() for column in self.columns if column.merge is not None}
+        known = {column.name.lower(): column.name for column in self.columns}
+        spellings: dict[str, set[str]] = {}
+        computed = [transform.name for transform in given.transforms]
+        for name in [*list_keys(self._connection), *given.paths, *computed, *self._found_in_kafka()]:
+            if name in given.excluded or name.lower() in taken:
+                continue
+            if name.lower() in known or len(known) < _DISCOVERED_MAX:
+                spellings.setdefault(known.setdefault(name.lower(), name), set()).add(name)
+            elif not self._is_full:
+                self._is_full = True
+                log.warning("%s has %d columns: %s and later fields are not stored", given.name, len(known), name)
+        return {name: sorted(names) for name, names in spellings.items()}
+
+    def _update_dimensions(self, table: FieldTable, spellings: Mapping[str, Sequence[str]]) -> dict[Column, Field]:
+        """The dimensions that the batch fills, with types that hold its values."""
+        given = self._given
+        fields = {column.name: table.fields[column.name] for column in given.dimensions}
+        for name, names in spellings.items():
+            has_value = f"NOT IN ('{Kind.NULL}', '{Kind.NULL if keeps_objects(given) else Kind.OBJECT}')"
+            choices = [table.fields[each] for each in names]
+            texts = " ".join(f"WHEN {each.kind} {has_value} THEN {each.text}" for each in choices)
+            kinds = " ".join(f"WHEN {each.kind} {has_value} THEN {each.kind}" for each in choices)
+            fields[name] = Field(f"CASE {texts} END", f"CASE {kinds} ELSE '{Kind.NULL}' END")
+        auto = {column.name for column in given.dimensions if column.is_auto}
+        auto |= spellings.keys() if given.types_discovered else set()
+        columns = {column.name: column for column in self.columns}
+        for name, found in zip(fields, table.kinds(list(fields.values())), strict=True):
+            if not found:
+                continue
+            new = Column(name, ColumnType.LONG, is_auto=True) if name in auto else Column(name, ColumnType.STRING)
+            column = columns.get(name, new)
+            if name in auto:
+                column = widen(given, column, found)
+            if column.type is ColumnType.STRING and found.intersection(ARRAY_KINDS):
+                column = column._replace(is_multi_value=True)
+            columns[name] = column
+        if tuple(columns.values()) != self.columns:
+            self._change_columns(tuple(columns.values()))
+        return {columns[name]: field for name, field in fields.items() if name in columns}
 
     def _in_time(self, now_ms: int) -> str:
         """The condition that a record is neither too old nor too far in the future."""
         given = self._given
+        if given.reads_changes:
+            return self._is_retained(now_ms)
         limits = [
             *((">=", None if each is None else each.after(now_ms, times=-1)) for each in (given.late, given.retention)),
             (">=", given.earliest_ms),
@@ -159,68 +242,54 @@ class Roller:
         conditions = [f"epoch_ms({quote(MOMENT)}) {sign} {limit}" for sign, limit in limits if limit is not None]
         return " AND ".join(conditions) or "true"
 
-    def _types_in_expressions(self) -> dict[str, ValueType]:
-        """Fields in expressions are numbers if all values of the batch are. Then ``+`` adds them."""
-        names = sorted(name for name in self._in_expressions if name not in self._kafka and name != TIME)
-        if not names:
-            return {}
-        structures = self._structure()
-        types = {"UBIGINT": ValueType.LONG, "BIGINT": ValueType.LONG, "DOUBLE": ValueType.DOUBLE}
-        found = {}
-        for name in names:
-            kind: object = structures
-            for step in self._given.paths.get(name, (name,)):
-                kind = kind.get(step) if isinstance(kind, dict) and isinstance(step, str) else None
-            found[name] = types.get(str(kind), ValueType.STRING)
-        return found
-
-    def _structure(self) -> dict[str, object]:
-        """The types of all fields of the messages, as DuckDB describes them."""
-        [(text,)] = self._connection.execute(
-            f"SELECT json_group_structure(CASE WHEN {READABLE} THEN value::JSON END) FROM messages"
-        ).fetchall()
-        structure = json.loads(text or "null")
-        return structure if isinstance(structure, dict) else {}
-
-    def _discover(self) -> None:
-        """Make dimensions of fields that are new. A type becomes wider if a value needs that."""
+    def _is_retained(self, now_ms: int) -> str:
+        """The condition that the file of a row is kept. Until it is removed, its rows must follow the table."""
         given = self._given
-        computed = {transform.name: "VARCHAR" for transform in given.transforms if transform.name != TIME}
-        columns = {column.name: column for column in self.columns}
-        folded = {column.name.lower(): column.name for column in self.columns}
-        declared = {column.name for column in given.dimensions}
-        explicit = dict.fromkeys(given.paths, "VARCHAR")
-        for name, kind in (
-            self._structure() | explicit | computed | dict.fromkeys(sorted(self._found_in_kafka()), "VARCHAR")
-        ).items():
-            if name in given.excluded or name in declared or isinstance(kind, dict) or kind == "NULL" or not name:
-                continue
-            type_ = _NUMBERS.get(str(kind), ColumnType.STRING) if given.types_discovered else ColumnType.STRING
-            name = folded.setdefault(name.lower(), name)
-            known = columns.get(name)
-            if known is None and len(columns) < _DISCOVERED_MAX:
-                columns[name] = Column(name, type_)
-            elif known is not None and known.merge is None and known.type in _WIDTH:
-                columns[name] = Column(name, max(known.type, type_, key=_WIDTH.index))
-        if tuple(columns.values()) != self.columns:
-            self._change_columns(tuple(columns.values()))
+        if given.retention is None:
+            return "true"
+        end = f"date_trunc('{given.unit}', {TIME}) + INTERVAL '1 {given.unit}'"
+        return f"epoch_ms({end}) > {given.retention.after(now_ms, times=-1)}"
 
     def _change_columns(self, columns: tuple[Column, ...]) -> None:
-        """Give the pending rows other columns."""
+        """Give the rows in memory other columns."""
         old = stored_types(self.columns)
         self.columns = columns
-        items = ", ".join(
-            f"{quote(name) if name in old else 'NULL'}::{kind} AS {quote(name)}"
-            for name, kind in stored_types(columns).items()
-        )
-        self._connection.execute(f"CREATE TABLE changed AS SELECT {items} FROM pending")
-        self._connection.execute("DROP TABLE pending")
-        self._connection.execute("ALTER TABLE changed RENAME TO pending")
+        for table in ["pending"] if self.row_state is None else ["pending", row_state.TABLE]:
+            for name, kind in stored_types(columns).items():
+                if name not in old:
+                    self._connection.execute(f"ALTER TABLE {table} ADD COLUMN {quote(name)} {kind}")
+                elif old[name] != kind:
+                    self._connection.execute(f"ALTER TABLE {table} ALTER COLUMN {quote(name)} TYPE {kind}")
 
-    def _select_rows(self, source: str) -> str:
+    def _add_changes(self, state: row_state.RowState, dimensions: Sequence[str], is_used: str, now_ms: int) -> None:
+        """Add the newest image of each key, and retract what the key had added. Images without a key have a sign."""
+        execute = self._connection.execute
+        time = f"CASE WHEN {is_used} AND weight <> 0 THEN {TIME} END AS {TIME}"
+        measures = [
+            f"weight * coalesce({quote(input_of(index))}, 0) AS {quote(measure.name)}"
+            for index, measure in enumerate(self._given.measures)
+        ]
+        selected = ", ".join([time, *dimensions, *measures])
+        execute(
+            f"CREATE OR REPLACE TEMP TABLE newest AS SELECT row_key AS {row_state.KEY}, {selected} FROM records "
+            "WHERE records.record IN (SELECT max(record) FROM records WHERE row_key <> '' GROUP BY row_key)"
+        )
+        negated = ", ".join(
+            f"{'' if column.merge is None else '-'}{quote(column.name)} AS {quote(column.name)}"
+            for column in self.columns
+        )
+        for rows in (
+            f"SELECT {negated} FROM {state.replace('newest')}",
+            f"SELECT * EXCLUDE ({row_state.KEY}) FROM newest",
+            f"SELECT {selected} FROM records WHERE records.row_key = ''",
+        ):
+            execute(
+                f"INSERT INTO pending BY NAME FROM ({rows}) WHERE {TIME} IS NOT NULL AND {self._is_retained(now_ms)}"
+            )
+
+    def _select_rows(self, source: str, keys: Sequence[str]) -> str:
         """The rows that records become."""
         given = self._given
-        keys = [column.name for column in self._dimensions()]
         values: dict[str, str] = {}
         sketches: dict[str, str] = {}
         for index, measure in enumerate(given.measures):
@@ -236,7 +305,7 @@ class Roller:
             else:
                 values[name] = as_stored(f"{measure.function}({value})", measure.type)
         if not given.is_rolled_up:
-            return group(source, [*keys, _ROW], values, sketches)
+            return f"SELECT * EXCLUDE ({quote(_ROW)}) FROM ({group(source, [*keys, _ROW], values, sketches)})"
         return group(source, keys, values, sketches, given.sketch_step)
 
     @property
@@ -247,8 +316,7 @@ class Roller:
 
     def merge_pending(self) -> None:
         """Make one row of those with equal times and dimensions."""
-        if self._given.is_rolled_up:
-            merge_table(self._connection, "pending", self.columns, self._given.sketch_step)
+        merge_rows(self._connection, "pending", self.columns, self._given)
 
     def clear(self) -> None:
         """Forget the pending rows."""

@@ -2,72 +2,109 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from corral.timeline.expressions.functions import parse_time
 from corral.timeline.expressions.joda import to_strftime
+from corral.timeline.expressions.time_parsing import parse_patterns, parse_time, to_utc
 
-if TYPE_CHECKING:
-    from corral.timeline.expressions.scope import Scope
-
-_PER_SECOND: Final = {"posix": 1, "ruby": 1, "millis": 1_000, "micro": 1_000_000, "nano": 1_000_000_000}
+_MICROSECONDS: Final = {
+    "days": "86400000000",
+    "posix": "1000000",
+    "ruby": "1000000",
+    "millis": "1000",
+    "micro": "1",
+    "nano": "0.001",
+}
+"""The length of the unit of each numeric format."""
+_GUESSED: Final = {"millis": (1e11, 1e13), "posix": (1e8, 1e10), "micro": (1e14, 1e16), "nano": (1e17, 1e19)}
+"""The years 1973 to 2286 in each unit. Other numbers can be days, dates such as 20240315, or another unit."""
 _USUAL: Final = (
-    "%Y-%m-%d %H:%M:%S,%g",
-    "%Y/%m/%d %H:%M:%S",
     "%d.%m.%Y %H:%M:%S",
     "%a %b %d %H:%M:%S %Y",
     "%b %d, %Y %I:%M:%S %p",
+    "%Y-%m-%d %I:%M:%S %p",
 )
 _USUAL_WITH_OFFSET: Final = (
     "%d/%b/%Y:%H:%M:%S %z",
     "%Y-%m-%d %H:%M:%S %z",
+    "%Y-%m-%d %H:%M:%S.%n %z",
     "%a, %d %b %Y %H:%M:%S %z",
-    "%a, %d %b %Y %H:%M:%S %Z",
+    "%a %b %d %H:%M:%S %z %Y",
     "%Y%m%dT%H%M%S%z",
-    "%Y%m%dT%H%M%SZ",
 )
-"""Those of log files, mail and HTTP."""
+"""Those of log files, mail, HTTP and Java."""
+_WITH_REGION: Final = r"'^(\d{4}-[\d-]+[T ][\d:.]+) ([A-Za-z]+/[\w/+-]+)$'"
 
 
-def read_time(text: str, format_: str, zone: str | None, scope: Scope) -> str:
+def read_time(text: str, format_: str, zone: str | None) -> str:
     """SQL for the TIMESTAMP in UTC that a text contains, or null.
 
     Args:
         text: SQL for the text.
-        format_: One of Druid's formats, ``guess``, or a pattern of Joda's.
+        format_: One of Druid's formats, ``days``, ``guess``, or a pattern of Joda's.
         zone: Name of the zone of texts without an offset; None for UTC.
     """
-    place = None if zone is None else scope.bind(zone)
-    if format_ in _PER_SECOND:
-        return _of_number(text, _PER_SECOND[format_])
+    if format_ in _MICROSECONDS:
+        return _of_number(text, format_, zone)
     if format_ not in ("auto", "iso", "guess"):
-        return parse_time(text, scope.bind(to_strftime(format_)), place)
-    # Most times are read by the first two of these. The others run for the rest only.
-    ways = []
-    is_date = f"substr({text}, 5, 1) = '-'"
-    if format_ == "auto":
-        ways.append(f"CASE WHEN {is_date} THEN NULL ELSE {_of_number(text, 1_000)} END")
-    elif format_ == "guess":
-        number = f"TRY_CAST({text} AS DOUBLE)"
-        ways.append(
-            f"CASE WHEN {is_date} OR {number} IS NULL THEN NULL "
-            f"WHEN {number} BETWEEN 1e11 AND 1e14 THEN {_of_number(text, 1_000)} "
-            f"WHEN abs({number}) < 1e11 THEN {_of_number(text, 1)} "
-            f"WHEN abs({number}) < 1e17 THEN {_of_number(text, 1_000_000)} ELSE {_of_number(text, 1_000_000_000)} END"
-        )
-    if zone is None:
-        ways.append(f"TRY_CAST({text} AS TIMESTAMPTZ) AT TIME ZONE 'UTC'")
-    ways.append(parse_time(text, None, place))
+        return _if_digits(text, parse_time(text, to_strftime(format_), zone))
+    # Most times are read by the first of these. The others run for the rest only.
+    local, region = (f"regexp_extract({text}, {_WITH_REGION}, {group})" for group in (1, 2))
+    ways = [parse_time(text, None, zone), f"TRY({to_utc(f'TRY_CAST({local} AS TIMESTAMP)', region)})"]
     if format_ == "guess":
-        ways.append(f"CAST(try_strptime({text}, {list(_USUAL_WITH_OFFSET)}) AS TIMESTAMP)")
-        ways.append(parse_time(text, str(list(_USUAL)), place))
-    return f"coalesce({', '.join(ways)})"
+        ways.append(_if_digits(text, parse_patterns(text, _USUAL_WITH_OFFSET, None)))
+        ways.append(_if_digits(text, parse_patterns(text, _USUAL, zone)))
+    written = f"coalesce({', '.join(ways)})"
+    if format_ == "iso":
+        return written
+    of_number = _of_number(text, "millis", None) if format_ == "auto" else _guess_unit(text)
+    return f"CASE WHEN {_is_number(text)} THEN {of_number} ELSE {written} END"
 
 
-def _of_number(text: str, per_second: int) -> str:
-    """A number of seconds, or of parts of a second, since 1970. Years after 9999 become null."""
-    if per_second == 1_000:
+def explain_unreadable(text: str, format_: str) -> str:
+    """SQL for the reason why :func:`read_time` gives null; it follows the text in a message."""
+    unreadable = "' is not a time that can be read'"
+    if format_ != "guess":
+        return unreadable
+    return (
+        f"CASE WHEN {_is_number(text)} THEN ' is ambiguous: give time a format, "
+        "such as days, posix, millis or yyyyMMdd' "
+        rf"WHEN regexp_matches({text}, '^\d\d?[/.-]\d\d?[/.-]\d') THEN ' is ambiguous: give time a format, "
+        "such as dd/MM/yy or MM/dd/yyyy' "
+        rf"WHEN regexp_matches({text}, ':\d\d.* [A-Z]{{3,4}}\b') THEN ' has an ambiguous or unknown zone' "
+        f"ELSE {unreadable} END"
+    )
+
+
+def _if_digits(text: str, time: str) -> str:
+    """DuckDB takes the word "epoch" for a time, whatever the pattern."""
+    return f"CASE WHEN regexp_matches({text}, '[0-9]') THEN {time} END"
+
+
+def _is_number(text: str) -> str:
+    return f"(substr({text}, 5, 1) <> '-' AND TRY_CAST({text} AS DOUBLE) IS NOT NULL)"
+
+
+def _guess_unit(text: str) -> str:
+    number = f"TRY_CAST({text} AS DOUBLE)"
+    # 2024031510 as seconds is in 2034. Once that is near, seconds are the likely meaning.
+    is_far = f"{number} BETWEEN epoch(now()) + 366 * 86400 AND 2.1e9"
+    is_date = (
+        f"(({is_far}) AND try_strptime({text}, '%Y%m%d%H') IS NOT NULL) "
+        f"OR ({number} BETWEEN 1.9e11 AND 2.1e11 AND try_strptime({text}, '%Y%m%d%H%M') IS NOT NULL)"
+    )
+    units = " ".join(
+        f"WHEN {number} >= {low} AND {number} < {high} THEN {_of_number(text, unit, None)}"
+        for unit, (low, high) in _GUESSED.items()
+    )
+    return f"CASE WHEN {is_date} THEN NULL {units} WHEN {number} = 0 THEN TIMESTAMP '1970-01-01' END"
+
+
+def _of_number(text: str, unit: str, zone: str | None) -> str:
+    """A count of units since 1970. Days begin at midnight in the zone. Years after 9999 become null."""
+    if unit == "millis":
         number = f"TRY_CAST({text} AS BIGINT)"
-        return f"CASE WHEN abs({number}) < 253370764800000 THEN epoch_ms({number}) END"
-    micros = f"TRY_CAST(TRY_CAST({text} AS DECIMAL(38, 6)) * {1_000_000 / per_second:.3f} AS BIGINT)"
-    return f"CASE WHEN abs({micros}) < 253370764800000000 THEN make_timestamp({micros}) END"
+        return f"CASE WHEN {number} BETWEEN -253370764800000 AND 253370764800000 THEN epoch_ms({number}) END"
+    micros = f"TRY(CAST(floor(CAST({text} AS DECIMAL(38, 6)) * {_MICROSECONDS[unit]}) AS BIGINT))"
+    time = f"CASE WHEN {micros} BETWEEN -253370764800000000 AND 253370764800000000 THEN make_timestamp({micros}) END"
+    return to_utc(time, f"'{zone}'") if unit == "days" and zone is not None else time

@@ -14,19 +14,19 @@ from corral.timeline.expressions.joda import to_strftime
 from corral.timeline.expressions.periods import Period, parse_instant, parse_period
 from corral.timeline.specification.fields import Fields
 from corral.timeline.specification.formats import read_format
-from corral.timeline.specification.model import Function, Measure, Specification, TimeField, Transform
+from corral.timeline.specification.model import Function, Measure, Ordering, Specification, TimeField, Transform
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-_DIMENSION_TYPES: Final = {
+_DIMENSION_TYPES: Final[dict[str, ColumnType | None]] = {
     "string": ColumnType.STRING,
     "long": ColumnType.LONG,
     "float": ColumnType.FLOAT,
     "double": ColumnType.DOUBLE,
     "json": ColumnType.JSON,
-    "auto": ColumnType.STRING,
+    "auto": None,
 }
 _NUMBERS: Final = {"long": ColumnType.LONG, "double": ColumnType.DOUBLE, "float": ColumnType.FLOAT}
 _MEASURES: Final = {
@@ -92,15 +92,17 @@ def read_druid(given: Mapping[str, Any]) -> Specification:
     time = _read_time(time_given)
     transforms, condition = _read_transforms(schema.part("transformSpec"))
     measures = tuple(_read_measure(each) for each in schema.parts("metricsSpec"))
-    dimensions, rest = _read_dimensions(dimensions_given)
+    dimensions, orderings = _read_dimensions(dimensions_given)
     step, unit, is_rolled_up = _read_steps(schema.part("granularitySpec"))
     name = schema.take("dataSource", str)
     schema.ignore("parser", "timestampSpec", "dimensionsSpec", "projections")
     schema.end()
 
-    excluded = {time.field, *rest.names("dimensionExclusions"), *(each.name for each in measures)}
+    excluded = {time.field, *dimensions_given.names("dimensionExclusions"), *(each.name for each in measures)}
     excluded |= {each.field for each in measures if each.field is not None}
     topics, pattern = _read_topics(source)
+    includes_all = dimensions_given.take("includeAllDimensions", bool, False)
+    discovers_schema = dimensions_given.take("useSchemaDiscovery", bool, False)
     specification = Specification(
         name=name,
         topics=topics,
@@ -115,8 +117,10 @@ def read_druid(given: Mapping[str, Any]) -> Specification:
         envelope=envelope,
         transforms=transforms,
         condition=condition,
-        discovers=not dimensions or rest.take("includeAllDimensions", bool, False),
-        types_discovered=rest.take("useSchemaDiscovery", bool, False),
+        discovers=not dimensions or includes_all or discovers_schema,
+        types_discovered=discovers_schema,
+        orderings=orderings,
+        has_numbers_as_text=format_.options.get("parses_numbers", False),
         excluded=frozenset(excluded),
         is_rolled_up=is_rolled_up,
         unit=unit,
@@ -129,7 +133,7 @@ def read_druid(given: Mapping[str, Any]) -> Specification:
         errors_kept=max(tuning.take("maxSavedParseExceptions", int, 0), 1000),
         given=redact_tree(given),
     )
-    rest.end()
+    dimensions_given.end()
     if specification.late and specification.earliest_ms is not None:
         problem = "cannot be used together with lateMessageRejectionStartDateTime"
         raise SpecificationError(source.at("lateMessageRejectionPeriod"), problem)
@@ -166,13 +170,26 @@ def _read_time(given: Fields) -> TimeField:
     if format_.lower() in _TIME_FORMATS:
         format_ = format_.lower()
     else:
-        to_strftime(format_, given.at("format"))
+        check_time_pattern(format_, given.at("format"))
     missing = given.any("missingValue")
     if missing is not None:
         parse_instant(missing, given.at("missingValue"))
     time = TimeField(given.take("column", str, "timestamp"), format_, None, None if missing is None else str(missing))
     given.end()
     return time
+
+
+def check_time_pattern(pattern: str, place: str) -> str:
+    """The directives of a pattern for the time of records. Raises SpecificationError if it would give wrong dates."""
+    directives = to_strftime(pattern, place).replace("%-", "%")
+    has_month = any(month in directives for month in ("%m", "%b", "%B"))
+    if not any(year in directives for year in ("%y", "%Y", "%G")):
+        raise SpecificationError(place, f"{pattern!r} has no year")
+    if "%d" in directives and not has_month:
+        raise SpecificationError(place, f"{pattern!r} has a day but no month: MM is the month, and mm the minute")
+    if "%j" in directives and has_month:
+        raise SpecificationError(place, f"{pattern!r} has a month and D, the day of the year: dd is that of the month")
+    return directives
 
 
 def _read_transforms(given: Fields) -> tuple[tuple[Transform, ...], Mapping[str, Any] | None]:
@@ -186,19 +203,26 @@ def _read_transforms(given: Fields) -> tuple[tuple[Transform, ...], Mapping[str,
     return tuple(transforms), condition
 
 
-def _read_dimensions(given: Fields) -> tuple[tuple[Column, ...], Fields]:
+def _read_dimensions(given: Fields) -> tuple[tuple[Column, ...], dict[str, Ordering]]:
     dimensions = []
+    orderings = {}
     items: list[Any] = given.take("dimensions", list, [])
     for index, item in enumerate(items):
         if isinstance(item, str):
             dimensions.append(Column(item, ColumnType.STRING))
             continue
         each = Fields(item, f"{given.at('dimensions')}[{index}]", given.warnings)
-        dimensions.append(Column(each.take("name", str), each.choice("type", _DIMENSION_TYPES, "string")))
-        each.ignore("createBitmapIndex", "multiValueHandling", "castToType", "formatVersion", "columnFormatSpec")
+        name = each.take("name", str)
+        type_ = each.choice("type", _DIMENSION_TYPES, "string")
+        if type_ is None and not str(each.any("castToType")).upper().startswith(("ARRAY", "COMPLEX")):
+            type_ = each.choice("castToType", _DIMENSION_TYPES, "auto")
+        # An auto column begins with the narrowest type.
+        dimensions.append(Column(name, type_ or ColumnType.LONG, is_auto=type_ is None))
+        orderings[name] = each.choice("multiValueHandling", {str(way): way for way in Ordering}, "sorted_array")
+        each.ignore("createBitmapIndex", "castToType", "formatVersion", "columnFormatSpec")
         each.end()
     given.ignore("spatialDimensions", "forceSegmentSortByTime")
-    return tuple(dimensions), given
+    return tuple(dimensions), orderings
 
 
 def _read_measure(given: Fields) -> Measure:

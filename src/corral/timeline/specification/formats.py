@@ -7,6 +7,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
+from corral.schemas.protobuf_values import View
 from corral.timeline.errors import SpecificationError
 from corral.timeline.specification.model import Envelope, Format
 
@@ -14,23 +15,27 @@ if TYPE_CHECKING:
     from corral.timeline.specification.fields import Fields
     from corral.timeline.specification.model import Path
 
-_STEP: Final = re.compile(r"""\.([^.\[\]'"*?@()]+)|\[(-?\d+)\]|\[(['"])(.*?)\3\]""")
+_STEP: Final = re.compile(r"""\.([^.\[\]'"*?@()]+)|\[(-?\d+|\*)\]|\[(['"])(.*?)\3\]""")
 
 
 def parse_path(text: object, place: str) -> Path:
     """The names and positions in a JsonPath such as ``$.user['first name'].tags[0]``."""
-    steps: list[str | int] = []
+    steps: list[str | int | None] = []
     end = 1
     if isinstance(text, str) and text.startswith("$"):
         for found in _STEP.finditer(text, 1):
             if found.start() != end:
                 break
             end = found.end()
-            steps.append(found[1] or found[4] or "" if found[2] is None else int(found[2]))
+            if found[2] is None:
+                steps.append(found[1] or found[4] or "")
+            else:
+                steps.append(None if found[2] == "*" else int(found[2]))
         if steps and end == len(text):
             return tuple(steps)
     raise SpecificationError(
-        place, f"{text!r} is not supported: a path consists of names and positions, such as $.user.tags[0]"
+        place,
+        f"{text!r} is not supported: a path consists of names and positions, such as $.user.tags[0] or $.items[*].id",
     )
 
 
@@ -76,7 +81,7 @@ def read_format(given: Fields) -> tuple[Format, dict[str, Path], Envelope | None
         options["columns"] = given.names("columns")
         options["has_header"] = given.take("findColumnsFromHeader", bool, given.take("hasHeaderRow", bool, False))
         options["skipped"] = given.take("skipHeaderRows", int, 0)
-        given.ignore("tryParseNumbers")
+        options["parses_numbers"] = given.take("tryParseNumbers", bool, False)
         if not options["columns"] and not options["has_header"]:
             raise SpecificationError(given.at("columns"), "is missing: messages do not say what their columns are")
         kind = "csv"
@@ -93,7 +98,7 @@ def read_format(given: Fields) -> tuple[Format, dict[str, Path], Envelope | None
         given.ignore("binaryAsString", "extractUnionsByType")
         kind = "avro"
     elif kind == "protobuf":
-        options |= _read_protobuf(given.part("protoBytesDecoder"))
+        options |= _read_protobuf(given.part("protoBytesDecoder")) | {"view": View.DRUID}
     else:
         supported = "json, csv, tsv, regex, avro_stream, protobuf and kafka"
         raise SpecificationError(given.at("type"), f"{kind!r} is not supported; there are {supported}")
@@ -135,6 +140,7 @@ def _read_avro(given: Fields) -> dict[str, Any]:
         options = {"schema": given.take("schema", dict)}
     elif kind == "multiple_schemas_inline":
         options = {"schemas": given.take("schemas", dict)}
+        options["skips_unknown"] = given.take("skip_unknown_schemas", bool, False)
     elif kind == "schema_registry":
         options = _read_registry(given)
     else:
@@ -169,4 +175,4 @@ def _read_registry(given: Fields) -> dict[str, Any]:
         address = f"{scheme}://{quote(config.take('basic.auth.user.info', str), safe=':')}@{place}"
     config.ignore("basic.auth.credentials.source")
     config.end()
-    return {"registry": address}
+    return {"registry": address, "skips_unknown": given.take("skip_unknown_schemas", bool, False)}

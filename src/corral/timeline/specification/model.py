@@ -11,8 +11,8 @@ from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.expressions.granularity import Granularity
 from corral.timeline.expressions.periods import Period
 
-Path = tuple[str | int, ...]
-"""The way to a field within a record: names of objects' fields, and positions in lists."""
+Path = tuple[str | int | None, ...]
+"""The way to a field within a record: names of objects' fields, and positions in lists (None: all)."""
 
 
 class Function(enum.StrEnum):
@@ -26,6 +26,14 @@ class Function(enum.StrEnum):
     LAST = "last"
     DISTINCT = "distinct"
     QUANTILES = "quantiles"
+
+
+class Ordering(enum.StrEnum):
+    """How the values of a multi-value dimension are stored: Druid's ``multiValueHandling``."""
+
+    SORTED_ARRAY = "sorted_array"
+    SORTED_SET = "sorted_set"
+    ARRAY = "array"
 
 
 _MERGES: Final = {
@@ -151,10 +159,19 @@ class Specification:
     from_start: bool = True
     """Where to begin in a topic that has not been read before."""
     resets: bool = False
-    """Go on if a topic no longer has the next record."""
+    """Go on from the first record if a topic was created again, or ends before the next record."""
+    allows_gaps: bool = True
+    """Go on if a topic has deleted records that were not read."""
     errors_max: int | None = None
     """After more records that cannot be read the task ends."""
     errors_kept: int = 1000
+    is_short: bool = False
+    """Written in Corral's short form: names can have dots, and ``true`` and ``false`` are values."""
+    has_numbers_as_text: bool = False
+    """Text that is a number counts as one in expressions: the format has no numbers, or no decimal ones."""
+    reads_changes: bool = False
+    """Records are changes of a table's rows. Updates and deletes are retracted."""
+    orderings: Mapping[str, Ordering] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
     """What was written down and has no effect."""
     given: Mapping[str, Any] = field(default_factory=dict)

@@ -10,9 +10,8 @@ from corral.system.settings.redaction import redact_tree
 from corral.timeline.columns import TIME, Column, ColumnType
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.granularity import Granularity
-from corral.timeline.expressions.joda import to_strftime
-from corral.timeline.expressions.periods import Period, parse_instant, parse_period, parse_zone
-from corral.timeline.specification.druid import check_names, unit_for
+from corral.timeline.expressions.periods import HOUR_MS, MINUTE_MS, Period, parse_instant, parse_period, parse_zone
+from corral.timeline.specification.druid import check_names, check_time_pattern, unit_for
 from corral.timeline.specification.fields import Fields
 from corral.timeline.specification.model import Envelope, Format, Function, Measure, Specification, TimeField, Transform
 
@@ -42,8 +41,12 @@ _TYPES: Final = {
     "float": ColumnType.FLOAT,
     "json": ColumnType.JSON,
 }
-_FORMATS: Final = ("json", "csv", "tsv", "avro", "protobuf")
-_TIME_FORMATS: Final = ("guess", "auto", "iso", "posix", "millis", "micro", "nano", "ruby")
+_CHANGE_FORMATS: Final = ("changes", "debezium")
+_FORMATS: Final = {name: name for name in ("json", "csv", "tsv", "avro", "protobuf")} | dict.fromkeys(
+    _CHANGE_FORMATS, "json"
+)
+_LIKELY_MONTHS: Final = 24
+_TIME_FORMATS: Final = ("guess", "auto", "iso", "posix", "millis", "micro", "nano", "ruby", "days")
 _ENVELOPE: Final = Envelope()
 
 
@@ -68,6 +71,9 @@ def read_short(given: Mapping[str, Any], folder: Path) -> Specification:
     dimensions, discovers = _read_dimensions(whole, paths)
     measures = _read_measures(whole, paths)
     step = read_length(whole.any("step") or "1m", "step")
+    step_zone = parse_zone(whole.any("step_zone"), "step_zone")
+    format_ = _read_format(whole, folder)
+    is_changes = reads_changes(given)
     sketch_step = read_length(whole.any("sketch_step"), "sketch_step") if "sketch_step" in whole else None
     time = _read_time(whole, paths)
     where = whole.take("where", str, None)
@@ -77,12 +83,12 @@ def read_short(given: Mapping[str, Any], folder: Path) -> Specification:
         topics=topics,
         pattern=pattern,
         client=_read_client(whole),
-        format=_read_format(whole, folder),
+        format=format_,
         time=time,
         dimensions=dimensions,
         measures=measures,
-        step=Granularity(step),
-        sketch_step=None if sketch_step is None else Granularity(sketch_step),
+        step=Granularity(step, step_zone),
+        sketch_step=None if sketch_step is None else Granularity(sketch_step, step_zone),
         paths=paths.found,
         envelope=_ENVELOPE,
         transforms=_read_transforms(whole),
@@ -94,22 +100,85 @@ def read_short(given: Mapping[str, Any], folder: Path) -> Specification:
         unit=unit
         if "file" in whole
         else max(unit, unit_for(step), key=("hour", "day", "week", "month", "quarter", "year").index),
-        retention=read_length(whole.any("retention"), "retention") if "retention" in whole else None,
+        retention=_read_retention(whole.any("retention")) if "retention" in whole else None,
         late=read_length(whole.any("late"), "late") if "late" in whole else None,
         from_start=whole.choice("start", {"earliest": True, "latest": False}, "earliest"),
+        allows_gaps=whole.take("allow_gaps", bool, not is_changes),
+        is_short=True,
+        has_numbers_as_text=is_changes or format_.kind != "json",
+        reads_changes=is_changes,
+        warnings=_warn_of_zone(whole, time, step),
         given=redact_tree(given),
     )
     if not specification.name:
         raise SpecificationError("name", "is missing: topic_pattern does not say how the data set is called")
     whole.end()
     check_names(specification, "measures")
+    if is_changes:
+        _check_retractable(specification)
     return specification
+
+
+def reads_changes(given: Mapping[str, Any]) -> bool:
+    """Whether a specification, as it was written, is for change records."""
+    format_ = given.get("format")
+    options = format_ if isinstance(format_, dict) else {"type": format_}
+    return str(options.get("type")).lower() in _CHANGE_FORMATS or options.get("changes") is True
+
+
+def _check_retractable(given: Specification) -> None:
+    """Refuse what would make the figures differ from those of the table."""
+    for measure in given.measures:
+        if measure.function not in (Function.COUNT, Function.SUM):
+            problem = f"{measure.function} cannot be retracted when a row changes: change records allow count and sum"
+            raise SpecificationError(f"measures.{measure.name}", problem)
+        if measure.type is ColumnType.FLOAT:
+            raise SpecificationError(f"measures.{measure.name}", "a float is not retracted exactly: use double or long")
+    refusals = {
+        "measures": (not given.measures, "change records need a count or a sum"),
+        "rollup": (not given.is_rolled_up, "change records must be rolled up, so that a retraction cancels its row"),
+        "late": (given.late is not None, "would throw away changes of old rows"),
+        "start": (not given.from_start, "change records must be read from the beginning, to count all rows"),
+        "retention": (
+            given.retention is not None and _ENVELOPE.has(given.time.field),
+            "needs a column of the table as time: otherwise rows disappear because they have not changed",
+        ),
+    }
+    for place, (is_refused, problem) in refusals.items():
+        if is_refused:
+            raise SpecificationError(place, problem)
+
+
+def _warn_of_zone(whole: Fields, time: TimeField, step: Period) -> tuple[str, ...]:
+    if time.zone is None or "step_zone" in whole or 0 < step.milliseconds <= HOUR_MS:
+        return ()
+    return (f'steps begin at midnight in UTC, not in {time.zone}: set step_zone to "{time.zone}" or "UTC"',)
+
+
+def _read_retention(given: object) -> Period:
+    period = read_length(given, "retention")
+    # Mistaking minutes for months would delete nearly everything.
+    if str(given).strip().endswith("m") and period.milliseconds <= _LIKELY_MONTHS * MINUTE_MS:
+        raise _ambiguous_unit(str(given), "retention")
+    return period
+
+
+def _ambiguous_unit(given: str, place: str) -> SpecificationError:
+    count = given.strip()[:-1].strip()
+    return SpecificationError(place, f"{given!r} is ambiguous: write {count}mo for months, or {count}min for minutes")
+
+
+def read_stored_length(given: object) -> Period:
+    """A length in the specification of a data set. Earlier versions accepted M, as minutes."""
+    return read_length(str(given).lower(), "step")
 
 
 def read_length(given: object, place: str) -> Period:
     """A length of time such as 1m, 12h or 90d, or an ISO period."""
     found = _LENGTH.fullmatch(given.strip()) if isinstance(given, str) else None
     if found is not None:
+        if found[2] == "M":
+            raise _ambiguous_unit(found[0], place)
         given = _UNITS[found[2].lower()].format(found[1])
     elif not isinstance(given, str) or given[:1] not in ("P", "p"):
         raise SpecificationError(place, f"{given!r} is not a length of time, such as 30s, 1m, 12h, 90d, 2w, 6mo or 1y")
@@ -202,7 +271,9 @@ def _read_time(whole: Fields, paths: _Paths) -> TimeField:
     given = whole.part("time")
     format_ = given.take("format", str, "guess")
     if format_ not in _TIME_FORMATS:
-        to_strftime(format_, given.at("format"))
+        directives = check_time_pattern(format_, given.at("format"))
+        if "%I" in directives and "%p" not in directives:
+            raise SpecificationError(given.at("format"), "h counts to 12 and is ambiguous without a: HH counts to 23")
     missing = given.any("missing")
     if missing is not None:
         parse_instant(str(missing), given.at("missing"))
@@ -223,12 +294,12 @@ def _read_transforms(whole: Fields) -> tuple[Transform, ...]:
 def _read_format(whole: Fields, folder: Path) -> Format:
     """A name, or an object with what the format needs."""
     if not isinstance(whole.given.get("format"), dict):
-        kind = whole.choice("format", {name: name for name in _FORMATS}, "json")
+        kind = whole.choice("format", _FORMATS, "json")
         if kind != "json":
             raise SpecificationError("format", f'{kind} needs more, such as {{ type = "{kind}", … }}: see the manual')
         return Format("json")
     given = whole.part("format")
-    kind = given.choice("type", {name: name for name in _FORMATS})
+    kind = given.choice("type", _FORMATS)
     options: dict[str, Any] = {}
     if kind in ("csv", "tsv"):
         options = {"columns": given.names("columns"), "has_header": False, "skipped": 0, "list_delimiter": None}
@@ -239,6 +310,8 @@ def _read_format(whole: Fields, folder: Path) -> Format:
     elif kind != "json":
         if "registry" in given:
             options["registry"] = given.take("registry", str)
+            options["skips_unknown"] = given.take("skip_unknown_schemas", bool, False)
+            given.take("changes", bool, False)
         else:
             file = folder / given.take("schema", str)
             try:

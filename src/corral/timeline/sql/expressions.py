@@ -17,7 +17,7 @@ from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions import syntax
 from corral.timeline.expressions.language import translate_node
 from corral.timeline.expressions.periods import parse_instant, to_datetime, to_milliseconds
-from corral.timeline.expressions.scope import MISSING, Scope, Value, ValueType
+from corral.timeline.expressions.scope import MISSING, Literals, Value, ValueType
 from corral.timeline.expressions.values import as_condition, as_time, cast, common_type, plain
 from corral.timeline.expressions.zones import to_local
 from corral.timeline.sql.errors import PlanError, UnsupportedError
@@ -53,20 +53,6 @@ _HAS_OFFSET: Final = re.compile(r"\d[T ]\d.*(?:Z|[+-]\d\d:?\d\d)$", re.IGNORECAS
 _AS_DATE: Final = " AS DATE)"
 
 Constant = str | int | float | bool | None
-
-
-class Literals(Scope):
-    """Writes values into the SQL. GROUP BY must repeat the text of SELECT, so they cannot be numbered parameters."""
-
-    def bind(self, value: object) -> str:
-        """The value as SQL writes it."""
-        if value is None:
-            return "NULL"
-        if isinstance(value, bool):
-            return str(value).upper()
-        if isinstance(value, list | tuple):
-            return f"[{', '.join(map(self.bind, value))}]"
-        return text(value) if isinstance(value, str) else repr(value)
 
 
 class Expressions:

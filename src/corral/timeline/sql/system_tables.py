@@ -32,6 +32,9 @@ JDBC_TYPES: Final = {
     ColumnType.FLOAT: JdbcType("FLOAT", 6),
     ColumnType.DOUBLE: JdbcType("DOUBLE", 8),
     ColumnType.JSON: JdbcType("COMPLEX<json>", 1111),
+    ColumnType.LONGS: JdbcType("ARRAY", 2003),
+    ColumnType.DOUBLES: JdbcType("ARRAY", 2003),
+    ColumnType.STRINGS: JdbcType("ARRAY", 2003),
     ColumnType.DISTINCT: JdbcType("OTHER", 1111),
     ColumnType.QUANTILES: JdbcType("OTHER", 1111),
 }

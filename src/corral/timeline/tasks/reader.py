@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import enum
 import logging
 import re
 import time
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from corral.timeline.errors import TimelineError
+from corral.timeline.tasks.identities import fetch_identities
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Collection, Mapping
     from threading import Event
 
     from confluent_kafka import Consumer, Message
     from confluent_kafka.admin import TopicMetadata
 
+    from corral.move.identity import Identity
+    from corral.timeline.manifest import Manifest
     from corral.timeline.specification.model import Specification
 
 log = logging.getLogger("corral.timeline")
@@ -29,6 +33,15 @@ _STOP_S: Final = 5.0
 _AT_ONCE: Final = 10_000
 
 Place = tuple[str, int]
+T = TypeVar("T")
+
+
+class Rebind(enum.StrEnum):
+    """Where to continue in a topic that is another log than the one that the stored offsets belong to."""
+
+    COMMITTED = "committed"
+    """At the offsets of the task's consumer group, which ``corral move cutover`` has translated."""
+    EARLIEST = "earliest"
 
 
 class Gathered(NamedTuple):
@@ -40,6 +53,9 @@ class Gathered(NamedTuple):
     """Whether everything was read that was there."""
     lag: int
     """Offsets up to the ends of the topics."""
+    identities: dict[str, Identity]
+    missed: int = 0
+    """Offsets that the topics deleted before they were read."""
 
 
 class Reader:
@@ -49,11 +65,13 @@ class Reader:
         self,
         specification: Specification,
         settings: Mapping[str, Any],
-        known: Mapping[str, Mapping[int, int]],
+        stored: Manifest,
         stopped: Event,
+        rebind: Rebind | None = None,
     ) -> None:
-        """``settings`` are those of librdkafka. ``known`` has the next offsets of partitions that were read before."""
+        """``settings`` are those of librdkafka. ``stored`` has the offsets and identities of topics that were read."""
         from confluent_kafka import Consumer
+        from confluent_kafka.admin import AdminClient
 
         silent = logging.getLogger("corral.timeline.library")
         silent.addHandler(logging.NullHandler())
@@ -68,12 +86,18 @@ class Reader:
         }
         needed = {"enable.auto.commit": False, "enable.partition.eof": True, "auto.offset.reset": "error"}
         self._consumer: Consumer = Consumer(own | dict(settings) | needed, logger=silent)
+        self._admin = AdminClient(dict(settings) | {"allow.auto.create.topics": False}, logger=silent)
+        self.identities = dict(stored.identities)
+        self._rebind = rebind
+        self._missed = 0
         self.positions: dict[Place, int] = {}
         """The next offset of each partition."""
         self._ends: dict[Place, int] = {}
         """Where partitions ended when everything in them was read."""
         self._looked_s = 0.0
-        self._known = {(topic, number): offset for topic, each in known.items() for number, offset in each.items()}
+        self._known = {
+            (topic, number): offset for topic, each in stored.offsets.items() for number, offset in each.items()
+        }
         self._is_first = not self._known
         try:
             self._look()
@@ -90,18 +114,85 @@ class Reader:
 
         self._looked_s = time.monotonic()
         new = []
-        for place in self._find_places():
-            if place not in self.positions:
-                position = self._known.get(place)
-                if position is None:
-                    first, end = self._consumer.get_watermark_offsets(TopicPartition(*place), TIMEOUT_S)
-                    # A partition that was added later is read from its beginning.
-                    position = first if self._given.from_start or not self._is_first else end
-                self.positions[place] = position
-                new.append(TopicPartition(*place, position))
+        places = [place for place in self._find_places() if place not in self.positions]
+        self._bind(places)
+        for place in places:
+            position = self._known.get(place)
+            if position is None:
+                first, end = self._consumer.get_watermark_offsets(TopicPartition(*place), TIMEOUT_S)
+                self._check_gap(place, 0, first)
+                # A partition that was added later is read from its beginning.
+                position = first if self._given.from_start or not self._is_first else end
+            new.append(TopicPartition(*place, position))
+        self.positions |= {(each.topic, each.partition): each.offset for each in new}
         self._is_first = False
         if new:
             self._consumer.incremental_assign(new)
+
+    def _bind(self, places: Collection[Place]) -> None:
+        """Learn the identities of topics before they are read. Stored offsets are valid only in their own log."""
+        from confluent_kafka import TopicPartition
+
+        topics = {topic for topic, _ in places} - {topic for topic, _ in self.positions}
+        current = self._fetch_identities(topics)
+        for topic in sorted(topics):
+            now = current.get(topic)
+            if now is None:
+                raise TimelineError(f"{self._address} has no topic {topic}")
+            stored = self.identities.get(topic, now)
+            conflict = stored.conflict(now, self._address)
+            if conflict is not None:
+                if self._rebind is None and not (self._given.resets and stored.cluster_id == now.cluster_id):
+                    raise self._another_log(topic, conflict)
+                self._known = {place: offset for place, offset in self._known.items() if place[0] != topic}
+                if self._rebind is Rebind.COMMITTED:
+                    partitions = [TopicPartition(*place) for place in places if place[0] == topic]
+                    for each in self._consumer.committed(partitions, TIMEOUT_S):
+                        if each.offset < 0:
+                            raise TimelineError(
+                                f"the task's consumer group has no offset for {topic}-{each.partition} at "
+                                f"{self._address}: run corral move cutover first"
+                            )
+                        self._known[topic, each.partition] = each.offset
+                log.warning("%s: %s; continuing at its %s offsets", topic, conflict, self._rebind or Rebind.EARLIEST)
+            self.identities[topic] = now
+
+    def _verify(self, topics: Collection[str]) -> bool:
+        """Check that records came from the bound logs. False if the task is stopped before a broker confirms it."""
+        from confluent_kafka import KafkaException
+
+        while True:
+            try:
+                current = self._fetch_identities(topics)
+                break
+            except KafkaException as error:
+                if not _is_away(error):
+                    raise
+                if self._stopped.is_set():
+                    return False
+                log.warning("%s: %s", self._address, error.args[0].str())
+        for topic in topics:
+            conflict = self.identities[topic].conflict(current.get(topic), self._address)
+            if conflict is not None:
+                raise self._another_log(topic, conflict)
+        return True
+
+    def _fetch_identities(self, topics: Collection[str]) -> dict[str, Identity]:
+        return self._retry(lambda: fetch_identities(self._admin, topics, _STOP_S)) if topics else {}
+
+    def _another_log(self, topic: str, conflict: str) -> TimelineError:
+        return TimelineError(
+            f"the offsets of {self._given.name} belong to another log than {topic}: {conflict}. After corral move "
+            "cutover, run once with --rebind committed. If the topic was created again, delete the data set, "
+            "or add the new records to it with --rebind earliest"
+        )
+
+    def _check_gap(self, place: Place, position: int, first: int) -> None:
+        if first > position and not self._given.allows_gaps:
+            raise TimelineError(
+                f"{place[0]}-{place[1]} has deleted the offsets {position} to {first - 1}, which were not read, so the "
+                "figures would be incomplete. To go on without them, set allow_gaps = true"
+            )
 
     def _find_places(self) -> list[Place]:
         given = self._given
@@ -116,19 +207,21 @@ class Reader:
         return [(name, number) for name, topic in sorted(found.items()) for number in sorted(topic.partitions)]
 
     def _list_topics(self, name: str | None = None) -> dict[str, TopicMetadata]:
-        """What the cluster says about a topic, or about all. A task can be stopped while no broker answers."""
-        from confluent_kafka import KafkaError, KafkaException
+        """What the cluster says about a topic, or about all."""
+        topics: dict[str, TopicMetadata] = self._retry(lambda: self._consumer.list_topics(name, _STOP_S).topics)
+        return topics
+
+    def _retry(self, request: Callable[[], T]) -> T:
+        """Repeat a request while no broker responds. The task can be stopped meanwhile."""
+        from confluent_kafka import KafkaException
 
         limit_s = time.monotonic() + TIMEOUT_S
         while True:
             try:
-                topics: dict[str, TopicMetadata] = self._consumer.list_topics(name, _STOP_S).topics
+                return request()
             except KafkaException as error:
-                is_away = error.args[0].code() in (KafkaError._TRANSPORT, KafkaError._TIMED_OUT)
-                if not is_away or self._stopped.wait(_WAIT_S) or time.monotonic() >= limit_s:
+                if not _is_away(error) or self._stopped.wait(_WAIT_S) or time.monotonic() >= limit_s:
                     raise
-            else:
-                return topics
 
     def gather(self, *, records: int, size: int, seconds: float, until_end: bool = False) -> Gathered:
         """The next records: returns when it has about ``records`` of them or ``size`` bytes, or after ``seconds``.
@@ -143,6 +236,7 @@ class Reader:
             except KafkaException as error:
                 log.warning("%s cannot say whether there are new partitions: %s", self._address, error.args[0].str())
         messages: list[Message] = []
+        before, self._missed = dict(self.positions), 0
         limit_s = time.monotonic() + seconds
         while len(messages) < records and size > 0 and not self._stopped.is_set():
             wait_s = limit_s - time.monotonic()
@@ -150,26 +244,30 @@ class Reader:
                 break
             found = self._consumer.consume(min(_AT_ONCE, records), min(wait_s, _WAIT_S))
             size -= sum(map(len, found))
+            events = []
             if any(map(Message.error, found)):
-                found = self._take_events(found)
+                events = [message for message in found if message.error()]
+                found = [message for message in found if not message.error()]
             messages += found
             # Of each partition the last one counts. Loops in C, because this runs for each record.
             places = zip(map(Message.topic, found), map(Message.partition, found), strict=True)
             for place, offset in dict(zip(places, map(Message.offset, found), strict=True)).items():
                 self.positions[place] = max(self.positions[place], offset + 1)  # type: ignore[index, operator]
-        return Gathered(messages, self.offsets(), self._has_all, self._lag())
+            # After the records, so that a gap is measured from the last one.
+            self._take_events(events)
+        if not self._verify({place[0] for place, position in self.positions.items() if position != before[place]}):
+            messages, self.positions, self._ends, self._missed = [], before, {}, 0
+        return Gathered(messages, self.offsets(), self._has_all, self._lag(), dict(self.identities), self._missed)
 
-    def _take_events(self, found: list[Message]) -> list[Message]:
-        """Handle what is not a record, and return the others."""
+    def _take_events(self, events: list[Message]) -> None:
+        """Handle what is not a record."""
         from confluent_kafka import KafkaError
 
-        records = []
-        for message in found:
+        for message in events:
             error = message.error()
             place = message.topic() or "", message.partition() or 0
-            if error is None:
-                records.append(message)
-            elif error.code() == KafkaError._PARTITION_EOF:
+            assert error is not None
+            if error.code() == KafkaError._PARTITION_EOF:
                 # Behind the last record there can be marks of transactions.
                 self._ends[place] = message.offset() or 0
                 self.positions[place] = max(self.positions[place], self._ends[place])
@@ -179,7 +277,6 @@ class Reader:
                 log.warning("%s: %s", self._address, error.str())
             else:
                 raise TimelineError(f"cannot read {place[0]}-{place[1]} from {self._address}: {error.str()}")
-        return records
 
     @property
     def _has_all(self) -> bool:
@@ -194,6 +291,10 @@ class Reader:
 
         first, end = self._consumer.get_watermark_offsets(TopicPartition(*place), TIMEOUT_S)
         position = self.positions[place]
+        if not self._verify({place[0]}):
+            return
+        self._check_gap(place, position, first)
+        self._missed += max(0, first - position)
         if position > end and not self._given.resets:
             raise TimelineError(
                 f"{place[0]}-{place[1]} of {self._address} ends at {end}, but the data set is at {position}. "
@@ -233,3 +334,11 @@ class Reader:
             self._consumer.commit(offsets=places, asynchronous=True)
         except KafkaException as error:
             log.debug("the progress is not visible in Kafka: %s", error)
+
+
+def _is_away(error: Exception) -> bool:
+    """Whether a KafkaException says that a broker is not available for now."""
+    from confluent_kafka import KafkaError
+
+    codes = (KafkaError._TRANSPORT, KafkaError._TIMED_OUT, KafkaError._TIMED_OUT_QUEUE, KafkaError.LEADER_NOT_AVAILABLE)
+    return error.args[0].code() in codes or bool(error.args[0].retriable())

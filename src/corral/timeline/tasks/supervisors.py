@@ -170,7 +170,16 @@ class Supervisors:
             try:
                 if self._has_data(old.name):
                     with DataSet(self._home / old.name, clock=self._clock) as data_set:
-                        data_set.commit(after=offsets) if offsets else data_set.commit(offsets={})
+                        if offsets:
+                            # The caller's offsets are those of the topics as they are now.
+                            kept = {
+                                topic: ids
+                                for topic, ids in data_set.manifest.identities.items()
+                                if topic not in offsets
+                            }
+                            data_set.commit(after=offsets, identities=kept)
+                        else:
+                            data_set.commit(offsets={}, identities={})
             finally:
                 self._start(key, old.given)
 

@@ -21,9 +21,13 @@ from corral.timeline import problems
 from corral.timeline.columns import Column
 from corral.timeline.engine import connect
 from corral.timeline.errors import SpecificationError, TimelineError
+from corral.timeline.rollup.missing import describe
 from corral.timeline.rollup.roller import Counts, Roller
+from corral.timeline.rollup.row_state import delete_unlisted
+from corral.timeline.sketch_format import current_format, find_conflict
+from corral.timeline.specification.short import reads_changes
 from corral.timeline.storage import DataSet, checked_name
-from corral.timeline.tasks.reader import Reader
+from corral.timeline.tasks.reader import Reader, Rebind
 from corral.timeline.tasks.upkeep import choose_files, merge_files, remove_old
 
 if TYPE_CHECKING:
@@ -33,11 +37,14 @@ if TYPE_CHECKING:
 
     from confluent_kafka import Message
 
+    from corral.move.identity import Identity
     from corral.timeline.rollup.batch import Problem
     from corral.timeline.specification.model import Specification
 
 log = logging.getLogger("corral.timeline")
 
+MISSED: Final = "missedOffsets"
+"""The counter of offsets that topics deleted before they were read."""
 _BATCH_RECORDS: Final = 100_000
 _BATCH_SKETCHES: Final = 25_000
 """Records in a batch, if the task has sketches: each record may need one of its own, which takes 16 kB."""
@@ -74,6 +81,7 @@ class Task:
         follows: bool = True,
         limits: Limits | None = None,
         clock: Clock | None = None,
+        rebind: Rebind | None = None,
     ) -> None:
         """``settings`` are those of librdkafka. Without ``follows`` it ends when everything is stored."""
         self.specification = specification
@@ -83,7 +91,14 @@ class Task:
         """One of Druid's words: PENDING, RUNNING, STOPPING, UNHEALTHY_TASKS."""
         self.lag = 0
         """Offsets between what was read and the ends of the topics."""
+        self.missed = 0
+        """Offsets that the topics deleted before this run read them."""
+        self.warnings: list[str] = []
+        """What the records say about mistakes in the specification."""
         self._settings = settings
+        self._rebind = rebind
+        self._identities: Mapping[str, Identity] = {}
+        self._missed_stored = 0
         self._home = home
         self._stopped = stopped
         self._follows = follows
@@ -111,7 +126,9 @@ class Task:
         """
         name = self.specification.name
         try:
-            known = manifests.read(self._home / checked_name(name)).columns
+            stored = manifests.read(self._home / checked_name(name))
+            self._check_data_set(stored)
+            known = stored.columns
         except FileNotFoundError:
             known = ()
         except TimelineError as error:
@@ -127,7 +144,9 @@ class Task:
         """Create the data set if it does not exist, so that queries know it from the start. Raises StorageError."""
         with self._open() as data_set:
             if data_set.manifest.specification != self.specification.given:
-                data_set.commit(specification=self.specification.given)
+                # The missing fields were those of the former specification.
+                report = data_set.manifest.report._replace(missing={})
+                data_set.commit(specification=self.specification.given, report=report)
 
     def run(self) -> None:
         """Read and store until the end. Raises TimelineError, StorageError, KafkaException."""
@@ -149,8 +168,13 @@ class Task:
             limits = self._limits
             with connect(memory=limits.memory, threads=limits.threads, temporary=spill) as connection:
                 roller = Roller(self.specification, connection, self._columns(data_set.manifest.columns))
-                self._begun = data_set.manifest.offsets
-                reader = Reader(self.specification, self._settings, self._begun, self._stopped)
+                stored = data_set.manifest
+                roller.report = stored.report
+                self._warn(describe(stored.report))
+                if roller.row_state is not None:
+                    roller.row_state.load(data_set.directory, stored.state_files)
+                self._begun = stored.offsets
+                reader = Reader(self.specification, self._settings, stored, self._stopped, self._rebind)
                 try:
                     self._work(data_set, connection, roller, reader)
                 finally:
@@ -160,7 +184,18 @@ class Task:
         given = self.specification
         if not (self._home / given.name / manifests.FILE).exists():
             return DataSet.create(self._home, given.name, given.columns(), given.given, clock=self._clock)
+        self._check_data_set(manifests.read(self._home / given.name))
         return DataSet(self._home / given.name, clock=self._clock)
+
+    def _check_data_set(self, stored: manifests.Manifest) -> None:
+        """Raise TimelineError if new rows must not be added to the stored ones."""
+        conflict = find_conflict(stored)
+        if conflict is not None:
+            raise TimelineError(conflict)
+        if stored.segments and reads_changes(stored.specification) != self.specification.reads_changes:
+            raise TimelineError(
+                f"{stored.name} cannot mix events and change records: delete the data set, or give the new one a name"
+            )
 
     def _columns(self, stored: Sequence[Column]) -> tuple[Column, ...]:
         """Those of the data set and of the specification, which may be newer."""
@@ -168,10 +203,10 @@ class Task:
         folded = {name.lower(): name for name in columns}
         for column in self.specification.columns():
             known = columns.get(folded.get(column.name.lower(), column.name))
-            if known is not None and known != column:
+            if known is not None and not _can_fill(column, known):
                 kind = f"{known.merge or 'dimension'} of type {known.type}"
                 raise SpecificationError(column.name, f"is a {kind} in the data set: give the new column another name")
-            columns[column.name] = column
+            columns[column.name] = known or column
         return tuple(columns.values())
 
     def _work(self, data_set: DataSet, connection: duckdb.DuckDBPyConnection, roller: Roller, reader: Reader) -> None:
@@ -179,7 +214,9 @@ class Task:
         has_sketches = any(measure.type in ("distinct", "quantiles") for measure in given.measures)
         rows_max = _PENDING_SKETCHES if has_sketches else _PENDING_ROWS
         self._read_to = reader.offsets()
-        if data_set.manifest.columns != roller.columns or not data_set.manifest.offsets:
+        self._identities = dict(reader.identities)
+        stored = data_set.manifest
+        if stored.columns != roller.columns or not stored.offsets or stored.identities != self._identities:
             # The offsets at which the task begins are stored first: the topics' ends move on.
             self._store(data_set, connection, roller, reader)
         gather = partial(
@@ -200,10 +237,12 @@ class Task:
                 if gathered.messages:
                     self._add(roller, gathered.messages)
                 self._read_to = gathered.offsets
+                self._identities = gathered.identities
+                self.missed += gathered.missed
                 self.lag = gathered.lag
                 is_done = not self._follows and gathered.is_at_end
                 now_s = time.monotonic()
-                if self._new == Counts():
+                if self._new == Counts() and self.missed == self._missed_stored:
                     stored_s = now_s
                 elif is_done or now_s - stored_s >= self._limits.commit_s or self._is_full(roller, rows_max):
                     self._store(data_set, connection, roller, reader)
@@ -257,20 +296,38 @@ class Task:
             # Before the offsets change, so that no reason is lost. After a crash some are there twice, and shown once.
             problems.keep(data_set.directory, self._failures, given.errors_kept)
             self._failures.clear()
+        new = self._new._asdict() | {MISSED: self.missed - self._missed_stored}
+        stored = data_set.manifest
+        # A topic that is bound to another log now keeps no offset of the former one.
+        kept = {topic: offsets for topic, offsets in stored.offsets.items() if topic not in self._read_to}
         data_set.commit(
             add=written,
             before=self._begun,
-            after=self._read_to,
-            counters={name: known.get(name, 0) + count for name, count in self._new._asdict().items()},
+            offsets=kept | dict(self._read_to),
+            identities=self._identities,
+            report=roller.report,
+            state_files=() if roller.row_state is None else roller.row_state.checkpoint(data_set.directory),
+            sketch_format=current_format(),
+            counters={name: known.get(name, 0) + count for name, count in new.items()},
             columns=roller.columns,
             specification=given.given,
         )
+        delete_unlisted(data_set.directory, data_set.manifest.state_files)
         self._begun = self._read_to
+        self._missed_stored = self.missed
+        self._warn(describe(roller.report))
         roller.clear()
         self._new = Counts()
         for segment in written:
             self._written_ms[segment.start_ms] = self._clock.wall_ms()
         reader.show_progress(self._read_to)
+
+    def _warn(self, warnings: list[str]) -> None:
+        """Log each warning once. A task that does not follow ends soon, and its caller shows them."""
+        for warning in warnings:
+            if self._follows and warning not in self.warnings:
+                log.warning("%s: %s", self.name, warning)
+        self.warnings = warnings
 
     def _keep_up(self, data_set: DataSet, connection: duckdb.DuckDBPyConnection) -> None:
         """Merge files, and remove what is too old."""
@@ -290,3 +347,8 @@ class Task:
             merge_files(data_set, connection, group, self.specification)
         data_set.delete_replaced()
         self._written_ms = {start: at for start, at in self._written_ms.items() if now_ms - at <= _QUIET_MS}
+
+
+def _can_fill(wanted: Column, stored: Column) -> bool:
+    """Whether a column of the specification can continue a stored one. An auto dimension continues any dimension."""
+    return (wanted.name, wanted.merge) == (stored.name, stored.merge) and (wanted.is_auto or wanted.type is stored.type)

@@ -7,7 +7,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from corral.timeline.catalog import select_rows
-from corral.timeline.rollup.grouping import merge_table
+from corral.timeline.rollup.grouping import merge_rows
 
 if TYPE_CHECKING:
     from collections.abc import Container, Sequence
@@ -46,8 +46,7 @@ def merge_files(
     rows = select_rows(data_set.directory, data_set.manifest, group)
     connection.execute(f"CREATE OR REPLACE TABLE small_files AS {rows}")
     try:
-        if given.is_rolled_up:
-            merge_table(connection, "small_files", columns, given.sketch_step)
+        merge_rows(connection, "small_files", columns, given)
         written = data_set.write(connection, "small_files", unit=given.unit)
         data_set.commit(add=written, remove=[segment.file for segment in group])
     finally:

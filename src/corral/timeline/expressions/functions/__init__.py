@@ -9,9 +9,9 @@ from corral.timeline.expressions.functions.documents import DOCUMENTS
 from corral.timeline.expressions.functions.operators import OPERATORS
 from corral.timeline.expressions.functions.signature import Function
 from corral.timeline.expressions.functions.text import TEXT
-from corral.timeline.expressions.functions.times import TIMES, parse_time
+from corral.timeline.expressions.functions.times import TIMES
 
-__all__ = ["FUNCTIONS", "parse_time"]
+__all__ = ["FUNCTIONS"]
 
 FUNCTIONS: Final[dict[str, Function]] = {
     **OPERATORS,

@@ -29,7 +29,7 @@ def _operands(arguments: Arguments) -> tuple[str, str, ValueType]:
     if left.type is right.type is ValueType.TIME:
         return left.sql, right.sql, ValueType.TIME
     texts = {STRING, ValueType.JSON}
-    if left.type in texts and right.type in texts:
+    if {left.type, right.type} & texts and all(side.type in texts or side.text for side in (left, right)):
         return as_string(left), as_string(right), STRING
     if left.type in ARRAYS or right.type in ARRAYS:
         kind = common_type([left.type, right.type])
@@ -50,7 +50,8 @@ def _comparison(sign: str) -> Function:
 def _arithmetic(sign: str) -> Function:
     def apply(arguments: Arguments) -> Value:
         left, right = (as_number(arguments[0]), as_number(arguments[1]))
-        kind = common_type([left.type, right.type])
+        # Text does not say whether it is an integer, so its quotient keeps the fraction.
+        kind = DOUBLE if sign == "/" and (left.text or right.text) else common_type([left.type, right.type])
         first, second = cast(left, kind).sql, cast(right, kind).sql
         if sign in "/%" and kind is LONG:
             # Druid's query fails at a division by zero; one such row should not hide all others.

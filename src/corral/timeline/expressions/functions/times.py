@@ -9,6 +9,7 @@ from corral.timeline.expressions.granularity import Granularity, of_period
 from corral.timeline.expressions.joda import to_strftime
 from corral.timeline.expressions.periods import parse_instant, parse_period, parse_zone
 from corral.timeline.expressions.scope import Value, ValueType
+from corral.timeline.expressions.time_parsing import parse_time
 from corral.timeline.expressions.values import as_long, as_string, as_time
 from corral.timeline.expressions.zones import to_local
 
@@ -130,37 +131,12 @@ def _timestamp_format(arguments: Arguments) -> Value:
     return Value(write_time(as_time(arguments[0]), written, name), STRING)
 
 
-def parse_time(text: str, pattern: str | None, zone: str | None) -> str:
-    """SQL for the TIMESTAMP in UTC that a text contains, or null. The other arguments are SQL, too.
-
-    Without a pattern it is ISO 8601 or SQL's form. The zone is for texts without an offset.
-    """
-    if pattern is not None:
-        parsed = f"try_strptime({text}, {pattern})"
-        # A pattern with an offset gives a TIMESTAMPTZ, which the cast turns into UTC: the session's zone.
-        return (
-            f"CAST({parsed} AS TIMESTAMP)" if zone is None else f"(({parsed} AT TIME ZONE {zone}) AT TIME ZONE 'UTC')"
-        )
-    complete = (
-        f"(CASE WHEN regexp_matches({text}, '^\\d{{4}}$') THEN {text} || '-01-01'"
-        f" WHEN regexp_matches({text}, '^\\d{{4}}-\\d\\d$') THEN {text} || '-01'"
-        f" WHEN regexp_matches({text}, '^\\d{{4}}-\\d\\d-\\d\\d[T ]\\d\\d$') THEN {text} || ':00' ELSE {text} END)"
-    )
-    instant = f"(TRY_CAST({complete} AS TIMESTAMPTZ) AT TIME ZONE 'UTC')"
-    if zone is None:
-        return instant
-    has_offset = f"regexp_matches({text}, '[0-9]([Zz]|[+-]\\d\\d(:?\\d\\d)?)$') AND length({text}) > 10"
-    local = f"((TRY_CAST({complete} AS TIMESTAMP) AT TIME ZONE {zone}) AT TIME ZONE 'UTC')"
-    return f"(CASE WHEN {has_offset} THEN {instant} ELSE {local} END)"
-
-
 def _timestamp_parse(arguments: Arguments) -> Value:
     pattern = arguments.constant(1)
     place = f"{arguments.place}: {arguments.function}"
-    format_ = None if pattern is None else arguments.scope.bind(to_strftime(pattern, place))
+    format_ = None if pattern is None else to_strftime(pattern, place)
     zone = parse_zone(arguments.constant(2), place)
-    name = None if zone is None else arguments.scope.bind(zone.key)
-    return Value(parse_time(as_string(arguments[0]), format_, name), ValueType.TIME)
+    return Value(parse_time(as_string(arguments[0]), format_, None if zone is None else zone.key), ValueType.TIME)
 
 
 def _timestamp(arguments: Arguments) -> Value:

@@ -1,0 +1,130 @@
+"""Change records of Debezium and of Corral's replicator, as rows that are added and rows that are retracted."""
+
+from __future__ import annotations
+
+import base64
+import json
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from corral.schemas.decimals import decimal_text
+from corral.timeline.decoding import UnreadableError
+from corral.timeline.errors import TimelineError
+from corral.timeline.expressions.periods import to_datetime
+
+if TYPE_CHECKING:
+    from corral.timeline.decoding import Decoder, Record
+
+_IMAGES: Final = {"c": ("after",), "r": ("after",), "u": ("before", "after"), "d": ("before",)}
+"""The row images that each operation has."""
+_DATES: Final = ("io.debezium.time.Date", "org.apache.kafka.connect.data.Date")
+_NANOSECONDS: Final = {
+    "io.debezium.time.Timestamp": 1_000_000,
+    "org.apache.kafka.connect.data.Timestamp": 1_000_000,
+    "io.debezium.time.MicroTimestamp": 1_000,
+    "io.debezium.time.NanoTimestamp": 1,
+}
+"""The length of a unit of each timestamp type."""
+
+
+class Image(NamedTuple):
+    """What a change record says about one row."""
+
+    row: Record
+    weight: int | None
+    """1 adds the row and -1 subtracts it. 0 is a delete that needs only the key; None is a tombstone."""
+    key: str = ""
+    """The topic and the primary key. The image then replaces whatever was added for this key."""
+
+
+def is_change(record: Record) -> bool:
+    """Whether a record is a change record, with or without Kafka Connect's schema envelope."""
+    change = _payload(record)
+    return change is not None and "op" in change and ("before" in change or "after" in change)
+
+
+def _payload(record: Record) -> Record | None:
+    """None for a tombstone within an envelope."""
+    if "payload" not in record or "op" in record:
+        return record
+    return record["payload"] if isinstance(record["payload"], dict) else None
+
+
+def read_images(decoder: Decoder, topic: str, key: bytes | None, value: bytes | None) -> list[Image]:
+    """The row images of a message. Raises UnreadableError, and TimelineError if sums would become wrong."""
+    primary_key = _read_key(decoder, key)
+    identity = json.dumps([topic, primary_key], default=str)
+    images = []
+    for record in [{"payload": None}] if value is None else decoder(value):
+        change = _payload(record)
+        # "m" is a message in PostgreSQL's log, which changes no row.
+        if change is None or change.get("op") == "m":
+            images.append(Image({}, None, identity if primary_key and change is None else ""))
+            continue
+        rows = _read_rows(change)
+        newest = rows.get("after", rows.get("before"))
+        # A message key of another kind, such as a counter, does not identify the row.
+        is_keyed = bool(primary_key) and primary_key.items() <= (primary_key if newest is None else newest).items()
+        if is_keyed and "after" not in rows:
+            images.append(Image({}, 0, identity))
+            continue
+        if is_keyed and not (rows.get("before") or {}).keys() - (newest or {}).keys():
+            rows.pop("before", None)
+        if None in rows.values() or len({frozenset(row) for row in rows.values()}) > 1:
+            raise TimelineError(
+                f"the change record does not have the whole row in {' and '.join(rows)}. The source must log "
+                "full rows: binlog_row_image=FULL in MySQL, REPLICA IDENTITY FULL in PostgreSQL"
+            )
+        if change is not record and record.get("schema"):
+            _apply_schema(rows, record["schema"])
+        images += [Image(row, 1 if name == "after" else -1, identity if is_keyed else "") for name, row in rows.items()]
+    return images
+
+
+def _read_key(decoder: Decoder, key: bytes | None) -> Record:
+    """The columns of the primary key; none if the message key does not have fields."""
+    try:
+        return (_payload(decoder(key)[0]) or {}) if key else {}
+    except UnreadableError:
+        return {}
+
+
+def _read_rows(change: Record) -> dict[str, Any]:
+    """The images that the operation needs, by name; None for one that is missing."""
+    operation = change.get("op")
+    if operation == "t":
+        raise TimelineError(
+            "the table was truncated, and the record does not say which rows it had. "
+            "Delete the data set, and fill it from a new snapshot of the table"
+        )
+    if not isinstance(operation, str) or operation not in _IMAGES:
+        raise UnreadableError(f"not a change record: op is {operation!r}, not c, r, u or d")
+    return {name: change[name] if isinstance(change.get(name), dict) else None for name in _IMAGES[operation]}
+
+
+def _apply_schema(rows: dict[str, Any], schema: Any) -> None:
+    try:
+        for field in schema["fields"]:
+            if field["field"] in rows:
+                _convert_logical_types(rows[field["field"]], field["fields"])
+    except (KeyError, TypeError, ValueError, OverflowError, AttributeError) as error:
+        raise UnreadableError(f"the payload does not fit its schema: {error!r}") from None
+
+
+def _convert_logical_types(row: dict[str, Any], columns: list[dict[str, Any]]) -> None:
+    """Replace encoded decimals by their digits, and counts of days or of parts of a second by ISO 8601 text."""
+    for column in columns:
+        name, kind = column["field"], column.get("name")
+        value = row.get(name)
+        if kind is None or value is None:
+            continue
+        if kind == "org.apache.kafka.connect.data.Decimal" and isinstance(value, str):
+            row[name] = decimal_text(base64.b64decode(value), int(column["parameters"]["scale"]))
+        elif kind == "io.debezium.data.VariableScaleDecimal":
+            row[name] = decimal_text(base64.b64decode(value["value"]), int(value["scale"]))
+        elif kind in _DATES:
+            row[name] = (to_datetime(0) + timedelta(days=value)).date().isoformat()
+        elif kind in _NANOSECONDS:
+            moment = to_datetime(0) + timedelta(microseconds=value * _NANOSECONDS[kind] // 1000)
+            # These types have no zone, so the specification's zone applies.
+            row[name] = moment.replace(tzinfo=None).isoformat()

@@ -1,0 +1,224 @@
+"""The fields of a batch as a table, and expressions over them.
+
+DuckDB gives a column one type, but a field can be a number in one record and text in the next. So the table has the
+text and the kind of each value, and an expression is translated once for each combination of kinds that occurs.
+"""
+
+from __future__ import annotations
+
+from itertools import product
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.timeline.columns import TIME, text
+from corral.timeline.expressions.filters import translate_filter
+from corral.timeline.expressions.language import translate
+from corral.timeline.expressions.scope import Literals, Value, ValueType
+from corral.timeline.expressions.values import as_string
+from corral.timeline.rollup.kinds import KIND_OF_TYPE, Kind, kind_of, value_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping, Sequence
+
+    import duckdb
+
+    from corral.timeline.specification.model import Path, Specification, Transform
+
+_IS_OBJECT: Final = (
+    "(starts_with(value, '{') OR starts_with(ltrim(value, chr(32) || chr(9) || chr(10) || chr(13)), '{'))"
+)
+READABLE: Final = f"({_IS_OBJECT} AND json_valid(value))"
+"""Whether the text of a message is a JSON object."""
+_BOOLEANS: Final = {
+    "true": Value("CAST(1 AS BIGINT)", ValueType.LONG, "'true'"),
+    "false": Value("CAST(0 AS BIGINT)", ValueType.LONG, "'false'"),
+}
+_DOTS_MAX: Final = 4
+"""Each dot doubles the ways to divide a name into keys."""
+
+
+class Field(NamedTuple):
+    """SQL for the text of a value and for its :class:`Kind`."""
+
+    text: str
+    kind: str
+
+
+class _NotedNames(Literals):
+    """Notes which fields an expression uses."""
+
+    def __init__(self) -> None:
+        super().__init__({})
+        self.used: dict[str, None] = {}
+
+    def find(self, name: str) -> Value:
+        self.used[name] = None
+        return super().find(name)
+
+
+def _names_in(given: Specification, translator: Callable[[Literals], object]) -> list[str]:
+    scope = _NotedNames()
+    translator(scope)
+    return [name for name in scope.used if name != TIME and not (given.is_short and name in _BOOLEANS)]
+
+
+def names_in_transforms(given: Specification) -> list[str]:
+    """The fields that transforms use. Raises SpecificationError for a mistake in one."""
+    return _names_in(given, lambda scope: [translate(each.expression, scope, each.name) for each in given.transforms])
+
+
+def names_in_filters(given: Specification) -> list[str]:
+    """The fields and transforms that filters use. Raises SpecificationError for a mistake in one."""
+    filters = {"filter": given.condition} | {f"the filter of {each.name}": each.condition for each in given.measures}
+    return _names_in(given, lambda scope: [translate_filter(each, scope, place) for place, each in filters.items()])
+
+
+def paths_of(given: Specification, name: str) -> list[Path]:
+    """Where a record can have a field. The first path with a value counts."""
+    path = given.paths.get(name)
+    if not given.is_short:
+        if path is None and not given.format.options.get("discovers", True):
+            return []
+        paths = [path or (name,)]
+        if given.format.kind == "protobuf":
+            # Druid has the JSON names. The names of the schema are accepted, too.
+            paths.append(tuple(_camel_case(step) if isinstance(step, str) else step for step in paths[0]))
+        return list(dict.fromkeys(paths))
+    steps = [str(step) for step in path] if path else name.split(".")
+    # A dot separates keys, or is part of one, as in OpenTelemetry's "service.name".
+    dots = len(steps) - 1
+    divisions = product("\0.", repeat=dots) if dots <= _DOTS_MAX else ["\0" * dots, "." * dots]
+    paths = []
+    for separators in divisions:
+        keys = "".join(step + separator for step, separator in zip(steps, [*separators, ""], strict=True)).split("\0")
+        paths += [(keys[0], *(int(key) if key.isdecimal() else key for key in keys[1:])), tuple(keys)]
+    return list(dict.fromkeys(paths))
+
+
+def _camel_case(name: str) -> str:
+    first, *others = name.split("_")
+    return first + "".join(word[:1].upper() + word[1:] for word in others)
+
+
+class FieldTable:
+    """The table ``fields``: the columns of ``messages``, ``readable``, and two columns for each field."""
+
+    def __init__(
+        self,
+        given: Specification,
+        connection: duckdb.DuckDBPyConnection,
+        paths: Mapping[str, Sequence[Path]],
+        *,
+        typed: Collection[str],
+        kafka: Collection[str],
+    ) -> None:
+        """Only the ``typed`` fields get their exact kind, which needs a second parse. Others get it for arrays only."""
+        self._given = given
+        self._connection = connection
+        self.raw = {name: Field(f"f{index}", f"k{index}") for index, name in enumerate(paths)}
+        """The fields of the records."""
+        self.fields = dict(self.raw)
+        """With the transforms, which hide fields of the same name."""
+        self.failures: list[tuple[str, str]] = []
+        """For each transform, SQL that is true if it failed, and its name."""
+        self.time = Value("CAST(NULL AS TIMESTAMP)", ValueType.TIME)
+        """What ``__time`` means in expressions."""
+        self._extract(paths, typed, kafka)
+
+    def _extract(self, paths: Mapping[str, Sequence[Path]], typed: Collection[str], kafka: Collection[str]) -> None:
+        texts: list[str] = []
+        types: list[str] = []
+        columns = []
+        for name, field in self.raw.items():
+            sources = []
+            for path in paths[name]:
+                written = text(_json_path(path))
+                if None in path:
+                    matches = f"CASE WHEN readable THEN CAST(to_json(json_extract(value, {written})) AS VARCHAR) END"
+                    sources.append((matches, "'ARRAY'"))
+                    continue
+                texts.append(written)
+                value = f"texts[{len(texts)}]"
+                if name in typed:
+                    types.append(written)
+                    sources.append((value, f"types[{len(types)}]"))
+                else:
+                    sources.append((value, f"CASE WHEN starts_with({value}, '[') THEN json_type(value, {written}) END"))
+            if name in kafka:
+                written = text(_json_path((name,)))
+                sources.append((f"json_extract_string(kafka, {written})", f"json_type(kafka, {written})"))
+            sources = sources or [("CAST(NULL AS VARCHAR)", "''")]
+            of_source = " ".join(f"WHEN {value} IS NOT NULL THEN {kind}" for value, kind in sources)
+            columns.append(f"coalesce({', '.join(value for value, _ in sources)}) AS {field.text}")
+            columns.append(f"CASE {of_source} END AS {field.kind}")
+        kinds = [
+            f"{field.text}, {kind_of(*field, has_numbers_as_text=self._given.has_numbers_as_text)} AS {field.kind}"
+            for field in self.raw.values()
+        ]
+        # The path to the whole record is there so that the list is not empty.
+        extracted = (
+            f"CASE WHEN {_IS_OBJECT} THEN TRY(json_extract_string(value, [{', '.join(texts) or text('$')}])) END"
+        )
+        json_types = f"CASE WHEN {_IS_OBJECT} THEN TRY(json_type(value, [{', '.join(types)}])) END" if types else "NULL"
+        kept = ["record", "message", "weight", "row_key", "readable"]
+        self._connection.execute(
+            f"CREATE OR REPLACE TEMP TABLE fields AS SELECT {', '.join(kept + kinds)} "
+            f"FROM (SELECT {', '.join(kept + columns)} FROM (SELECT *, texts IS NOT NULL AS readable "
+            f"FROM (SELECT *, {extracted} AS texts, {json_types} AS types FROM messages)))"
+        )
+
+    def add_transforms(self, transforms: Sequence[Transform]) -> None:
+        """Compute fields. As in Druid, transforms see the fields of the record, and not each other."""
+        columns = []
+        for transform in transforms:
+            name = f"t{len(self.failures)}"
+
+            def computed(scope: Literals, transform: Transform = transform) -> str:
+                value = translate(transform.expression, scope, transform.name)
+                return f"[{as_string(value)}, '{KIND_OF_TYPE[value.type]}']"
+
+            columns.append(f"{self._for_each_kind(computed, self.raw)} AS {name}")
+            kind = f"CASE WHEN {name}[1] IS NULL THEN '{Kind.NULL}' ELSE {name}[2] END"
+            self.fields[transform.name] = Field(f"{name}[1]", kind)
+            self.failures.append((f"{name} IS NULL", transform.name))
+        if columns:
+            self._connection.execute(
+                f"CREATE OR REPLACE TEMP TABLE fields AS SELECT *, {', '.join(columns)} FROM fields"
+            )
+
+    def passes(self, condition: Mapping[str, object]) -> str:
+        """SQL for whether a record passes a filter; null if the filter cannot be computed for it."""
+        return self._for_each_kind(lambda scope: f"coalesce({translate_filter(condition, scope)}, false)", self.fields)
+
+    def _for_each_kind(self, translator: Callable[[Literals], str], fields: Mapping[str, Field]) -> str:
+        """SQL that gives each record the translation for its own kinds. An error, such as an overflow, gives null."""
+        names = _names_in(self._given, translator)
+        signature = f"concat({', '.join([text(''), *(fields[name].kind for name in names)])})"
+        rows = self._connection.execute(f"SELECT DISTINCT {signature} FROM fields").fetchall()
+        branches = []
+        for (kinds,) in sorted({*rows, (Kind.NULL * len(names),)}):
+            values = {name: value_of(fields[name].text, Kind(kind)) for name, kind in zip(names, kinds, strict=True)}
+            scope = Literals({TIME: self.time} | _BOOLEANS | values)
+            branches.append(f"WHEN '{kinds}' THEN TRY({translator(scope)})")
+        return f"CASE {signature} {' '.join(branches)} END"
+
+    def kinds(self, fields: Sequence[Field]) -> list[set[Kind]]:
+        """The kinds of value that each field has in the batch, without null."""
+        if not fields:
+            return []
+        selected = ", ".join(f"list(DISTINCT {field.kind}) FILTER (readable)" for field in fields)
+        [row] = self._connection.execute(f"SELECT {selected} FROM fields").fetchall()
+        return [set(map(Kind, kinds or ())) - {Kind.NULL} for kinds in row]
+
+
+def _json_path(path: Path) -> str:
+    """A path as DuckDB writes it."""
+    steps = []
+    for step in path:
+        if step is None:
+            steps.append("[*]")
+        elif isinstance(step, int):
+            steps.append(f"[{step}]" if step >= 0 else f"[#{step}]")
+        else:
+            escaped = step.replace("\\", "\\\\").replace('"', '\\"')
+            steps.append(f'."{escaped}"')
+    return "$" + "".join(steps)

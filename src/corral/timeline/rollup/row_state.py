@@ -1,0 +1,97 @@
+"""What each row of a source table has added to a data set, by primary key.
+
+A change retracts this, and not its own ``before`` image. So the sums stay right when a snapshot overlaps the log, when
+records are delivered twice or compacted away, and when the table or the specification gets a new column.
+"""
+
+from __future__ import annotations
+
+import secrets
+from typing import TYPE_CHECKING, Final
+
+import duckdb
+
+from corral.system.disk.filesystem import REAL, remove_if_present
+from corral.system.errors import StorageError
+from corral.timeline.columns import TIME, quote, stored_types, text
+from corral.timeline.manifest import StateFile
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from corral.timeline.columns import Column
+
+TABLE: Final = "row_state"
+KEY: Final = quote(" key")
+_VERSION: Final = quote(" version")
+"""Grows with each checkpoint. The newest version of a key counts; one without a time is a deleted row."""
+_SUFFIX: Final = ".state"
+"""Not that of segments, so that a reader of ``*.parquet`` does not take the files for rows."""
+
+
+def delete_unlisted(directory: Path, files: Sequence[StateFile]) -> None:
+    """Delete the state files that the manifest does not name. No query reads them."""
+    listed = {file.file for file in files}
+    for path in directory.glob(f"*{_SUFFIX}"):
+        if path.name not in listed:
+            remove_if_present(path)
+
+
+class RowState:
+    """The table ``row_state``, which has the columns of the data set, and its checkpoints."""
+
+    def __init__(self, connection: duckdb.DuckDBPyConnection, columns: Sequence[Column]) -> None:
+        self._connection = connection
+        self._files: list[StateFile] = []
+        self._version = 0
+        types = ", ".join(f"{quote(name)} {kind}" for name, kind in stored_types(columns).items())
+        connection.execute(f"CREATE TABLE {TABLE} ({KEY} VARCHAR, {_VERSION} BIGINT, {types})")
+
+    def load(self, directory: Path, files: Sequence[StateFile]) -> None:
+        """Continue from a checkpoint."""
+        self._files = list(files)
+        for file in files:
+            rows = f"read_parquet({text(str(directory / file.file))}, hive_partitioning = false)"
+            self._connection.execute(f"DELETE FROM {TABLE} WHERE {KEY} IN (SELECT {KEY} FROM {rows})")
+            self._connection.execute(f"INSERT INTO {TABLE} BY NAME SELECT * FROM {rows}")
+            self._version = file.last_version + 1
+
+    def replace(self, source: str) -> str:
+        """Take the rows of a table with one row for each key. Returns a table with the rows that they replace."""
+        execute = self._connection.execute
+        is_replaced = f"{KEY} IN (SELECT {KEY} FROM {source})"
+        execute(
+            f"CREATE OR REPLACE TEMP TABLE replaced AS SELECT * EXCLUDE ({_VERSION}) FROM {TABLE} WHERE {is_replaced}"
+        )
+        execute(f"DELETE FROM {TABLE} WHERE {is_replaced}")
+        execute(f"INSERT INTO {TABLE} BY NAME SELECT *, {self._version} AS {_VERSION} FROM {source}")
+        return "replaced"
+
+    def checkpoint(self, directory: Path) -> tuple[StateFile, ...]:
+        """Write and sync the rows that have changed, and return the files for the manifest. Raises StorageError."""
+        execute = self._connection.execute
+        first = self._version
+        [(rows,)] = execute(f"SELECT count(*) FROM {TABLE} WHERE {_VERSION} = {first}").fetchall()
+        if not rows:
+            return tuple(self._files)
+        # Each file is more than twice as large as the next, so there are few, and a row is rewritten rarely.
+        while self._files and self._files[-1].rows <= 2 * rows:
+            absorbed = self._files.pop()
+            first, rows = absorbed.first_version, rows + absorbed.rows
+        if not self._files:
+            execute(f"DELETE FROM {TABLE} WHERE {TIME} IS NULL")
+        path = directory / f"{secrets.token_hex(6)}{_SUFFIX}"
+        try:
+            [(rows,)] = execute(
+                f"COPY (FROM {TABLE} WHERE {_VERSION} >= {first}) "
+                f"TO {text(str(path))} (FORMAT parquet, COMPRESSION zstd)"
+            ).fetchall()
+            with path.open("rb") as file:
+                REAL.sync_data(file.fileno())
+            REAL.sync_directory(directory)
+        except (duckdb.IOException, OSError) as error:
+            raise StorageError(f"cannot write the file: {error}", path) from error
+        self._files.append(StateFile(path.name, first, self._version, rows))
+        self._version += 1
+        return tuple(self._files)

@@ -1,0 +1,95 @@
+"""Messages for a roll-up, without a broker."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from corral.timeline.catalog import Catalog
+from corral.timeline.engine import connect
+from corral.timeline.rollup.roller import Counts, Roller
+from corral.timeline.rollup.row_state import delete_unlisted
+from corral.timeline.specification.druid import read_druid
+from corral.timeline.specification.short import read_short
+from corral.timeline.storage import DataSet
+
+NOON_MS = 1767268800000
+
+
+class Sent(NamedTuple):
+    """What is needed of a message of confluent_kafka."""
+
+    data: bytes | None
+    number: int = 0
+    name: bytes | None = None
+    more: list[tuple[str, bytes]] | None = None
+
+    def topic(self):
+        return "clicks"
+
+    def partition(self):
+        return 3
+
+    def offset(self):
+        return self.number
+
+    def timestamp(self):
+        return 1, NOON_MS
+
+    def key(self):
+        return self.name
+
+    def value(self):
+        return self.data
+
+    def headers(self):
+        return self.more
+
+
+def sent(*values: Any, **more: Any) -> list[Sent]:
+    return [
+        Sent(value if value is None or isinstance(value, bytes) else json.dumps(value).encode(), number, **more)
+        for number, value in enumerate(values)
+    ]
+
+
+def short(**given):
+    return read_short({"topic": "clicks"} | given, Path())
+
+
+def druid(input_format=None, **schema):
+    schema = {"dataSource": "clicks", "timestampSpec": {"missingValue": "2026-01-01"}} | schema
+    source = {"topic": "clicks", "consumerProperties": {"bootstrap.servers": "127.0.0.1:1"}}
+    return read_druid({"dataSchema": schema, "ioConfig": source | {"inputFormat": input_format or {"type": "json"}}})
+
+
+def store(home, given, *runs):
+    """Add each run, which is a list of batches, with a new roller and a commit. Returns the counts and problems."""
+    counts, problems = Counts(), []
+    with DataSet.create(home, given.name, given.columns(), given.given) as data_set:
+        for batches in runs:
+            with connect(threads=1) as connection:
+                roller = Roller(given, connection, data_set.manifest.columns)
+                state = roller.row_state
+                if state is not None:
+                    state.load(data_set.directory, data_set.manifest.state_files)
+                for batch in batches:
+                    rolled = roller.add(batch, NOON_MS)
+                    counts = counts.plus(rolled.counts)
+                    problems += [problem.reason for problem in rolled.problems]
+                roller.merge_pending()
+                data_set.commit(
+                    data_set.write(connection, "pending", columns=roller.columns),
+                    columns=roller.columns,
+                    state_files=() if state is None else state.checkpoint(data_set.directory),
+                )
+                delete_unlisted(data_set.directory, data_set.manifest.state_files)
+    return counts, problems
+
+
+def stored_rows(home, select="SELECT * EXCLUDE (__time)", ending=""):
+    catalog = Catalog(home)
+    with connect(threads=1) as connection:
+        rows = catalog.rows(catalog.manifest("clicks"))
+        return connection.execute(f"{select} FROM ({rows}) {ending} ORDER BY ALL").fetchall()

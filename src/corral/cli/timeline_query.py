@@ -18,10 +18,13 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("sql")
 @click.option("--csv", "as_csv", is_flag=True, help="Print comma-separated values, with a line of names.")
+@click.option(
+    "--escape-formulas", is_flag=True, help="With --csv: put ' before text that a spreadsheet would take for a formula."
+)
 @click.option("--time-zone", metavar="NAME", help="Such as Europe/Zurich, for times and days.  [default: UTC]")
 @json_option
 @with_data
-def query(home: Path, sql: str, as_csv: bool, as_json: bool, time_zone: str | None) -> None:
+def query(home: Path, sql: str, as_csv: bool, escape_formulas: bool, as_json: bool, time_zone: str | None) -> None:
     """Answer a statement of Apache Druid's SQL. With - it is read from standard input.
 
     The tables are the data sets. No server is needed, and the data sets may be written meanwhile.
@@ -33,12 +36,14 @@ def query(home: Path, sql: str, as_csv: bool, as_json: bool, time_zone: str | No
 
     if as_csv and as_json:
         raise click.UsageError("--csv and --json exclude each other")
+    if escape_formulas and not as_csv:
+        raise click.UsageError("--escape-formulas needs --csv")
     if not home.is_dir():
         raise click.ClickException(f"there are no data sets: {home} does not exist")
     text = sys.stdin.read() if sql == "-" else sql
     context: dict[str, Any] = {"sqlTimeZone": time_zone}
     with Database(home) as database:
-        statement = prepare(database, text, now_ms=Clock().wall_ms(), context=context)
+        statement = prepare(database, text, now_ms=Clock().wall_ms(), context=context, shows_estimates=True)
         with run(database, statement) as result:
             writer = Writer(result, statement, "csv" if as_csv else "objectLines", Headers(names=as_csv))
             if not (as_csv or as_json):
@@ -46,6 +51,14 @@ def query(home: Path, sql: str, as_csv: bool, as_json: bool, time_zone: str | No
                     result.columns, [row for rows in result.pieces() for row in writer.convert(rows)], as_json=False
                 )
                 return
-            for piece in (writer.begin(), *map(writer.write, result.pieces())):
+            pieces = map(_escape_formulas, result.pieces()) if escape_formulas else result.pieces()
+            for piece in (writer.begin(), *map(writer.write, pieces)):
                 if piece:
                     write_line(piece.removesuffix("\n"))
+
+
+def _escape_formulas(rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+    starts = ("=", "+", "-", "@", "\t", "\r")
+    return [
+        tuple(f"'{cell}" if isinstance(cell, str) and cell.startswith(starts) else cell for cell in row) for row in rows
+    ]

@@ -22,6 +22,7 @@ from corral.timeline.catalog import Catalog, UnknownDataSetError
 from corral.timeline.columns import quote, text
 from corral.timeline.engine import connect
 from corral.timeline.errors import TimelineError
+from corral.timeline.expressions import multi_value
 from corral.timeline.manifest import Manifest
 
 log = logging.getLogger(__name__)
@@ -238,6 +239,8 @@ class Database:
 
         ``time_limit_s`` can only shorten the limit of this database. Raises QueryError, StorageError.
         """
+        if multi_value.is_multi_value(sql):
+            raise QueryError(multi_value.REFUSAL)
         if tables is None:
             named, has_with = self._analyse(sql)
             tables = {name: Rows(name, *interval_ms) for name in named}

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.extraction import extract
 from corral.timeline.expressions.language import translate_condition
+from corral.timeline.expressions.multi_value import any_match
 from corral.timeline.expressions.periods import parse_intervals, to_datetime
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.texts import ORDERINGS, matches_search, order_key
-from corral.timeline.expressions.values import as_double, as_string, as_time, plain
+from corral.timeline.expressions.values import ARRAYS, as_double, as_multi_value, as_string, as_time, comparable, plain
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -40,6 +41,10 @@ class _Filter:
         value = self.scope.find(str(self.need("dimension", "column")))
         if value.text is not None:
             value = Value(value.text, ValueType.STRING)
+        elif (
+            value.type in ARRAYS and self.given["type"] != "null" and not isinstance(self.given.get("matchValue"), list)
+        ):
+            value = as_multi_value(value)
         function = self.given.get("extractionFn")
         return value if function is None else extract(value, function, self.scope, f"{self.place}.extractionFn")
 
@@ -64,7 +69,7 @@ def _translate(given: object, scope: Scope, place: str, depth: int) -> str:
     translate = _FILTERS.get(str(kind))
     if translate is None:
         raise SpecificationError(f"{place}.type", f"filters of type {kind!r} are not supported")
-    return translate(_Filter(given, scope, place, depth))
+    return any_match(translate(_Filter(given, scope, place, depth)))
 
 
 def equals(value: Value, wanted: object, scope: Scope) -> str:
@@ -73,7 +78,11 @@ def equals(value: Value, wanted: object, scope: Scope) -> str:
         return f"({value.sql} IS NULL)"
     if value.type in _NUMBERS:
         number = _number(wanted)
-        return f"({plain(value).sql} = {scope.bind(number)})" if number is not None else f"({value.sql} <> {value.sql})"
+        if number is None:
+            return f"({value.sql} <> {value.sql})"
+        return f"({plain(value).sql} = {comparable(scope.bind(number), value)})"
+    if value.type in ARRAYS and isinstance(wanted, list):
+        return f"({value.sql} = cast_to_type({scope.bind(wanted)}, {value.sql}))"
     return f"({as_string(value)} = {scope.bind(_text(wanted))})"
 
 
@@ -120,7 +129,8 @@ def _in(given: _Filter) -> str:
     else:
         others = [_text(each) for each in others]
         tested = as_string(value)
-    conditions = [f"({tested} IN ({', '.join(map(given.scope.bind, others))}))"] if others else []
+    listed = ", ".join(comparable(given.scope.bind(each), value) for each in others)
+    conditions = [f"({tested} IN ({listed}))"] if others else []
     if None in wanted:
         conditions.append(f"({value.sql} IS NULL)")
     return f"({' OR '.join(conditions)})" if conditions else "FALSE"
@@ -150,7 +160,7 @@ def _bound(given: _Filter) -> str:
                 # Text that is not a number comes before all numbers.
                 condition = f"({tested} {'<>' if name == 'upper' else '='} {tested})"
             else:
-                condition = f"({tested} {sign} {given.scope.bind(number)})"
+                condition = f"({tested} {sign} {comparable(given.scope.bind(number), value)})"
         else:
             text = f"CAST({given.scope.bind(_text(limit))} AS VARCHAR)"
             condition = f"({order_key(as_string(value), ordering)} {sign} {order_key(text, ordering)})"
@@ -177,7 +187,7 @@ def _range(given: _Filter) -> str:
         if number is None:
             raise SpecificationError(f"{given.place}.{name}", f"{limit!r} is not a number")
         tested = plain(value).sql if value.type in _NUMBERS else as_double(value)
-        conditions.append(f"({tested} {sign} {given.scope.bind(number)})")
+        conditions.append(f"({tested} {sign} {comparable(given.scope.bind(number), value)})")
     if not conditions:
         raise SpecificationError(given.place, "lower or upper must be given")
     return f"({' AND '.join(conditions)})"

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
-from corral.timeline.columns import Column, ColumnType, quote, text
+from corral.timeline.columns import Column, ColumnType, quote, split_values, text
+from corral.timeline.expressions.multi_value import each_of
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.periods import Interval
@@ -30,6 +31,8 @@ class ValueType(enum.StrEnum):
     LONGS = "ARRAY<LONG>"
     DOUBLES = "ARRAY<DOUBLE>"
     STRINGS = "ARRAY<STRING>"
+    MULTI_VALUE = "MULTI_VALUE"
+    """Only for a result of a query: the text of a multi-value string. In expressions it is a STRING for each value."""
 
 
 class Value(NamedTuple):
@@ -39,6 +42,8 @@ class Value(NamedTuple):
     type: ValueType
     text: str | None = None
     """For a number that a record wrote as text or as a boolean: SQL for that text, which string operations use."""
+    is_float: bool = False
+    """A column of 32-bit floats. A number that it is compared with is rounded to 32 bits, or 0.1 would not match."""
 
 
 MISSING: Final = Value("CAST(NULL AS VARCHAR)", ValueType.STRING)
@@ -57,6 +62,11 @@ _TYPES: Final = {
     ColumnType.DISTINCT: ValueType.DISTINCT,
     ColumnType.QUANTILES: ValueType.QUANTILES,
 }
+
+
+def column_value(sql: str, kind: ValueType) -> Value:
+    """A column of a data set or of a subquery, as expressions see it."""
+    return Value(each_of(split_values(sql)), ValueType.STRING) if kind is ValueType.MULTI_VALUE else Value(sql, kind)
 
 
 class Scope:
@@ -79,9 +89,14 @@ class Scope:
         self.parameters = [] if parameters is None else parameters
 
     @classmethod
-    def of(cls, columns: Iterable[Column]) -> Self:
-        """The columns of a data set, under their own names."""
-        return cls({column.name: Value(quote(column.name), _TYPES[column.type]) for column in columns})
+    def of(cls, columns: Iterable[Column], prefix: str = "") -> Self:
+        """The columns of a data set, under their own names. ``prefix`` qualifies them in the SQL."""
+        values = {}
+        for column in columns:
+            kind = ValueType.MULTI_VALUE if column.is_multi_value else _TYPES[column.type]
+            value = column_value(prefix + quote(column.name), kind)
+            values[column.name] = value._replace(is_float=column.type is ColumnType.FLOAT)
+        return cls(values)
 
     def bind(self, value: object) -> str:
         """The parameter that stands for ``value``."""

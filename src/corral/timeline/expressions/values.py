@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from corral.timeline.columns import join_values
+from corral.timeline.expressions.multi_value import each_of, is_multi_value, to_list
 from corral.timeline.expressions.scope import Value, ValueType
 
 ARRAYS: Final = {
@@ -12,6 +14,11 @@ ARRAYS: Final = {
     ValueType.DOUBLES: ValueType.DOUBLE,
 }
 """The types of arrays and of their elements."""
+SKETCHES: Final = {
+    ValueType.DISTINCT: "CAST(finalize(to_aggregate_state({}, 'approx_count_distinct', ['VARCHAR'])) AS BIGINT)",
+    ValueType.QUANTILES: "CAST(({}).count AS BIGINT)",
+}
+"""The types of sketches, and SQL for their number of values."""
 _NUMBERS: Final = {ValueType.LONG, ValueType.BOOLEAN, ValueType.TIME}
 
 
@@ -95,7 +102,31 @@ def cast(value: Value, target: ValueType) -> Value:
         kind = {ValueType.STRING: "VARCHAR", ValueType.LONG: "BIGINT", ValueType.DOUBLE: "DOUBLE"}[element]
         return Value(f"TRY_CAST({value.sql} AS {kind}[])", target)
     one = cast(value, element).sql
+    if is_multi_value(one):
+        return Value(to_list(one), target)
     return Value(f"CASE WHEN {one} IS NOT NULL THEN [{one}] END", target)
+
+
+def as_multi_value(value: Value) -> Value:
+    """An array as a multi-value string."""
+    return Value(each_of(cast(plain(value), ValueType.STRINGS).sql), ValueType.STRING)
+
+
+def as_result(value: Value) -> Value:
+    """The value in one cell. Several values of a multi-value string are a JSON array."""
+    if not is_multi_value(value.sql) or value.type in ARRAYS:
+        return value
+    return Value(join_values(to_list(as_string(value))), ValueType.MULTI_VALUE)
+
+
+def estimated(value: Value) -> Value:
+    """For a sketch, its number of values; otherwise the value itself."""
+    return Value(SKETCHES[value.type].format(value.sql), ValueType.LONG) if value.type in SKETCHES else value
+
+
+def comparable(number: str, column: Value) -> str:
+    """SQL for a number in the precision of the column that it is compared with."""
+    return f"coalesce(TRY_CAST({number} AS FLOAT), {number})" if column.is_float else number
 
 
 def common_type(types: list[ValueType]) -> ValueType:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from corral.timeline.expressions.multi_value import Explosion
 from corral.timeline.expressions.scope import Scope, Value
 from corral.timeline.expressions.values import plain
 
@@ -28,16 +29,21 @@ class Aggregation:
         self.aggregates: dict[str, Aggregate] = {}
         self.results: dict[str, Value] = {}
         """What a row of the answer has beside its keys: aggregates first, then post-aggregators."""
+        self._explosion = Explosion()
         self._inputs: dict[str, str] = {}
         self._computed: dict[str, str] = {}
 
     def add_key(self, name: str, value: Value) -> None:
         """Group by a value."""
-        self.keys[name] = Value(self.add_input(value.sql), value.type)
+        self.keys[name] = Value(self.add_input(self._explosion.bind(self._explosion.add(value.sql))), value.type)
 
     def add_input(self, sql: str) -> str:
         """Compute something for each row, and return its name."""
         return self._inputs.setdefault(sql, f"i{len(self._inputs)}")
+
+    def reads(self, column: Value) -> bool:
+        """Whether a key or an aggregate uses a column of the rows."""
+        return any(column.sql in sql for sql in self._inputs)
 
     def add_aggregate(self, sql: str) -> str:
         """Compute something for each group, from inputs, and return its name."""
@@ -53,7 +59,7 @@ class Aggregation:
         ``grouping`` has the names of keys for each subtotal. The place of a row's subtotal is then the last column.
         """
         inputs = ", ".join(f"{sql} AS {name}" for sql, name in self._inputs.items()) or "1"
-        rows = f"SELECT {inputs} FROM {self.rows.source.sql} WHERE {condition}"
+        rows = f"SELECT {inputs} FROM {self.rows.source.sql}{self._explosion.joins} WHERE {condition}"
         names = list(dict.fromkeys(key.sql for key in self.keys.values()))
         computed = [*names, *(f"{sql} AS {name}" for sql, name in self._computed.items())]
         # Times become numbers here, once for each group.

@@ -9,15 +9,17 @@ from corral.timeline.columns import TIME
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.extraction import extract
 from corral.timeline.expressions.granularity import Granularity, parse_granularity
+from corral.timeline.expressions.multi_value import each_of, is_multi_value, to_list
 from corral.timeline.expressions.periods import format_instant
-from corral.timeline.expressions.scope import Scope, Value, ValueType
+from corral.timeline.expressions.scope import Literals, Scope, Value, ValueType
 from corral.timeline.expressions.texts import ORDERINGS, order_key
-from corral.timeline.expressions.values import as_string, as_time, cast, plain
+from corral.timeline.expressions.values import SKETCHES, as_string, as_time, cast, plain
 from corral.timeline.native.aggregation import Aggregation, cell
 from corral.timeline.native.aggregators import read_aggregator
 from corral.timeline.native.fields import read_flag, read_list, read_object, read_objects, read_text
 from corral.timeline.native.post_aggregators import read_post_aggregator
 from corral.timeline.native.source import Rows
+from corral.timeline.sketch_steps import find_refusal
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database
@@ -36,6 +38,7 @@ class Groups:
     def __init__(self, database: Database, query: dict[str, Any], parameters: list[object], place: str = "") -> None:
         self.query = query
         self.place = place
+        self._database = database
         self.rows = Rows(database, query, parameters, place)
         self.aggregation = Aggregation(self.rows)
         self.granularity: Granularity = parse_granularity(query.get("granularity", "all"), f"{place}granularity")
@@ -59,6 +62,13 @@ class Groups:
         for i, given in enumerate(read_objects(self.query.get("postAggregations"), f"{self.place}postAggregations")):
             name, value = read_post_aggregator(given, aggregation, f"{self.place}postAggregations[{i}]")
             aggregation.results[name] = value
+        if any(column.type in SKETCHES and aggregation.reads(column) for column in self.rows.source.columns.values()):
+            bucket = self.granularity.floor(TIME, Literals({}))
+            for name in self.rows.source.names:
+                manifest = self._database.manifest(name)
+                refusal = find_refusal(manifest, TIME, [bucket], self.rows.interval, self._database.evaluate)
+                if refusal is not None:
+                    raise SpecificationError(f"{self.place}granularity", refusal)
 
     def time(self, milliseconds: int | None) -> str:
         """The timestamp of a bucket; without buckets, of the beginning of the query's interval."""
@@ -106,7 +116,7 @@ def add_dimension(groups: Groups, given: object, place: str) -> str:
 
 
 def _only_some(value: Value, given: dict[str, Any], scope: Scope, place: str) -> Value:
-    """Other values than the wanted ones become null."""
+    """Other values than the wanted ones become null, or leave a multi-value string."""
     kind = given.get("type")
     text = as_string(value)
     if kind == "listFiltered":
@@ -120,4 +130,7 @@ def _only_some(value: Value, given: dict[str, Any], scope: Scope, place: str) ->
         condition = f"starts_with({text}, {scope.bind(read_text(given, 'prefix', place))})"
     else:
         raise SpecificationError(f"{place}.type", f"dimensions of type {kind!r} are not supported")
-    return Value(f"(CASE WHEN {condition} THEN {value.sql} END)", value.type)
+    kept = f"(CASE WHEN {condition} THEN {value.sql} END)"
+    if is_multi_value(kept):
+        return Value(each_of(f"list_filter({to_list(kept)}, lambda kept: kept IS NOT NULL)"), value.type)
+    return Value(kept, value.type)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.timeline.columns import TIME
@@ -11,7 +12,7 @@ from corral.timeline.expressions.granularity import parse_granularity
 from corral.timeline.expressions.periods import format_instant
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.texts import ORDERINGS, matches_search, order_key
-from corral.timeline.expressions.values import as_string, as_time, plain
+from corral.timeline.expressions.values import as_result, as_time, cast, estimated, plain
 from corral.timeline.native.aggregation import cell
 from corral.timeline.native.fields import read_count, read_object, read_objects, read_text
 from corral.timeline.native.source import Rows, read_names
@@ -23,17 +24,19 @@ if TYPE_CHECKING:
     from corral.timeline.native.groups import Run
 
 PIECE_ROWS: Final = 1000
-_SKETCHES: Final = {
-    ValueType.DISTINCT: "CAST(finalize(to_aggregate_state({}, 'approx_count_distinct', ['VARCHAR'])) AS BIGINT)",
-    ValueType.QUANTILES: "CAST({}.count AS BIGINT)",
-}
 
 
 def shown(value: Value) -> Value:
-    """The value as a row of an answer can have it: of a sketch, its number of values."""
-    if value.type in _SKETCHES:
-        return Value(_SKETCHES[value.type].format(value.sql), ValueType.LONG)
-    return plain(value)
+    """The value as a row of an answer can have it."""
+    return as_result(plain(estimated(value)))
+
+
+def _cell(value: Any, kind: ValueType) -> Any:
+    """Several values of a multi-value string are a list."""
+    if kind is ValueType.MULTI_VALUE and value is not None and value.startswith("["):
+        with suppress(ValueError):
+            return json.loads(value)
+    return cell(value)
 
 
 def scan(database: Database, query: dict[str, Any], run: Run) -> Iterator[str]:
@@ -50,14 +53,15 @@ def scan(database: Database, query: dict[str, Any], run: Run) -> Iterator[str]:
     limit, offset = read_count(query, "limit", None), read_count(query, "offset", 0)
     statement += f" LIMIT {limit}" if limit is not None else ""
     statement += f" OFFSET {offset}" if offset else ""
-    signature = [{"name": name, "type": value.type} for name, value in zip(names, values, strict=True)]
+    kinds = [ValueType.STRING if value.type is ValueType.MULTI_VALUE else value.type for value in values]
+    signature = [{"name": name, "type": kind} for name, kind in zip(names, kinds, strict=True)]
     source = query["dataSource"]
     head = {"segmentId": source if isinstance(source, str) else str(source.get("name", "merged")), "columns": names}
     yield "["
     events: list[object] = []
     is_open = False
     for row in run(statement, parameters, rows.interval):
-        cells = list(map(cell, row))
+        cells = [_cell(each, value.type) for each, value in zip(row, values, strict=True)]
         events.append(cells if form == "compactedList" else dict(zip(names, cells, strict=True)))
         if len(events) == PIECE_ROWS:
             yield (", " if is_open else json.dumps(head)[:-1] + ', "events": [') + json.dumps(events)[1:-1]
@@ -101,12 +105,13 @@ def search(database: Database, query: dict[str, Any], run: Run) -> Iterator[obje
         return
     time = as_time(rows.scope.find(TIME))
     bucket = "0" if granularity.period is None else f"epoch_ms({granularity.floor(time, rows.scope)})"
-    texts = ", ".join(as_string(rows.scope.find(name)) for name in names)
+    texts = ", ".join(cast(plain(rows.scope.find(name)), ValueType.STRINGS).sql for name in names)
     labels = rows.scope.bind(names)
     inner = (
-        f"SELECT {bucket} AS bucket, unnest(CAST({labels} AS VARCHAR[])) AS name, unnest([{texts}]) AS value "
+        f"SELECT {bucket} AS bucket, unnest(CAST({labels} AS VARCHAR[])) AS name, unnest([{texts}]) AS texts "
         f"FROM {rows.source.sql} WHERE {rows.condition()}"
     )
+    inner = f"SELECT bucket, name, unnest(coalesce(texts, [NULL])) AS value FROM ({inner})"
     wanted = read_object(query.get("query") or {"type": "all"}, "query")
     condition = (
         "TRUE" if wanted.get("type") == "all" else matches_search("value", wanted, Scope({}, parameters), "query")

@@ -8,7 +8,7 @@ from corral.timeline.columns import TIME, Column, ColumnType, Merge, quote
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.filters import in_intervals
 from corral.timeline.expressions.periods import EVER, Interval, format_instant, parse_intervals, parse_period
-from corral.timeline.expressions.scope import Scope, ValueType
+from corral.timeline.expressions.scope import Scope
 from corral.timeline.native.aggregation import cell
 from corral.timeline.native.fields import read_flag, read_list, read_object
 from corral.timeline.native.scan import shown
@@ -169,7 +169,7 @@ def _analyse(
     parts = []
     for column in columns:
         value = shown(scope.find(column.name))
-        is_text = value.type is ValueType.STRING
+        is_text = column.type is ColumnType.STRING
         parts += [f"approx_count_distinct({value.sql})" if is_text else "0", f"count(*) - count({value.sql})"]
         parts += [f"min({value.sql})", f"max({value.sql})"] if is_text else ["NULL", "NULL"]
     if not parts:

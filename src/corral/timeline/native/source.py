@@ -66,7 +66,10 @@ def _read_tables(database: Database, names: list[str]) -> Source:
     stored: dict[str, Column] = {}
     for name in names:
         for column in database.manifest(name).columns:
-            if stored.setdefault(column.name, column).type is not column.type:
+            known = stored.setdefault(column.name, column)
+            if column.is_multi_value:
+                stored[column.name] = column
+            if known.type is not column.type:
                 raise SpecificationError(
                     "dataSource", f"the column {column.name} has not the same type in all data sets"
                 )

@@ -10,7 +10,7 @@ from sqlglot import exp
 
 from corral.timeline.columns import TIME as TIME_COLUMN
 from corral.timeline.expressions.scope import Value, ValueType
-from corral.timeline.expressions.values import ARRAYS, as_double, as_long, as_number, as_string, plain
+from corral.timeline.expressions.values import ARRAYS, as_double, as_long, as_number, as_result, as_string, plain
 from corral.timeline.sql import states
 from corral.timeline.sql.errors import PlanError
 
@@ -59,7 +59,7 @@ def _count(expressions: Expressions, call: Call) -> Value:
             return states.count_distinct(counted, call.suffix)
         return Value(f"count(DISTINCT {counted.sql}){call.suffix}", LONG)
     if len(values) == 1:
-        return Value(f"count({values[0].sql}){call.suffix}", LONG)
+        return Value(f"count({as_result(values[0]).sql}){call.suffix}", LONG)
     is_any = " OR ".join(f"{each.sql} IS NOT NULL" for each in values)
     return Value(f"count(CASE WHEN {is_any} THEN 1 END){call.suffix}", LONG)
 
@@ -163,7 +163,11 @@ def _concatenated(expressions: Expressions, call: Call) -> Value:
     value = _one(expressions, call, 2)
     if value.type not in ARRAYS:
         raise PlanError(f"{call.name} needs an array")
-    return Value(f"flatten(list({value.sql}{call.order}){call.suffix})", value.type)
+    joined = f"flatten(list({value.sql}{call.order}){call.suffix})"
+    if call.is_distinct:
+        null = f"CASE WHEN list_position({joined}, NULL) IS NOT NULL THEN [NULL] ELSE [] END"
+        joined = f"({null} || list_sort(list_distinct({joined})))"
+    return Value(joined, value.type)
 
 
 def _grouping(expressions: Expressions, call: Call) -> Value:

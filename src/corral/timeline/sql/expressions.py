@@ -16,9 +16,10 @@ from corral.timeline.columns import text
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions import syntax
 from corral.timeline.expressions.language import translate_node
+from corral.timeline.expressions.multi_value import any_match, is_multi_value
 from corral.timeline.expressions.periods import parse_instant, to_datetime, to_milliseconds
 from corral.timeline.expressions.scope import MISSING, Literals, Value, ValueType
-from corral.timeline.expressions.values import as_condition, as_time, cast, common_type, plain
+from corral.timeline.expressions.values import as_condition, as_time, cast, common_type, comparable, plain
 from corral.timeline.expressions.zones import to_local
 from corral.timeline.sql.errors import PlanError, UnsupportedError
 
@@ -68,6 +69,8 @@ class Expressions:
         """Names of results that can stand for their expressions, in GROUP BY, HAVING and ORDER BY."""
         self.times: Interval | None = None
         """Nearly all times are in it, if that is known. It must be the same for SELECT and GROUP BY."""
+        self.is_in_aggregate = False
+        """Within an aggregate function the conditions of CASE are filters."""
         self.columns_used = 0
         """Counts the columns in all translated expressions. A constant does not change it."""
 
@@ -86,6 +89,22 @@ class Expressions:
     def condition(self, node: exp.Expr) -> str:
         """An expression as a condition."""
         return as_condition(self.value(node))
+
+    def filter(self, node: exp.Expr) -> str:
+        """A condition on rows. A comparison with a multi-value dimension is true if it is for any of the values."""
+        if isinstance(node, exp.And | exp.Or):
+            return f"({f' {node.key.upper()} '.join(map(self.filter, node.flatten()))})"
+        if isinstance(node, exp.Paren):
+            return self.filter(node.this)
+        if isinstance(node, exp.Not):
+            return f"(NOT {self.filter(node.this)})"
+        condition = self.condition(node)
+        if not is_multi_value(condition):
+            return condition
+        # "Not equal" means that no value is equal.
+        if isinstance(node, exp.NEQ) or (node.this if isinstance(node, exp.Escape) else node).args.get("negate"):
+            return f"(NOT {any_match(f'(NOT {condition})')})"
+        return any_match(condition)
 
     def call(self, function: str, *arguments: Value | Constant) -> Value:
         """Apply a function of Druid's expressions."""
@@ -164,6 +183,10 @@ class Expressions:
             second = self.time(right)
         elif second.type is TIME and first.type is STRING:
             first = self.time(left)
+        if second.type is DOUBLE and right.find(exp.Column) is None:
+            second = second._replace(sql=comparable(second.sql, first))
+        elif first.type is DOUBLE and left.find(exp.Column) is None:
+            first = first._replace(sql=comparable(first.sql, second))
         return first, second
 
     def time_column(self, node: exp.Expr) -> Reading | None:

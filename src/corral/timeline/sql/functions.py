@@ -11,9 +11,19 @@ from typing import TYPE_CHECKING, Final
 from sqlglot import exp
 
 from corral.timeline.errors import SpecificationError
+from corral.timeline.expressions.multi_value import REFUSAL, each_of, is_multi_value
 from corral.timeline.expressions.periods import parse_interval
 from corral.timeline.expressions.scope import MISSING, Value, ValueType
-from corral.timeline.expressions.values import as_double, as_long, as_number, as_string, cast, plain
+from corral.timeline.expressions.values import (
+    ARRAYS,
+    as_double,
+    as_long,
+    as_multi_value,
+    as_number,
+    as_string,
+    cast,
+    plain,
+)
 from corral.timeline.sql import states
 from corral.timeline.sql.addresses import match_address, parse_address, write_address
 from corral.timeline.sql.aggregates import AGGREGATES, WINDOW_FUNCTIONS, Call
@@ -45,7 +55,7 @@ def translate_function(expressions: Expressions, node: exp.Expr) -> Value:
         if isinstance(node, exp.Window):
             window = node
         elif isinstance(node, exp.Filter):
-            condition = f" FILTER (WHERE {expressions.condition(node.expression.this)})"
+            condition = f" FILTER (WHERE {expressions.filter(node.expression.this)})"
         elif isinstance(node, exp.WithinGroup):
             order = _order(expressions, node.expression)
         node = node.this
@@ -56,7 +66,13 @@ def translate_function(expressions: Expressions, node: exp.Expr) -> Value:
     if name in AGGREGATES or (window is not None and name in WINDOW_FUNCTIONS):
         call = _read_call(expressions, name, node.expressions, order)
         table = AGGREGATES if name in AGGREGATES else WINDOW_FUNCTIONS
-        return table[name](expressions, replace(call, suffix=condition + over))
+        before, expressions.is_in_aggregate = expressions.is_in_aggregate, window is None
+        result = table[name](expressions, replace(call, suffix=condition + over))
+        expressions.is_in_aggregate = before
+        # GROUPING and the arguments of window functions refer to group keys, which bind the variable later.
+        if is_multi_value(result.sql) and window is None and not name.startswith("GROUPING"):
+            raise UnsupportedError(f"{name}: {REFUSAL}")
+        return result
     found = SCALARS.get(name)
     if found is None:
         known = [*SCALARS, *AGGREGATES, *WINDOW_FUNCTIONS]
@@ -199,7 +215,7 @@ def _time_function(function: str) -> Scalar:
 
     def translate(expressions: Expressions, arguments: Arguments) -> Value:
         period, origin, zone = _constants(expressions, arguments[1:], 3)
-        if len(arguments) > 2 and origin is None and not isinstance(arguments[2], exp.Null):
+        if len(arguments) > 2 and origin is None and arguments[2].find(exp.Null) is None:
             origin = _instant(expressions, arguments[2])
         return expressions.call(function, expressions.time(arguments[0]), period, origin, zone or expressions.zone)
 
@@ -374,27 +390,55 @@ def _union(expressions: Expressions, arguments: Arguments) -> Value:
     return states.union([_state(expressions, each, ValueType.DISTINCT) for each in sketches])
 
 
-# Multi-value strings: data sets have single values, which count as lists with one value.
+# Multi-value strings. A single value counts as a list with one value.
 
 
 def _to_array(expressions: Expressions, arguments: Arguments) -> Value:
     return cast(plain(expressions.value(arguments[0])), ValueType.STRINGS)
 
 
-def _multi_value(function: str, count: int) -> Function:
+def _multi_value(function: str, count: int, most: int | None = None) -> Function:
     def translate(expressions: Expressions, arguments: Arguments) -> Value:
         given = [expressions.argument(each) for each in arguments]
         place = 1 if function == "array_prepend" else 0
         listed = given[place]
         if isinstance(listed, Value) and listed != MISSING:
             given[place] = cast(plain(listed), ValueType.STRINGS)
-        return expressions.call(function, *given)
+        if function in ("array_contains", "array_overlap") and isinstance(listed, Value):
+            # Here a row without values counts as one null.
+            given[place] = Value(f"coalesce({cast(plain(listed), ValueType.STRINGS).sql}, [NULL])", ValueType.STRINGS)
+        result = expressions.call(function, *given)
+        return as_multi_value(result) if result.type is ValueType.STRINGS else result
 
-    return Function(translate, count, count)
+    return Function(translate, count, most or count)
 
 
-def _itself(expressions: Expressions, arguments: Arguments) -> Value:
-    return expressions.value(arguments[0])
+def _to_multi_value(expressions: Expressions, arguments: Arguments) -> Value:
+    return as_multi_value(expressions.value(arguments[0]))
+
+
+def _split(expressions: Expressions, arguments: Arguments) -> Value:
+    return as_multi_value(expressions.call("string_to_array", *map(expressions.argument, arguments)))
+
+
+def _filtered(test: str) -> Function:
+    """MV_FILTER_ONLY and MV_FILTER_NONE."""
+
+    def translate(expressions: Expressions, arguments: Arguments) -> Value:
+        values, listed = (_to_array(expressions, [each]).sql for each in arguments)
+        return Value(each_of(f"list_filter({values}, lambda kept: list_position({listed}, kept) {test})"), STRING)
+
+    return Function(translate, 2, 2)
+
+
+def _scalar_in_array(expressions: Expressions, arguments: Arguments) -> Value:
+    value, array = map(expressions.value, arguments)
+    if array.type not in ARRAYS:
+        raise PlanError("SCALAR_IN_ARRAY needs an array as its second argument")
+    element = cast(plain(value), ARRAYS[array.type]).sql
+    is_known = f"{element} IS NOT NULL AND {array.sql} IS NOT NULL"
+    found = f"list_position({array.sql}, {element}) IS NOT NULL"
+    return Value(f"(CASE WHEN {found} THEN TRUE WHEN {is_known} THEN FALSE END)", ValueType.BOOLEAN)
 
 
 _SAME_NAME: Final = {
@@ -490,7 +534,7 @@ SCALARS: Final[dict[str, Function]] = {
     "HLL_SKETCH_UNION": Function(_union, 1, _MANY),
     "THETA_SKETCH_UNION": Function(_union, 1, _MANY),
     "MV_TO_ARRAY": Function(_to_array, 1, 1),
-    "ARRAY_TO_MV": Function(_itself, 1, 1),
+    "ARRAY_TO_MV": Function(_to_multi_value, 1, 1),
     "MV_LENGTH": _multi_value("array_length", 1),
     "MV_OFFSET": _multi_value("array_offset", 2),
     "MV_ORDINAL": _multi_value("array_ordinal", 2),
@@ -502,5 +546,10 @@ SCALARS: Final[dict[str, Function]] = {
     "MV_PREPEND": _multi_value("array_prepend", 2),
     "MV_CONCAT": _multi_value("array_concat", 2),
     "MV_TO_STRING": _multi_value("array_to_string", 2),
-    "STRING_TO_MV": _native("string_to_array", 2),
+    "MV_SLICE": _multi_value("array_slice", 2, 3),
+    "MV_FILTER_ONLY": _filtered("IS NOT NULL"),
+    "MV_FILTER_NONE": _filtered("IS NULL"),
+    "STRING_TO_MV": Function(_split, 2, 2),
+    "SCALAR_IN_ARRAY": Function(_scalar_in_array, 2, 2),
+    "JSON_KEYS": _native("json_keys", 2),
 }

@@ -54,7 +54,7 @@ def data_set_relation(reading: Reading, alias: str) -> Relation:
     prefix = f"{quote(alias)}."
     return Relation(
         alias,
-        {name: Value(prefix + value.sql, value.type) for name, value in columns_of(reading.manifest).items()},
+        columns_of(reading.manifest, prefix),
         {TIME: reading},
         {
             column.name: prefix + quote(moment(column.name))
@@ -64,9 +64,9 @@ def data_set_relation(reading: Reading, alias: str) -> Relation:
     )
 
 
-def columns_of(manifest: Manifest) -> dict[str, Value]:
+def columns_of(manifest: Manifest, prefix: str = "") -> dict[str, Value]:
     """The columns with their types."""
-    scope = Scope.of(manifest.columns)
+    scope = Scope.of(manifest.columns, prefix)
     return {name: scope.find(name) for name in scope.names()}
 
 

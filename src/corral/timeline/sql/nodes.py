@@ -11,7 +11,7 @@ from sqlglot import exp
 from corral.timeline.columns import text
 from corral.timeline.expressions.periods import parse_period
 from corral.timeline.expressions.scope import MISSING, Value, ValueType
-from corral.timeline.expressions.values import as_condition, as_string, cast, common_type, plain
+from corral.timeline.expressions.values import as_condition, as_string, cast, common_type, comparable, plain
 from corral.timeline.sql.errors import PlanError, UnsupportedError
 from corral.timeline.sql.expressions import (
     BOOLEAN,
@@ -162,14 +162,14 @@ def _in(expressions: Expressions, node: exp.In) -> Value:
     if isinstance(node.this, exp.Tuple):
         listed = ", ".join(_tuple(expressions, each).sql for each in node.expressions)
         return Value(f"({_tuple(expressions, node.this).sql} IN ({listed}))", BOOLEAN)
-    tested = expressions.value(node.this)
+    tested = column = expressions.value(node.this)
     values = [expressions.time(each) if tested.type is TIME else expressions.value(each) for each in node.expressions]
     if any(each.type is not tested.type for each in values):
         kind = common_type([each.type for each in [tested, *values] if each != MISSING])
         # A column of text beside numbers is compared as a number.
         kind = DOUBLE if tested.type is STRING and kind is STRING and not _has_text(values) else kind
         tested, values = cast(plain(tested), kind), [cast(plain(each), kind) for each in values]
-    return Value(f"({tested.sql} IN ({', '.join(each.sql for each in values)}))", BOOLEAN)
+    return Value(f"({tested.sql} IN ({', '.join(comparable(each.sql, column) for each in values)}))", BOOLEAN)
 
 
 def _has_text(values: Sequence[Value]) -> bool:
@@ -208,9 +208,8 @@ def _case(expressions: Expressions, node: exp.Case) -> Value:
     results = [expressions.value(each.args["true"]) for each in node.args["ifs"]]
     results.append(expressions.value(default) if default else MISSING)
     *chosen, last = same_type(results)
-    whens = " ".join(
-        f"WHEN {expressions.condition(test)} THEN {result.sql}" for test, result in zip(tests, chosen, strict=True)
-    )
+    condition = expressions.filter if expressions.is_in_aggregate else expressions.condition
+    whens = " ".join(f"WHEN {condition(test)} THEN {result.sql}" for test, result in zip(tests, chosen, strict=True))
     return Value(f"(CASE {whens} ELSE {last.sql} END)", last.type)
 
 
@@ -333,7 +332,8 @@ def _substring(expressions: Expressions, node: exp.Substring) -> Value:
         for each in (node.args.get("start"), node.args.get("length"))
         if each
     ]
-    return Value(f"substring({', '.join(parts)})", STRING)
+    # After the end Druid has null, not an empty text.
+    return Value(f"(CASE WHEN {parts[1]} <= length({parts[0]}) THEN substring({', '.join(parts)}) END)", STRING)
 
 
 def _position(expressions: Expressions, node: exp.StrPosition) -> Value:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from sqlglot import exp
 
 from corral.timeline.catalog import UnknownDataSetError
 from corral.timeline.columns import quote
-from corral.timeline.expressions.scope import Value, ValueType
-from corral.timeline.expressions.values import ARRAYS
+from corral.timeline.expressions.multi_value import REFUSAL, Explosion, is_multi_value
+from corral.timeline.expressions.scope import Value, ValueType, column_value
+from corral.timeline.expressions.values import ARRAYS, SKETCHES, as_result, cast, estimated
+from corral.timeline.sketch_steps import find_refusal
 from corral.timeline.sql.errors import PlanError, UnsupportedError
 from corral.timeline.sql.expressions import Expressions, same_type
 from corral.timeline.sql.functions import ordered, window_definition
@@ -33,8 +35,11 @@ _SYSTEM_SCHEMAS: Final = {"information_schema", "sys"}
 class Queries:
     """Translates the queries of one statement."""
 
-    def __init__(self, catalog: Catalog, settings: Settings, evaluate: Callable[[str], int | None]) -> None:
-        """``evaluate`` computes a constant time in SQL, in milliseconds since 1970."""
+    def __init__(
+        self, catalog: Catalog, settings: Settings, evaluate: Callable[[str], Any], *, shows_estimates: bool = False
+    ) -> None:
+        """``evaluate`` computes a constant in SQL. With ``shows_estimates``, sketches in the result become numbers."""
+        self._shows_estimates = shows_estimates
         self.readings: list[Reading] = []
         """The data sets that the statement reads, once for each place."""
         self._catalog = catalog
@@ -98,7 +103,11 @@ class Queries:
             raise PlanError(f"the two sides have {len(left.columns)} and {len(right.columns)} columns")
         word = _SET_OPERATIONS[type(node)] + ("" if node.args.get("distinct") else " ALL")
         ending = self._ending(node, left.columns)
-        return Query(f"({left.sql}) {word} ({right.sql}){ending}", left.columns, {})
+        columns = {
+            name: other if other is ValueType.MULTI_VALUE else kind
+            for (name, kind), other in zip(left.columns.items(), right.columns.values(), strict=True)
+        }
+        return Query(f"({left.sql}) {word} ({right.sql}){ending}", columns, {})
 
     def _ending(self, node: exp.Expr, columns: dict[str, ValueType]) -> str:
         """ORDER BY and LIMIT of something that has only results."""
@@ -124,7 +133,14 @@ class Queries:
     # SELECT.
 
     def _expressions(self, names: Names) -> Expressions:
-        return Expressions(names, self._settings, self.translate)
+        return Expressions(names, self._settings, self._subquery)
+
+    def _subquery(self, node: exp.Expr, outer: Names) -> Query:
+        """A query within an expression."""
+        query = self.translate(node, outer)
+        if ValueType.MULTI_VALUE in query.columns.values() and node.find_ancestor(exp.Exists) is None:
+            raise UnsupportedError(REFUSAL)
+        return query
 
     def _select(self, node: exp.Select, outer: Names | None) -> Query:
         if not node.expressions:
@@ -133,18 +149,27 @@ class Queries:
         expressions = self._expressions(names)
         sources = "".join(self._sources(node, expressions))
         where = node.args.get("where")
-        condition = "" if where is None else f" WHERE {expressions.condition(where.this)}"
+        condition = "" if where is None else f" WHERE {expressions.filter(where.this)}"
         if where is not None:
-            narrow(expressions, where.this, self._evaluate)
+            narrow(expressions, where.this, lambda time: self._evaluate(f"epoch_ms({time})"))
         expressions.times = names.times()
         windows = node.args.get("windows") or []
         defined = [f"{quote(each.this.name)} AS {window_definition(expressions, each)}" for each in windows]
         items, times = self._items(node, expressions)
-        listed = ", ".join(f"{value.sql} AS {quote(name)}" for name, value in items.items())
         expressions.aliases = items
-        parts = ["SELECT ", "DISTINCT " if node.args.get("distinct") else "", listed, sources, condition]
         group = node.args.get("group")
-        groups = [] if group is None else list(self._groups(expressions, group, list(items.values())))
+        explosion = Explosion()
+        groups = [] if group is None else list(self._groups(expressions, group, list(items.values()), explosion))
+        if node.args.get("distinct") and group is None:
+            for value in items.values():
+                explosion.add(value.sql)
+        results = {name: as_result(value._replace(sql=explosion.bind(value.sql))) for name, value in items.items()}
+        if self._shows_estimates and node.parent is None:
+            results = {name: estimated(value) for name, value in results.items()}
+        listed = ", ".join(f"{value.sql} AS {quote(name)}" for name, value in results.items())
+        distinct = "DISTINCT " if node.args.get("distinct") else ""
+        start = f"SELECT {distinct}{listed}{sources}{explosion.joins}{condition}"
+        parts = []
         if groups:
             parts.append(f" GROUP BY {', '.join(groups)}")
         parts += [
@@ -164,8 +189,19 @@ class Queries:
         parts += limits
         # A limit or a window depends on all rows, so conditions of outer queries must come after it.
         is_open = outer is None and not limits and node.find(exp.Window) is None
-        columns = {name: value.type for name, value in items.items()}
-        return Query("".join(parts), columns, times if is_open else {})
+        rest = explosion.bind("".join(parts))
+        self._check_sketches(names, listed + rest, groups)
+        return Query(start + rest, {name: value.type for name, value in results.items()}, times if is_open else {})
+
+    def _check_sketches(self, names: Names, sql: str, keys: Sequence[str]) -> None:
+        """Raise UnsupportedError if the SQL uses sketches for shorter times than they cover."""
+        for relation in names.relations:
+            if any(value.type in SKETCHES and value.sql in sql for value in relation.columns.values()):
+                for name, reading in relation.times.items():
+                    time, interval = relation.columns[name].sql, (reading.start_ms, reading.end_ms)
+                    refusal = find_refusal(reading.manifest, time, keys, interval, self._evaluate)
+                    if refusal is not None:
+                        raise UnsupportedError(refusal)
 
     def _items(self, node: exp.Select, expressions: Expressions) -> tuple[dict[str, Value], dict[str, Reading]]:
         """The results by name, and those that are the time of a data set."""
@@ -194,24 +230,26 @@ class Queries:
                 times[unique] = reading
         return items, times
 
-    def _groups(self, expressions: Expressions, group: exp.Expr, items: Sequence[Value]) -> Iterator[str]:
+    def _groups(
+        self, expressions: Expressions, group: exp.Expr, items: Sequence[Value], explosion: Explosion
+    ) -> Iterator[str]:
         for each in group.expressions:
-            yield self._group(expressions, each, items)
+            yield self._group(expressions, each, items, explosion)
         for word in ("grouping_sets", "cube", "rollup"):
             for each in group.args.get(word) or []:
-                yield self._group(expressions, each, items)
+                yield self._group(expressions, each, items, explosion)
 
-    def _group(self, expressions: Expressions, node: exp.Expr, items: Sequence[Value]) -> str:
+    def _group(self, expressions: Expressions, node: exp.Expr, items: Sequence[Value], explosion: Explosion) -> str:
         for kind, word in ((exp.GroupingSets, "GROUPING SETS"), (exp.Rollup, "ROLLUP"), (exp.Cube, "CUBE")):
             if isinstance(node, kind):
-                return f"{word} ({', '.join(self._group(expressions, each, items) for each in node.expressions)})"
+                return f"{word} {self._group(expressions, exp.Tuple(expressions=node.expressions), items, explosion)}"
         if isinstance(node, exp.Tuple):
-            return f"({', '.join(self._group(expressions, each, items) for each in node.expressions)})"
+            return f"({', '.join(self._group(expressions, each, items, explosion) for each in node.expressions)})"
         if isinstance(node, exp.Paren):
-            return f"({self._group(expressions, node.this, items)})"
+            return f"({self._group(expressions, node.this, items, explosion)})"
         if isinstance(node, exp.Literal) and not node.is_string:
-            return items[_place(node, len(items), "GROUP BY")].sql
-        return expressions.value(node).sql
+            return explosion.add(items[_place(node, len(items), "GROUP BY")].sql)
+        return explosion.add(expressions.value(node).sql)
 
     def _order(self, expressions: Expressions, order: exp.Expr, results: Sequence[str]) -> str:
         parts = []
@@ -293,7 +331,7 @@ def _as_source(query: Query, alias: str | None, columns: Sequence[str]) -> tuple
     query = _renamed(query, columns)
     table = quote(alias or "_")
     relation = Relation(
-        alias, {name: Value(f"{table}.{quote(name)}", kind) for name, kind in query.columns.items()}, query.times
+        alias, {name: column_value(f"{table}.{quote(name)}", kind) for name, kind in query.columns.items()}, query.times
     )
     return f"({query.sql}) AS {table}", relation
 
@@ -316,6 +354,8 @@ def _unnested(
     expressions: Expressions, node: exp.Unnest, alias: str | None, columns: Sequence[str]
 ) -> tuple[str, Relation]:
     array = expressions.value(node.expressions[0])
+    if is_multi_value(array.sql):
+        array = cast(array, ValueType.STRINGS)
     if array.type not in ARRAYS:
         raise PlanError("UNNEST needs an array; MV_TO_ARRAY makes one from a text")
     table, name = quote(alias or "_"), columns[0] if columns else "EXPR$0"

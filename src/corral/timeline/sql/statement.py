@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from sqlglot import exp
@@ -39,6 +39,7 @@ def prepare(
     now_ms: int,
     parameters: Sequence[Parameter] = (),
     context: Mapping[str, Any] | None = None,
+    shows_estimates: bool = False,
 ) -> Statement:
     """Translate a statement. ``SET name = value;`` before it changes the context. Raises SqlError, StorageError."""
     statements = parse(fill_in(sql, parameters))
@@ -55,7 +56,7 @@ def prepare(
     is_explained = isinstance(last, exp.Command) and str(last.this).upper() == "EXPLAIN"
     if isinstance(last, exp.Command) and is_explained:
         last = _explained(last)
-    queries = Queries(database.catalog, settings, _evaluator(database))
+    queries = Queries(database.catalog, settings, database.evaluate, shows_estimates=shows_estimates)
     try:
         query = queries.translate(last)
     except RecursionError:
@@ -104,10 +105,6 @@ def _explained(node: exp.Command) -> exp.Expr:
     if len(found) != 1:
         raise SqlSyntaxError("EXPLAIN PLAN FOR needs one SELECT")
     return found[0]
-
-
-def _evaluator(database: Database) -> Callable[[str], int | None]:
-    return lambda sql: database.evaluate(f"epoch_ms({sql})")
 
 
 def _describe(sql: str, tables: Mapping[str, Rows]) -> str:

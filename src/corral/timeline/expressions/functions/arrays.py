@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from corral.timeline.expressions.functions.signature import ANY, BOOLEAN, DOUBLE, LONG, STRING, Function
-from corral.timeline.expressions.scope import Value, ValueType
+from corral.timeline.expressions.multi_value import is_multi_value
+from corral.timeline.expressions.scope import MISSING, Value, ValueType
 from corral.timeline.expressions.values import (
     ARRAYS,
     as_long,
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 def _array(arguments: Arguments) -> Value:
     values = [plain(each) for each in arguments.all()]
-    kind = common_type([each.type for each in values]) if values else STRING
+    kind = common_type([each.type for each in values if each != MISSING] or [STRING])
     array = next(array for array, element in ARRAYS.items() if element is (kind if kind in {LONG, DOUBLE} else STRING))
     return Value(f"[{', '.join(cast(each, ARRAYS[array]).sql for each in values)}]", array)
 
@@ -56,16 +57,23 @@ def _with_array(template: str, kind: ValueType | None = None) -> Function:
 
 def _array_prepend(arguments: Arguments) -> Value:
     array = _array_of(arguments, 1)
-    return Value(f"list_prepend({cast(plain(arguments[0]), ARRAYS[array.type]).sql}, {array.sql})", array.type)
+    element = cast(plain(arguments[0]), ARRAYS[array.type])
+    return Value(f"(CASE WHEN {array.sql} IS NOT NULL THEN list_prepend({element.sql}, {array.sql}) END)", array.type)
 
 
 def _array_contains(arguments: Arguments) -> Value:
-    is_array = arguments[1].type in ARRAYS
-    apply = _with_array("list_has_all({0}, {1})", BOOLEAN)[0] if is_array else _CONTAINS[0]
+    is_array = arguments[1].type in ARRAYS or is_multi_value(arguments[1].sql)
+    apply = (
+        _with_array(f"(CASE WHEN {{0}} IS NOT NULL THEN len({_MATCHES}) = len({{1}}) END)", BOOLEAN)[0]
+        if is_array
+        else _CONTAINS[0]
+    )
     return apply(arguments)
 
 
-_CONTAINS: Final = _with_element("list_contains({0}, {1})", BOOLEAN)
+# Unlike DuckDB's list_contains, list_position finds null, as Druid does.
+_MATCHES: Final = "list_filter({1}, lambda wanted: list_position({0}, wanted) IS NOT NULL)"
+_CONTAINS: Final = _with_element("(CASE WHEN {0} IS NOT NULL THEN list_position({0}, {1}) IS NOT NULL END)", BOOLEAN)
 
 
 def _element(first: int) -> Function:
@@ -113,12 +121,12 @@ ARRAY_FUNCTIONS: Final[dict[str, Function]] = {
     "array_offset": _element(0),
     "array_ordinal": _element(1),
     "array_contains": (_array_contains, 2, 2),
-    "array_overlap": _with_array("list_has_any({0}, {1})", BOOLEAN),
+    "array_overlap": _with_array(f"(CASE WHEN {{0}} IS NOT NULL THEN len({_MATCHES}) > 0 END)", BOOLEAN),
     "array_offset_of": _with_element("(nullif(list_position({0}, {1}), 0) - 1)", LONG),
     "array_ordinal_of": _with_element("nullif(list_position({0}, {1}), 0)", LONG),
-    "array_append": _with_element("list_append({0}, {1})"),
+    "array_append": _with_element("(CASE WHEN {0} IS NOT NULL THEN list_append({0}, {1}) END)"),
     "array_prepend": (_array_prepend, 2, 2),
-    "array_concat": _with_array("list_concat({0}, {1})"),
+    "array_concat": _with_array("(CASE WHEN {0} IS NOT NULL THEN list_concat({0}, {1}) END)"),
     "array_slice": (_array_slice, 2, 3),
     "array_to_string": (_array_to_string, 2, 2),
     "array_set_add": (_array_set_add_all, 2, 2),

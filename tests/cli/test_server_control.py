@@ -1,5 +1,6 @@
 """``start``, ``stop``, ``restart`` and ``status`` on small stand-ins for a server."""
 
+import asyncio
 import contextlib
 import fcntl
 import os
@@ -14,12 +15,14 @@ from typing import Any
 
 import pytest
 
-from corral.cli.servers.control import program_of
-from corral.ops.processes.background import Program, print_status, start, stop
-from corral.ops.processes.four_letter_words import ask
+from corral.cli.servers.control import print_status, start_program, stop_program
+from corral.ops.processes.background import Program
 from corral.ops.processes.pidfile import PidFile
+from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import Request
 from corral.ops.processes.server_status import ask_status
+from corral.system.net.address import Address
+from corral.system.net.four_letter_words import send_word
 from tests.support.interop.peers import free_port
 
 ANSWERING = """
@@ -62,16 +65,16 @@ def spawned(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
 def make(tmp_path: Path, spawned: list[int]) -> Make:
     """Makes the program of a stand-in."""
 
-    def program(code: str = ANSWERING, *, patience_s: float = 20.0) -> Program:
+    def program(code: str = ANSWERING, *, timeout_s: float = 20.0) -> Program:
         port = free_port()
         return Program(
             command=(sys.executable, "-S", "-c", code, str(port)),
-            address=("127.0.0.1", port),
+            address=Address("127.0.0.1", port),
             pid_file=PidFile(tmp_path / "data" / "server.pid"),
             log_file=tmp_path / "logs" / "server.log",
             directories=(tmp_path / "data", tmp_path / "logs"),
-            ask=lambda: ask_status("127.0.0.1", port),
-            patience_s=patience_s,
+            ask=lambda: ask_status(Address("127.0.0.1", port)),
+            timeout_s=timeout_s,
         )
 
     return program
@@ -79,14 +82,14 @@ def make(tmp_path: Path, spawned: list[int]) -> Make:
 
 def test_start_status_stop(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
     program = make()
-    assert start(program) == 0
+    assert start_program(program) == 0
     assert capsys.readouterr().out == "Starting corral ... STARTED\n"
     number = program.pid_file.number()
     assert number is not None
     assert os.getpgid(number) == number
     assert print_status(program) == 0
     assert capsys.readouterr().out.endswith("\nMode: standalone\n")
-    assert stop(program.pid_file) == 0
+    assert stop_program(program.pid_file) == 0
     assert capsys.readouterr().out == "Stopping corral ... STOPPED\n"
     assert os.waitpid(number, 0)[0] == number
     assert not program.pid_file.path.exists()
@@ -97,8 +100,8 @@ def test_start_status_stop(make: Make, capsys: pytest.CaptureFixture[str]) -> No
 
 def test_status_names_a_mode_only_if_there_is_one(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
     """Health checks search the output for a mode, or for the word Error."""
-    program = make(ANSWERING.replace("Mode: standalone", "Latency: 0"), patience_s=0.2)
-    assert start(program) == 1
+    program = make(ANSWERING.replace("Mode: standalone", "Latency: 0"), timeout_s=0.2)
+    assert start_program(program) == 1
     while not program.status().is_running:
         time.sleep(0.01)
     capsys.readouterr()
@@ -112,7 +115,7 @@ def test_server_in_the_background_survives_a_hangup(make: Make, capsys: pytest.C
     program = make()
     former = signal.signal(signal.SIGHUP, signal.SIG_DFL)
     try:
-        assert start(program) == 0
+        assert start_program(program) == 0
     finally:
         assert signal.signal(signal.SIGHUP, former) is signal.SIG_DFL
     os.kill(program.pid_file.number() or 0, signal.SIGHUP)
@@ -122,7 +125,7 @@ def test_server_in_the_background_survives_a_hangup(make: Make, capsys: pytest.C
 def test_pid_file_can_be_read_while_a_server_runs(make: Make) -> None:
     """On SMB shares nobody else can read a locked file."""
     program = make()
-    assert start(program) == 0
+    assert start_program(program) == 0
     with program.pid_file.path.open() as file:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
@@ -134,17 +137,17 @@ def test_server_of_version_0_1_0_locks_the_pid_file_itself(make: Make, capsys: p
     with program.pid_file.path.open() as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         assert program.pid_file.is_held()
-        assert start(program) == 1
+        assert start_program(program) == 1
         assert "already running as process 4711" in capsys.readouterr().out
     assert not program.pid_file.is_held()
 
 
 def test_start_of_a_running_one(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
     program = make()
-    assert start(program) == 0
+    assert start_program(program) == 0
     number = program.pid_file.number()
     capsys.readouterr()
-    assert start(program) == 1
+    assert start_program(program) == 1
     assert capsys.readouterr().out == f"Starting corral ... already running as process {number}.\n"
     assert program.pid_file.number() == number
 
@@ -153,7 +156,7 @@ def test_start_that_fails_shows_the_last_words(make: Make, capsys: pytest.Captur
     program = make(FAILING)
     program.log_file.parent.mkdir(parents=True)
     program.log_file.write_text("of an earlier start\n")
-    assert start(program) == 1
+    assert start_program(program) == 1
     out, err = capsys.readouterr()
     assert out == "Starting corral ... FAILED TO START\n"
     assert "ended with status 3" in err
@@ -164,8 +167,8 @@ def test_start_that_fails_shows_the_last_words(make: Make, capsys: pytest.Captur
 
 
 def test_start_that_takes_too_long(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
-    program = make(SILENT, patience_s=0.2)
-    assert start(program) == 1
+    program = make(SILENT, timeout_s=0.2)
+    assert start_program(program) == 1
     out, err = capsys.readouterr()
     assert out == "Starting corral ... NOT ANSWERING YET\n"
     assert "has not answered after 0.2 s" in err
@@ -187,11 +190,11 @@ def test_interrupted_start_leaves_a_server_that_can_be_stopped(
     former = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         with pytest.raises(KeyboardInterrupt):
-            start(program)
+            start_program(program)
     finally:
         signal.signal(signal.SIGINT, former)
     assert [program.pid_file.number()] == spawned
-    assert stop(program.pid_file) == 0
+    assert stop_program(program.pid_file) == 0
     assert os.waitpid(spawned[0], 0) == (spawned[0], signal.SIGTERM)
 
 
@@ -199,7 +202,7 @@ def test_start_on_a_port_in_use(make: Make, capsys: pytest.CaptureFixture[str]) 
     program = make()
     port = program.address[1]
     with socket.create_server(("127.0.0.1", port)):
-        assert start(program) == 1
+        assert start_program(program) == 1
     out, err = capsys.readouterr()
     assert out.endswith("FAILED TO START\n")
     assert err == f"port {port} of 127.0.0.1 is in use by another process\n"
@@ -210,14 +213,14 @@ def test_start_on_a_port_in_use(make: Make, capsys: pytest.CaptureFixture[str]) 
 def test_start_where_no_directory_can_be_made(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
     program = make()
     program.pid_file.path.parent.write_text("a file")
-    assert start(program) == 1
+    assert start_program(program) == 1
     assert str(program.pid_file.path.parent) in capsys.readouterr().err
-    assert stop(program.pid_file) == 0
+    assert stop_program(program.pid_file) == 0
 
 
 def test_stop_where_there_is_nothing(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
     program = make()
-    assert stop(program.pid_file) == 0
+    assert stop_program(program.pid_file) == 0
     assert "no server to stop" in capsys.readouterr().out
     assert not program.pid_file.path.parent.exists()
 
@@ -225,7 +228,7 @@ def test_stop_where_there_is_nothing(make: Make, capsys: pytest.CaptureFixture[s
 def test_stop_that_may_not_read_the_file(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
     program = make()
     program.pid_file.path.mkdir(parents=True)
-    assert stop(program.pid_file) == 1
+    assert stop_program(program.pid_file) == 1
     out, err = capsys.readouterr()
     assert out.endswith("NOT STOPPED\n")
     assert str(program.pid_file.path) in err
@@ -236,7 +239,7 @@ def test_stale_file_does_not_hinder_start(make: Make) -> None:
     program.pid_file.path.parent.mkdir()
     # A process that runs and is not a server: the number was used again.
     program.pid_file.path.write_text(str(os.getpid()))
-    assert start(program) == 0
+    assert start_program(program) == 0
     assert program.pid_file.number() != os.getpid()
 
 
@@ -244,7 +247,7 @@ def test_stop_leaves_the_process_of_a_stale_file_alone(make: Make, capsys: pytes
     program = make()
     program.pid_file.path.parent.mkdir()
     program.pid_file.path.write_text(str(os.getpid()))
-    assert stop(program.pid_file) == 0
+    assert stop_program(program.pid_file) == 0
     assert "no server to stop" in capsys.readouterr().out
     assert not program.pid_file.path.exists()
 
@@ -258,9 +261,9 @@ def test_server_of_apache_is_left_alone(make: Make, capsys: pytest.CaptureFixtur
     deadline = time.monotonic() + 10
     while program.pid_file.apache_server() is None and time.monotonic() < deadline:
         time.sleep(0.01)  # a new process has no command line for a moment
-    assert start(program) == 1
+    assert start_program(program) == 1
     assert f"already running as process {process}, a server of Apache's." in capsys.readouterr().out
-    assert stop(program.pid_file) == 1
+    assert stop_program(program.pid_file) == 1
     assert "stop it with zkServer.sh stop" in capsys.readouterr().err
     assert os.waitpid(process, os.WNOHANG) == (0, 0)
     assert program.pid_file.number() == process
@@ -268,9 +271,9 @@ def test_server_of_apache_is_left_alone(make: Make, capsys: pytest.CaptureFixtur
 
 def test_stop_waits_and_gives_up(make: Make, capsys: pytest.CaptureFixture[str]) -> None:
     program = make(STUBBORN)
-    assert start(program) == 0
+    assert start_program(program) == 0
     started = time.monotonic()
-    assert stop(program.pid_file, patience_s=0.2) == 1
+    assert stop_program(program.pid_file, timeout_s=0.2) == 1
     assert time.monotonic() - started >= 0.2
     assert "NOT STOPPED YET" in capsys.readouterr().out
     assert program.pid_file.is_held()
@@ -278,18 +281,18 @@ def test_stop_waits_and_gives_up(make: Make, capsys: pytest.CaptureFixture[str])
 
 def test_a_server_that_was_killed_is_not_running(make: Make) -> None:
     program = make()
-    assert start(program) == 0
+    assert start_program(program) == 0
     number = program.pid_file.number()
     assert number is not None
     os.kill(number, signal.SIGKILL)
     os.waitpid(number, 0)
     assert not program.pid_file.is_held()
-    assert start(program) == 0
+    assert start_program(program) == 0
 
 
 def test_word_asked_of_nobody(make: Make) -> None:
     with pytest.raises(ConnectionRefusedError):
-        ask("127.0.0.1", free_port(), "srvr")
+        asyncio.run(send_word(Address("127.0.0.1", free_port()), "srvr", 30))
 
 
 def test_places_of_files_follow_the_environment(tmp_path: Path) -> None:
@@ -313,5 +316,5 @@ def test_the_word_broker_stands_for_a_file(tmp_path: Path) -> None:
 
 
 def test_port_zero_cannot_be_asked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert start(program_of(Request((), 0, str(tmp_path), None), {})) == 1
+    assert start_program(program_of(Request((), 0, str(tmp_path), None), {})) == 1
     assert "needs a client port other than 0" in capsys.readouterr().err

@@ -6,7 +6,8 @@ from random import Random
 
 import pytest
 
-from corral.client.addresses import Address, HostList, parse_hosts
+from corral.client.addresses import HostList, parse_hosts
+from corral.system.net.address import Address
 
 
 @pytest.mark.parametrize(

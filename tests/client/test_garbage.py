@@ -10,12 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from corral.client import connect
-from corral.client.addresses import Address
-from corral.client.client import Client
 from corral.client.connection import Connection
 from corral.client.states import State
 from corral.jute.ops import Xid
 from corral.jute.records import ConnectResponse
+from corral.system.net.address import Address
 from tests.support.zookeeper.client_peer import (
     SESSION,
     created_body,
@@ -31,6 +30,8 @@ from tests.support.zookeeper.client_wire import Wire
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
+
+    from corral.client.client import Client
 
 QUICK = settings(max_examples=15, deadline=None, derandomize=True)
 DEEP = settings(max_examples=2000, deadline=None, derandomize=True)

@@ -8,12 +8,12 @@ import struct
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from corral.client.addresses import Address
 from corral.client.calls import Call
 from corral.client.connection import Connection
 from corral.client.results import decode_nothing
 from corral.jute.ops import OpCode, Xid
 from corral.sync.calls import Answer
+from corral.system.net.address import Address
 from tests.support.zookeeper.client_peer import reply, welcome
 from tests.support.zookeeper.client_wire import Told, Wire, ask
 

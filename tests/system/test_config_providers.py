@@ -11,6 +11,7 @@ from corral.cli.messaging.client_properties import read_client_properties, trans
 from corral.client.security import Login, read_security
 from corral.console.messaging.client_security import read_client_security
 from corral.kafka.server.config import ConfigError, Reading, read
+from corral.ops.errors import OpsError
 from corral.ops.processes.broker_arguments import BrokerRequest
 from corral.system.settings.providers import ALLOWED_CLASSES, Providers
 from corral.zookeeper.server.config import reading as zoo
@@ -219,8 +220,8 @@ def test_no_message_has_a_secret(override: str, tmp_path: Path, monkeypatch: pyt
     )
     try:
         said = "\n".join(BrokerRequest(overrides=(*others, override)).read().warnings)
-    except click.ClickException as error:
-        said = error.format_message()
+    except OpsError as error:
+        said = str(error)
     assert override.replace(":", "=").partition("=")[0] in said
     assert SECRET not in said
 

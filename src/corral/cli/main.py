@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from corral.ops.errors import OpsError, UsageError
 from corral.version import __version__
 
 __all__ = ["corral", "main"]
@@ -97,6 +98,15 @@ class Subcommands(click.Group):
         command = getattr(importlib.import_module(self._subcommands[cmd_name].module), cmd_name.replace("-", "_"))
         assert isinstance(command, click.Command)
         return command
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run a command. An error of an operation becomes a message and an exit status."""
+        try:
+            return super().invoke(ctx)
+        except UsageError as error:
+            raise click.UsageError(str(error)) from error
+        except OpsError as error:
+            raise click.ClickException(str(error)) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the list of commands."""

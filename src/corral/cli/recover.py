@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
-from corral.cli.servers.broker import make_services
+from corral.cli.servers.broker_options import broker_options
 from corral.cli.servers.foreground import log_to_stderr
 from corral.kafka.controller.topics import TopicError, check_name
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties, read_identities
@@ -20,7 +20,8 @@ from corral.kafka.log.errors import AppendError
 from corral.kafka.metadata.registration import create_persistent_znodes, find_cluster_id
 from corral.kafka.metadata.znodes import BROKERS, CLUSTER_ID, ZnodeDataError, encode_cluster_id
 from corral.kafka.server.log_recovery import Recovery, RecoveryError
-from corral.ops.processes.broker_arguments import BrokerRequest, broker_options
+from corral.ops.errors import OpsError
+from corral.ops.processes.broker_services import make_services
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import replace_file
 from corral.system.disk.lock import DirectoryLock
@@ -28,9 +29,19 @@ from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
+    from corral.ops.processes.broker_arguments import BrokerRequest
 
 _POLL_S: Final = 0.2
-_ERRORS: Final = (RecoveryError, TopicError, StorageError, AppendError, ZnodeDataError, client.KeeperError, OSError)
+_ERRORS: Final = (
+    OpsError,
+    RecoveryError,
+    TopicError,
+    StorageError,
+    AppendError,
+    ZnodeDataError,
+    client.KeeperError,
+    OSError,
+)
 
 
 @click.command()

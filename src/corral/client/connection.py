@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from ssl import SSLContext
 
-    from corral.client.addresses import Address
     from corral.sasl.exchange import ClientExchange
+    from corral.system.net.address import Address
     from corral.system.tls.revocation import Revocation
 
 _INT: Final = struct.Struct(">i")

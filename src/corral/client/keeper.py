@@ -27,14 +27,15 @@ from corral.jute.ops import OpCode, Xid
 from corral.jute.primitives import JuteError, decode_text
 from corral.jute.records import AuthPacket, ConnectRequest, ConnectResponse, WatcherEvent
 from corral.system.backoff import Backoff
+from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable
     from random import Random
     from ssl import SSLContext
 
-    from corral.client.addresses import Address
     from corral.client.settings import Settings
+    from corral.system.net.address import Address
 
 _NO_PASSWORD: Final = bytes(16)
 _REPEATS_MAX: Final = 5
@@ -542,10 +543,9 @@ class SessionKeeper:
     # Leaving a read-only server
 
     async def _seek_writable(self, connection: Connection) -> None:
-        pause = _SEEK_FIRST_S
+        backoff = Backoff(_SEEK_FIRST_S, _SEEK_MAX_S)
         while True:
-            await asyncio.sleep(pause)
-            pause = min(_SEEK_MAX_S, pause * 2)
+            await asyncio.sleep(backoff.next())
             for address in self._hosts.addresses:
                 if address != connection.address and await _accepts_writes(address, self._context()):
                     self._hosts.prefer(address)
@@ -564,12 +564,6 @@ def _cause(error: OSError | UnicodeError) -> str:
 
 async def _accepts_writes(address: Address, ssl: SSLContext | None) -> bool:
     try:
-        async with asyncio.timeout(_SEEK_TIMEOUT_S):
-            reader, writer = await asyncio.open_connection(address.host, address.port, ssl=ssl)
-            try:
-                writer.write(b"isro")
-                return await reader.readexactly(2) == b"rw"
-            finally:
-                writer.transport.abort()
-    except (OSError, EOFError, UnicodeError):
+        return (await send_word(address, "isro", _SEEK_TIMEOUT_S, ssl)).startswith("rw")
+    except OSError:
         return False

@@ -194,10 +194,6 @@ def _decode_text(frame: bytes, start: int, end: int) -> tuple[str, int]:
     return decode_text(frame[begin:stop]), stop
 
 
-def decode_path(frame: bytes, start: int, end: int) -> str:
-    return _decode_text(frame, start, end)[0]
-
-
 def decode_created(frame: bytes, start: int, end: int) -> Created:
     path, position = _decode_text(frame, start, end)
     return Created(path, decode_stat(frame, position, end))

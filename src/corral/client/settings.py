@@ -9,9 +9,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from ssl import SSLContext
 
-    from corral.client.addresses import Address
     from corral.client.results import Acl
     from corral.client.security import KerberosLogin, Login
+    from corral.system.net.address import Address
     from corral.system.tls.revocation import Revocation
 
 _INT_MAX: Final = 0x7FFFFFFF

@@ -2,40 +2,29 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.system.net.address import Address
+from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from ssl import SSLContext
 
 _ANSWER_S: Final = 5.0
-_BYTES_MAX: Final = 64 << 20
 _CONNECTION: Final = re.compile(r" /(\[?[^\s\[]+):(\d+)\[\d+\]\((.*)\)")
 
 
 async def ask_word(host: str, port: int, word: str, tls: SSLContext | None = None) -> str:
     """The answer of a server. Raises UnavailableError, and ConsoleError if the server does not answer this word."""
     try:
-        async with asyncio.timeout(_ANSWER_S):
-            reader, writer = await asyncio.open_connection(host, port, ssl=tls)
-            try:
-                writer.write(word.encode())
-                answer = bytearray()
-                while piece := await reader.read(1 << 16):
-                    answer += piece
-                    if len(answer) > _BYTES_MAX:
-                        raise ConsoleError(f"{host}:{port} answers {word} with too much")
-            finally:
-                writer.close()
+        text = await send_word(Address(host, port), word, _ANSWER_S, tls)
     except TimeoutError:
         raise UnavailableError(f"{host}:{port} does not answer") from None
     except OSError as error:
         raise UnavailableError(f"{host}:{port} cannot be reached: {error.strerror or error}") from None
-    text = answer.decode("utf-8", "replace")
     if "is not executed because it is not in the whitelist" in text:
         raise ConsoleError(f"{host}:{port} does not answer {word}: its 4lw.commands.whitelist lacks that word")
     if text.startswith("This ZooKeeper instance is not currently serving requests"):

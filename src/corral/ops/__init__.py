@@ -1,1 +1,1 @@
-"""Operations on running services, without a command line: the ``corral`` command and Python programs call them."""
+"""Operations on servers, clusters and their files. They neither parse options nor print: ``corral.cli`` does."""

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import asyncio
 
-import click
 import pytest
 from click.testing import CliRunner
 
 import corral
 from corral.cli.main import corral as command
-from corral.cli.secure_znodes import TOOL_TREES
-from corral.cli.servers.broker import make_services
 from corral.client import OPEN, Acl
 from corral.kafka.server.config import read
 from corral.move import sharing
 from corral.mysql.tasks import paths
 from corral.ops.doctor.znode_acls import check_znode_acls
+from corral.ops.errors import OpsError
 from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_services import make_services
+from corral.ops.secure_znodes import TOOL_TREES
 from corral.system.settings.errors import ConfigError
 from corral.testing import Server
 from tests.support.certificates import write_pem, write_trust
@@ -138,7 +138,7 @@ def test_the_command_knows_the_znodes_of_the_tools():
 
 
 def test_settings_that_could_not_take_effect_are_refused(tmp_path):
-    with pytest.raises(click.ClickException, match=r"needs zookeeper\.set\.acl=true"):
+    with pytest.raises(OpsError, match=r"needs zookeeper\.set\.acl=true"):
         BrokerRequest(overrides=("zookeeper.acl.private=true",)).read()
     request = BrokerRequest(data_dir=str(tmp_path), overrides=("zookeeper.ssl.client.enable=true",))
     with pytest.raises(ConfigError, match="coordination service in the broker's process"):

@@ -6,7 +6,6 @@ import ast
 import functools
 from pathlib import Path
 
-import click
 import pytest
 
 import corral
@@ -20,6 +19,7 @@ from corral.kafka.server.config.key_checks import EFFECTIVE
 from corral.kafka.server.config.key_support import IGNORED, KRAFT, NO_EFFECT, RESTRICTED, is_guarded
 from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.model import GROUPS, BrokerConfig, ListenerLimits
+from corral.ops.errors import OpsError
 from corral.ops.processes.broker_arguments import BrokerRequest
 from corral.system.settings.declarations import declarations
 from corral.zookeeper.server.config import assembly, from_properties
@@ -193,7 +193,7 @@ def test_the_file_of_a_kraft_node_serves_no_client_at_the_controllers_port(tmp_p
         "advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n"
         "listener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT\nlistener.name.controller.ssl.client.auth=required"
     )
-    with pytest.raises(click.ClickException, match=r"line 1.* needs zookeeper\.connect or --zookeeper"):
+    with pytest.raises(OpsError, match=r"line 1.* needs zookeeper\.connect or --zookeeper"):
         BrokerRequest(path).read()
     config, (warning,) = BrokerRequest(path, zookeeper="localhost:1").read()
     assert "left out" in warning
@@ -202,7 +202,7 @@ def test_the_file_of_a_kraft_node_serves_no_client_at_the_controllers_port(tmp_p
 
 def test_a_port_on_the_command_line_does_not_replace_a_secured_listener(tmp_path: Path) -> None:
     read_text(tmp_path, SASL)
-    with pytest.raises(click.ClickException, match="would replace the secured listener LOGIN"):
+    with pytest.raises(OpsError, match="would replace the secured listener LOGIN"):
         BrokerRequest(tmp_path / "server.properties", host="0.0.0.0").read()
 
 

@@ -5,12 +5,9 @@ from __future__ import annotations
 import asyncio
 import itertools
 import struct
-from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
-from pathlib import Path
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from corral.cli.servers.broker import Services, make_services
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
@@ -28,6 +25,13 @@ from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopic
 from corral.kafka.protocol.schema import Message
 from corral.kafka.records.batch import BatchHeader, Record, build_batch, read_records
 from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_services import make_services
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Coroutine
+    from pathlib import Path
+
+    from corral.services import Services
 
 PATIENCE_S: Final = 90.0
 R = TypeVar("R", bound=Message)

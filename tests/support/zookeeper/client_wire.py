@@ -6,11 +6,11 @@ import asyncio
 import struct
 from typing import TYPE_CHECKING, Any
 
-from corral.client.addresses import Address
 from corral.client.calls import Call
 from corral.client.connection import Connection
 from corral.client.results import decode_nothing
 from corral.jute.ops import OpCode
+from corral.system.net.address import Address
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,6 +9,8 @@ from typing import Any, Final
 
 import click
 
+from corral.cli.clusters.member_table import print_members
+from corral.cli.clusters.options import listen_options, remote_options, target_argument
 from corral.cli.files.options import print_json
 from corral.cli.messaging.cluster import Cluster, cluster_options
 from corral.cli.messaging.output import print_rows
@@ -19,26 +21,24 @@ from corral.cli.messaging.replicas import (
     without_coming_replicas,
     without_ended_brokers,
 )
-from corral.cli.servers.control import program_of
+from corral.cli.reporter import TERMINAL
 from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
 from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster
 from corral.ops.cluster.control import (
     ask_all,
-    print_members,
-    remote_options,
     restart_in_turn,
     start_all,
     stop_all,
-    target_argument,
 )
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members
 from corral.ops.cluster.members import Remote, members_of
-from corral.ops.cluster.ports import choose_ports, explain_place_errors, in_brackets, place_options
+from corral.ops.cluster.ports import choose_ports, explain_listen_errors
 from corral.ops.cluster.remote_files import plan_files, write_remotely
 from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_ANSWERS, ClusterReport, Condition
 from corral.ops.processes.file_kinds import is_broker_file
+from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import Request
-from corral.ops.processes.server_status import place_of
+from corral.system.net.address import bracketed
 
 DEFAULT_SIZE: Final = 3
 """Brokers and servers. Two of three suffice."""
@@ -66,7 +66,7 @@ def cluster() -> None:
     type=click.IntRange(1, 99),
     help="How many servers the coordination service has.  [default: 3, or 1 with fewer than three hosts]",
 )
-@place_options
+@listen_options
 @click.option(
     "--on",
     "hosts",
@@ -99,13 +99,13 @@ def init(
     brokers = brokers or DEFAULT_SIZE
     servers = servers or DEFAULT_SIZE
     host = host.removeprefix("[").removesuffix("]")
-    with explain_place_errors(host):
+    with explain_listen_errors(host):
         ports = choose_ports(host, brokers + PORTS_PER_MEMBER * servers, base_port)
         write_cluster(directory, host, ports_of_members(ports[brokers:]), ports[:brokers])
     for name, path in cluster_configurations(directory).items():
         click.echo(f"{name}: see {path}")
     click.echo(f"Start them: corral cluster start {shlex.quote(str(directory))}")
-    click.echo(f"Connect:    {','.join(f'{in_brackets(host)}:{port}' for port in ports[:brokers])}")
+    click.echo(f"Connect:    {','.join(f'{bracketed(host)}:{port}' for port in ports[:brokers])}")
 
 
 def init_remotely(
@@ -149,9 +149,9 @@ def start(target: Path, remote: Remote) -> None:
     """
     servers, brokers = servers_and_brokers(target, remote)
     # Brokers can start as soon as a majority of the servers runs.
-    is_complete = not servers or start_all(servers)
-    is_complete = start_all(brokers) and is_complete
-    sys.exit(0 if is_complete and await_sync(brokers, SYNC_LIMIT_S) else 1)
+    is_complete = not servers or start_all(TERMINAL, servers)
+    is_complete = start_all(TERMINAL, brokers) and is_complete
+    sys.exit(0 if is_complete and await_sync(TERMINAL, brokers, SYNC_LIMIT_S) else 1)
 
 
 @cluster.command()
@@ -160,9 +160,9 @@ def start(target: Path, remote: Remote) -> None:
 def stop(target: Path, remote: Remote) -> None:
     """Stop all brokers, and then the coordination service."""
     servers, brokers = servers_and_brokers(target, remote)
-    is_complete = stop_all(brokers)
+    is_complete = stop_all(TERMINAL, brokers)
     # The brokers hand over to it what they know, so it must not end before them.
-    is_complete = (not servers or stop_all(servers)) and is_complete
+    is_complete = (not servers or stop_all(TERMINAL, servers)) and is_complete
     sys.exit(0 if is_complete else 1)
 
 
@@ -184,7 +184,11 @@ def restart(target: Path, patience_s: float, remote: Remote) -> None:
     The next broker is only restarted once all replicas of all partitions are in sync again.
     """
     servers, brokers = servers_and_brokers(target, remote)
-    sys.exit(0 if restart_brokers(brokers, patience_s) and (not servers or restart_in_turn(servers)) else 1)
+    sys.exit(
+        0
+        if restart_brokers(TERMINAL, brokers, patience_s) and (not servers or restart_in_turn(TERMINAL, servers))
+        else 1
+    )
 
 
 @cluster.command()
@@ -202,7 +206,7 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
     """
     if target is None or (target.is_file() and is_broker_file(target)):
         if target is not None:
-            place = place_of(*program_of(Request((str(target),)), is_to_run=False).address)
+            place = str(program_of(Request((str(target),)), is_to_run=False).address)
             cluster = Cluster({**cluster.settings, "bootstrap.servers": place})
         try:
             found = read_report(cluster)

@@ -9,19 +9,20 @@ from pathlib import Path
 
 import click
 
+from corral.cli.clusters.member_table import print_members
+from corral.cli.clusters.options import listen_options, remote_options, target_argument
+from corral.cli.reporter import TERMINAL
 from corral.ops.cluster.control import (
     ask_all,
     member_as_json,
-    print_members,
-    remote_options,
     restart_in_turn,
     start_all,
     stop_all,
-    target_argument,
 )
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members, write_files
 from corral.ops.cluster.members import Remote, members_of
-from corral.ops.cluster.ports import choose_ports, explain_place_errors, in_brackets, place_options
+from corral.ops.cluster.ports import choose_ports, explain_listen_errors
+from corral.system.net.address import bracketed
 
 __all__ = ["ensemble"]
 
@@ -42,18 +43,18 @@ def ensemble() -> None:
 @click.option(
     "--observers", type=click.IntRange(0, 99), default=0, show_default=True, help="How many members do not vote."
 )
-@place_options
+@listen_options
 def init(directory: Path, servers: int, observers: int, host: str, base_port: int | None) -> None:
     """Write the configurations for an ensemble on this machine to DIRECTORY."""
     host = host.removeprefix("[").removesuffix("]")
-    with explain_place_errors(host):
+    with explain_listen_errors(host):
         ports = ports_of_members(choose_ports(host, PORTS_PER_MEMBER * (servers + observers), base_port))
         write_files(directory, host, ports, observers)
     for sid, each in enumerate(ports, 1):
         role = "observer" if sid > servers else "participant"
         click.echo(f"server {sid}: {role}, clients on {each.client}, see {directory / str(sid) / 'zoo.cfg'}")
     click.echo(f"Start them: corral ensemble start {shlex.quote(str(directory))}")
-    click.echo(f"Connect:    {','.join(f'{in_brackets(host)}:{each.client}' for each in ports)}")
+    click.echo(f"Connect:    {','.join(f'{bracketed(host)}:{each.client}' for each in ports)}")
 
 
 @ensemble.command()
@@ -64,7 +65,7 @@ def start(target: Path, remote: Remote) -> None:
 
     The exit status is 0 if they do.
     """
-    sys.exit(0 if start_all(members_of(target, remote)) else 1)
+    sys.exit(0 if start_all(TERMINAL, members_of(target, remote)) else 1)
 
 
 @ensemble.command()
@@ -72,7 +73,7 @@ def start(target: Path, remote: Remote) -> None:
 @remote_options
 def stop(target: Path, remote: Remote) -> None:
     """Stop all servers."""
-    sys.exit(0 if stop_all(members_of(target, remote)) else 1)
+    sys.exit(0 if stop_all(TERMINAL, members_of(target, remote)) else 1)
 
 
 @ensemble.command()
@@ -95,4 +96,4 @@ def status(target: Path, remote: Remote, wants_json: bool) -> None:
 @remote_options
 def restart(target: Path, remote: Remote) -> None:
     """Restart the servers one after the other, each after the one before serves again. The leader is last."""
-    sys.exit(0 if restart_in_turn(members_of(target, remote)) else 1)
+    sys.exit(0 if restart_in_turn(TERMINAL, members_of(target, remote)) else 1)

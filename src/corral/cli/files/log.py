@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import json
 import logging
-import os
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import click
 
@@ -20,16 +18,15 @@ from corral.cli.files.options import (
     write_line,
 )
 from corral.jute.primitives import JuteError
-from corral.ops.datadir.log_text import transaction_line, transaction_object
-from corral.system.disk.filesystem import REAL, write_fully
+from corral.ops.datadir.log_repair import LogRepair, truncate_log
+from corral.ops.datadir.log_text import decode_at, transaction_line, transaction_object
+from corral.ops.reporter import Reporter
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs, list_lookalikes
-from corral.zookeeper.storage.txnlog import Damage, EndKind, GoodRecord, Transaction, decode_entry, read_from, scan_log
-from corral.zookeeper.storage.txnlog.format import HEADER, MAGIC, entry_zxid, frame_entries
+from corral.zookeeper.storage.txnlog import Damage, EndKind, GoodRecord, decode_entry, read_from, scan_log
+from corral.zookeeper.storage.txnlog.format import HEADER, MAGIC
 
 __all__ = ["log"]
-
-_BATCH_BYTES: Final = 1 << 20
 
 
 @click.group()
@@ -96,8 +93,8 @@ def repair(file: Path, output: Path, damaged: str, verbose: bool) -> None:
     you can inspect it, or cut it with `corral log chop`.
     """
     with report_storage_errors():
-        copy = _Copy(file, damaged, verbose)
-        _write_log(output, copy.entries())
+        copy = LogRepair(Reporter(write_line, print_error), file, damaged, verbose)
+        copy.write(output)
     write_line(
         f"{output}: {copy.kept} transactions kept, {copy.restored} of them restored and {copy.recomputed} with a new"
         f" checksum; {copy.left_out} damaged places left out"
@@ -116,22 +113,8 @@ def chop(file: Path, zxid: int, output: Path | None) -> None:
     """Copy the transactions of FILE to a new file, up to and including ZXID."""
     target = output or file.with_name(f"{file.name}.chopped{zxid}")
     with report_storage_errors():
-        entries: list[bytes] = []
-        last_zxid, beyond = -1, False
-        for item in scan_log(file):
-            if isinstance(item, Damage):
-                raise StorageError(f"damaged before zxid {zxid:#x}: {item.ending.reason}", file, item.offset)
-            if item.zxid > zxid:
-                beyond = True
-                break
-            last_zxid = item.zxid
-            entries.append(item.entry)
-        if last_zxid != zxid:
-            raise StorageError(f"this log does not contain zxid {zxid:#x}", file)
-        if not beyond:
-            raise StorageError(f"nothing to cut off: the log ends at zxid {zxid:#x}", file)
-        _write_log(target, iter(entries))
-    write_line(f"{target}: {len(entries)} transactions, the last one {zxid:#x}")
+        count = truncate_log(file, zxid, target)
+    write_line(f"{target}: {count} transactions, the last one {zxid:#x}")
 
 
 def _dump_text(path: Path) -> bool:
@@ -140,7 +123,7 @@ def _dump_text(path: Path) -> bool:
     count, damaged = 0, False
     for item in scan_log(path):
         if isinstance(item, GoodRecord):
-            write_line(transaction_line(_decode(path, item.offset, item.entry)))
+            write_line(transaction_line(decode_at(path, item.offset, item.entry)))
             count += 1
             continue
         damaged = True
@@ -161,7 +144,7 @@ def _dump_json(path: Path) -> bool:
     for item in scan_log(path):
         place: dict[str, Any] = {"file": str(path), "offset": item.offset}
         if isinstance(item, GoodRecord):
-            print_json({**place, **transaction_object(_decode(path, item.offset, item.entry))})
+            print_json({**place, **transaction_object(decode_at(path, item.offset, item.entry))})
             continue
         damaged = True
         print_error(f"{path} at offset {item.offset}: {item.ending.reason}")
@@ -248,95 +231,6 @@ def _verify_directory(directory: Path, as_json: bool) -> bool:
         print_error(f"a server would refuse these logs: {error}")
         return False
     return sound
-
-
-class _Copy:
-    """Selects the entries of a log for a repaired copy, and counts what it did with them."""
-
-    def __init__(self, path: Path, damaged: str, verbose: bool) -> None:
-        self.kept = 0
-        self.restored = 0
-        self.recomputed = 0
-        self.left_out = 0
-        self._path = path
-        self._damaged = damaged
-        self._verbose = verbose
-        self._last_zxid = -1
-
-    def entries(self) -> Iterator[bytes]:
-        """The entries to keep. Prints what is wrong with the others."""
-        for item in scan_log(self._path):
-            if isinstance(item, GoodRecord):
-                if self._verbose:
-                    write_line(transaction_line(_decode(self._path, item.offset, item.entry)))
-                entry: bytes | None = item.entry
-            else:
-                entry = self._repaired(item)
-                if entry is None and self._damaged == "stop":
-                    return
-            if entry is not None:
-                self.kept += 1
-                self._last_zxid = entry_zxid(entry)
-                yield entry
-
-    def _repaired(self, damage: Damage) -> bytes | None:
-        if damage.restored is not None and (line := self._line(damage.restored)) is not None:
-            write_line(f"RESTORED - {line}")
-            self.restored += 1
-            return damage.restored
-        line = None if damage.entry is None else self._line(damage.entry)
-        if line is not None and self._damaged == "recompute":
-            write_line(f"CRC FIXED - {line}")
-            self.recomputed += 1
-            return damage.entry
-        self.left_out += 1
-        print_error(f"{self._path} at offset {damage.offset}: left out: {damage.ending.reason}")
-        if line is not None:
-            write_line(f"CRC ERROR - {line}")
-        return None
-
-    def _line(self, entry: bytes) -> str | None:
-        """The transaction as text; None if it cannot be decoded, or its zxid is not higher than the one before."""
-        try:
-            return transaction_line(decode_entry(entry)) if entry_zxid(entry) > self._last_zxid else None
-        except JuteError:
-            return None
-
-
-def _write_log(path: Path, entries: Iterator[bytes]) -> None:
-    """Write and sync a new log without padding. Removes the file if that fails."""
-    try:
-        descriptor = REAL.create(path)
-    except OSError as error:
-        raise StorageError(f"cannot create the file: {os.strerror(error.errno or 0)}", path) from error
-    position = 0
-    try:
-        try:
-            pending: list[bytes] = []
-            size = 0
-            data = HEADER
-            for entry in entries:
-                pending.append(entry)
-                size += len(entry)
-                if size >= _BATCH_BYTES:
-                    data += frame_entries(pending)
-                    write_fully(REAL, descriptor, data, position)
-                    position += len(data)
-                    pending, size, data = [], 0, b""
-            write_fully(REAL, descriptor, data + frame_entries(pending), position)
-            REAL.sync_data(descriptor)
-        finally:
-            REAL.close(descriptor)
-    except BaseException:
-        path.unlink(missing_ok=True)
-        raise
-
-
-def _decode(path: Path, offset: int, entry: bytes) -> Transaction:
-    try:
-        return decode_entry(entry)
-    except JuteError as error:
-        raise StorageError(f"the transaction cannot be decoded: {error}", path, offset) from error
 
 
 def _read_header(path: Path) -> tuple[int, int]:

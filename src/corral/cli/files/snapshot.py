@@ -7,16 +7,14 @@ import json
 import sys
 import time
 from collections import Counter
-from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from corral.cli.files.options import existing_files, print_error, print_json, report_storage_errors, write_line
-from corral.ops.datadir.log_text import acl_object
+from corral.ops.datadir.snapshot_diff import compare_nodes, compare_sessions, node_object
 from corral.ops.datadir.snapshot_text import (
     MASK_64,
-    Node,
     Snapshot,
     Subtree,
     depth_of,
@@ -27,6 +25,9 @@ from corral.ops.datadir.snapshot_text import (
     sum_subtrees,
 )
 from corral.system.errors import StorageError
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 __all__ = ["snapshot"]
 
@@ -144,7 +145,7 @@ def compare(left: Path, right: Path, byte_threshold: int | None, node_threshold:
     with report_storage_errors():
         first, second = read_snapshot(left), read_snapshot(right)
     if byte_threshold is None and node_threshold is None:
-        differences = _compare_nodes(first, second) + _compare_sessions(first, second)
+        differences = compare_nodes(first, second) + compare_sessions(first, second)
         for difference in differences:
             if as_json:
                 print_json(difference)
@@ -172,7 +173,7 @@ def _dump_text(found: Snapshot, with_data: bool) -> None:
 
 def _dump_json(found: Snapshot, with_data: bool) -> None:
     for path, node in found.nodes.items():
-        print_json({"path": path, **_node_object(node, with_data)})
+        print_json({"path": path, **node_object(node, with_data)})
     for session_id, timeout_ms in sorted(found.sessions.items()):
         print_json({"session": f"0x{session_id & MASK_64:x}", "timeout_ms": timeout_ms})
     print_json({"file": str(found.file.path), **_facts(found)})
@@ -205,16 +206,6 @@ def _dump_ncdu(found: Snapshot) -> None:
     write_line("]")
 
 
-def _node_object(node: Node, with_data: bool) -> dict[str, Any]:
-    stat: dict[str, Any] = {name: getattr(node.stat, name) for name in node.stat.__slots__}
-    for name in ("czxid", "mzxid", "pzxid", "ephemeral_owner"):
-        stat[name] = f"0x{stat[name] & MASK_64:x}"
-    found: dict[str, Any] = {"data_length": node.data_length, "acl": [acl_object(acl) for acl in node.acl], **stat}
-    if with_data:
-        found["data"] = None if node.data is None else base64.b64encode(node.data).decode("ascii")
-    return found
-
-
 def _facts(found: Snapshot) -> dict[str, Any]:
     trailer = found.trailer
     return {
@@ -232,35 +223,6 @@ def _last_zxid(found: Snapshot) -> int:
     """The last change in a snapshot, which can be later than the zxid in its name."""
     changes = (max(node.stat.mzxid, node.stat.pzxid) for node in found.nodes.values())
     return max(found.file.zxid, max(changes, default=0))
-
-
-def _compare_nodes(left: Snapshot, right: Snapshot) -> list[dict[str, Any]]:
-    differences: list[dict[str, Any]] = []
-    for path in sorted(left.nodes.keys() | right.nodes.keys(), key=lambda name: name.split("/")):
-        one, other = left.nodes.get(path), right.nodes.get(path)
-        if one is None or other is None:
-            differences.append({"path": path, "only_in": "right" if one is None else "left"})
-            continue
-        if one == other:
-            continue
-        left_fields, right_fields = _node_object(one, True), _node_object(other, True)
-        changed = {
-            name: [value, right_fields[name]] for name, value in left_fields.items() if value != right_fields[name]
-        }
-        differences.append({"path": path, "differs": changed})
-    return differences
-
-
-def _compare_sessions(left: Snapshot, right: Snapshot) -> list[dict[str, Any]]:
-    differences: list[dict[str, Any]] = []
-    for session_id in sorted(left.sessions.keys() | right.sessions.keys()):
-        one, other = left.sessions.get(session_id), right.sessions.get(session_id)
-        name = f"0x{session_id & MASK_64:x}"
-        if one is None or other is None:
-            differences.append({"session": name, "only_in": "right" if one is None else "left"})
-        elif one != other:
-            differences.append({"session": name, "differs": {"timeout_ms": [one, other]}})
-    return differences
 
 
 def _difference_line(difference: dict[str, Any]) -> str:

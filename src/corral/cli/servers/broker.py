@@ -11,20 +11,22 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
+from corral.cli.servers.broker_options import broker_options
 from corral.cli.servers.foreground import LEVELS, announce_console, log_to_stderr, own_command
 from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.metadata.registration import MembershipError
 from corral.kafka.metadata.znodes import ZnodeDataError
-from corral.ops.processes.broker_arguments import BrokerRequest, broker_options, is_port_taken
-from corral.ops.processes.server_status import place_of
-from corral.services import Services
+from corral.ops.processes.broker_arguments import BrokerRequest, is_port_taken
+from corral.ops.processes.broker_services import make_services
 from corral.system import program
 from corral.system.metrics import otlp
+from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError
 from corral.version import __version__
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
+    from corral.services import Services
 
 log = logging.getLogger(__name__)
 
@@ -33,37 +35,17 @@ DEFAULT_ADDRESS: Final = "127.0.0.1:9092"
 _LISTENING_ERRORS: Final = (errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EACCES)
 
 
-def make_services(config: BrokerConfig, request: BrokerRequest) -> Services:
-    """The services that a command asks for; not started."""
-    if not request.has_own_zookeeper:
-        return Services(config)
-    # Imported here because a broker with a file starts sooner without them.
-    from corral.zookeeper.server.config import ServerConfig
-    from corral.zookeeper.server.server import Server
-
-    return Services(
-        config,
-        Server(
-            ServerConfig(
-                data_dir=request.data_directory,
-                client_port=request.own_zookeeper_port,
-                client_port_address="127.0.0.1",
-            )
-        ),
-    )
-
-
 def announce(services: Services) -> None:
     """Say where clients connect, and what can be tried."""
     assert services.broker is not None
     (endpoint, *_) = services.broker.endpoints
-    place = place_of(endpoint.host, endpoint.port)
+    place = str(Address(endpoint.host, endpoint.port))
     option = "" if place == DEFAULT_ADDRESS else f" -b {place}"
     click.echo(f"Corral {__version__} is ready for Kafka clients on {place}. Try, in another terminal:")
     click.echo(f"    echo hello | {own_command()} topic produce{option} greetings")
     click.echo(f"    {own_command()} topic consume{option} greetings")
     if services.coordination is not None:
-        place = place_of("127.0.0.1", services.coordination.port)
+        place = f"127.0.0.1:{services.coordination.port}"
         # Scripts wait for this line, which `corral server` prints too.
         click.echo(f"Corral {__version__} is ready for ZooKeeper clients on {place}. Try:")
         click.echo(f"    {own_command()} shell --server {place}")
@@ -103,7 +85,7 @@ def explain(error: OSError, config: BrokerConfig, request: BrokerRequest) -> str
         for host, port, setting in places:
             if port and is_port_taken(port, host):
                 return f"port {port} of {host} is in use by another process; choose another one with {setting}"
-    return f"cannot listen on {', '.join(place_of(host, port) for host, port, _ in places)}: {error.strerror}"
+    return f"cannot listen on {', '.join(str(Address(host, port)) for host, port, _ in places)}: {error.strerror}"
 
 
 def is_known_host(host: str) -> bool:
@@ -127,7 +109,7 @@ def broker(request: BrokerRequest, free_ports: bool, log_level: str) -> None:
     """
     log_to_stderr(log_level)
     if free_ports:
-        request = request.with_free_ports()
+        request = request.with_free_ports(click.echo)
     reading = request.read()
     reading.log()
     try:

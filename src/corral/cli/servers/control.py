@@ -4,98 +4,21 @@ They control a broker if the configuration file is a ``server.properties``, or i
 """
 
 import functools
-import os
+import json
 import sys
-from collections.abc import Callable, Mapping
-from pathlib import Path
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import click
 
-from corral.cli.files.initialize import data_directories
+from corral.cli.reporter import TERMINAL
+from corral.cli.servers.server_options import configuration_options
 from corral.ops.processes import background
 from corral.ops.processes.background import Program
-from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.pidfile import PidFile
-from corral.ops.processes.server_arguments import Request, configuration_options, listening_place, read_configuration
-from corral.ops.processes.server_status import ask_status
-
-if TYPE_CHECKING:
-    from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.programs import pid_file_of, program_of
+from corral.ops.processes.server_arguments import Request
 
 __all__ = ["restart", "start", "status", "stop"]
-
-
-def program_of(request: Request, environment: Mapping[str, str] = os.environ, *, is_to_run: bool = True) -> Program:
-    """The server or broker that a request describes; ``is_to_run`` is false if it is only asked or stopped."""
-    broker = broker_request(request, environment)
-    if broker is not None:
-        # Imported here because most commands concern a coordination server.
-        from corral.ops.processes.broker_program import broker_program
-
-        return broker_program(broker, environment)
-    if request.zookeeper_port is not None:
-        raise click.UsageError("--zookeeper-port is for a broker without a file: corral start broker")
-    config = read_configuration(request, environment, is_to_run=is_to_run).config
-    pid_file = pid_file_in(config.data_dir, environment)
-    log_directory = Path(environment.get("ZOO_LOG_DIR") or config.data_dir)
-    directories = {pid_file.path.parent, log_directory} - {config.data_dir}
-    if config.storage.datadir_autocreate:
-        directories.add(config.data_dir)
-    address = listening_place(config)
-    return Program(
-        command=(sys.executable, "-m", "corral", "server", *request.as_arguments()),
-        address=address,
-        pid_file=pid_file,
-        log_file=log_directory / "corral-server.log",
-        directories=tuple(directories),
-        disks=(config.data_dir, config.data_log_dir, log_directory),
-        ask=lambda: ask_status(*address, tls=config.secure.tls if config.secure.is_only_port else None),
-        needs_others=config.is_member,
-    )
-
-
-def broker_request(request: Request, environment: Mapping[str, str]) -> "BrokerRequest | None":
-    """The request for a broker, if the word ``broker`` or a ``server.properties`` was given; else None."""
-    path = request.file(environment)
-    if path is None:
-        return None
-    if not path.exists() and request.arguments == ("broker",):
-        path = None
-    elif not is_broker_file(path):
-        return None
-    from corral.ops.processes.broker_arguments import BrokerRequest
-
-    return BrokerRequest(path, request.port, request.host, request.data_dir, zookeeper_port=request.zookeeper_port)
-
-
-def pid_file_in(data_directory: Path, environment: Mapping[str, str]) -> PidFile:
-    """The pid file of the server of a data directory."""
-    return PidFile(Path(environment.get("ZOOPIDFILE") or data_directory / "zookeeper_server.pid"))
-
-
-def pid_file_of(request: Request, environment: Mapping[str, str] = os.environ) -> PidFile:
-    """The pid file of a server to stop. Its configuration may have become wrong since its start.
-
-    Raises:
-        click.ClickException: the configuration does not even name the data directory.
-    """
-    try:
-        return program_of(request, environment, is_to_run=False).pid_file
-    except click.ClickException as error:
-        path = request.file(environment)
-        if path is None:
-            raise
-        if is_broker_file(path):
-            from corral.ops.processes import broker_program
-
-            data_directory = broker_program.first_log_directory(path)
-            pid_file = broker_program.pid_file_in(data_directory)
-        else:
-            data_directory, _ = data_directories(path)
-            pid_file = pid_file_in(data_directory, environment)
-        click.echo(f"{error.message}; stopping the server of {data_directory} all the same", err=True)
-        return pid_file
 
 
 def program_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -122,7 +45,7 @@ def start(request: Request) -> None:
     It takes what `corral server` takes; its output goes to corral-server.log in the data directory or in $ZOO_LOG_DIR.
     A server.properties, or the word `broker`, starts a broker.
     """
-    sys.exit(background.start(program_of(request)))
+    sys.exit(start_program(program_of(request)))
 
 
 @click.command()
@@ -132,7 +55,7 @@ def stop(request: Request) -> None:
 
     Use the same arguments as for its start. They name its data directory and pid file.
     """
-    sys.exit(background.stop(pid_file_of(request)))
+    sys.exit(stop_program(pid_file_of(request, TERMINAL.error)))
 
 
 @click.command()
@@ -140,7 +63,7 @@ def stop(request: Request) -> None:
 def restart(request: Request) -> None:
     """Stop a server in the background, if it runs, and start it again."""
     program = program_of(request)
-    sys.exit(background.stop(program.pid_file) or background.start(program))
+    sys.exit(stop_program(program.pid_file) or start_program(program))
 
 
 @click.command()
@@ -148,4 +71,56 @@ def restart(request: Request) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def status(request: Request, as_json: bool) -> None:
     """Print whether a server serves clients, and its mode. The exit status is 0 if it does."""
-    sys.exit(background.print_status(program_of(request, is_to_run=False), as_json=as_json))
+    sys.exit(print_status(program_of(request, is_to_run=False), as_json=as_json))
+
+
+def start_program(program: Program) -> int:
+    """Start a program, and print the result as zkServer.sh does. Returns the exit status."""
+    click.echo("Starting corral ... ", nl=False)
+    try:
+        background.start(program)
+    except background.ControlError as error:
+        return _print_failure(error)
+    click.echo("STARTED")
+    return 0
+
+
+def stop_program(pid_file: PidFile, timeout_s: float = background.TIMEOUT_S) -> int:
+    """Stop a program, and print the result as zkServer.sh does. Returns the exit status."""
+    click.echo("Stopping corral ... ", nl=False)
+    try:
+        was_running = background.stop(pid_file, timeout_s)
+    except background.ControlError as error:
+        return _print_failure(error)
+    click.echo("STOPPED" if was_running else f"no server to stop (none holds {pid_file.path})")
+    return 0
+
+
+def _print_failure(error: background.ControlError) -> int:
+    if error.headline is not None:
+        click.echo(error.headline)
+    click.echo(str(error), err=error.headline is not None)
+    return 1
+
+
+def print_status(program: Program, *, as_json: bool = False) -> int:
+    """Ask a program whether it serves, and print its status. Returns the exit status."""
+    status = program.status()
+    if as_json:
+        click.echo(json.dumps(status.to_json()))
+        return 0 if status.mode is not None else 1
+    host, port = program.address
+    click.echo(f"Client port found: {port}. Client address: {host}.")
+    # Health checks search the output for the name of a mode, or for the word Error, as zkServer.sh prints them.
+    if not status.is_running:
+        is_there = status.trouble is not None and status.trouble.process is not None
+        click.echo(f"Error contacting service.{'' if is_there else ' It is probably not running.'}")
+        if status.trouble is not None:
+            click.echo(f"{status.trouble.problem}; {status.trouble.remedy}")
+        return 1
+    if status.mode is None:
+        reason = "it has not joined a quorum" if status.kind == "server" else "it has not joined its cluster"
+        click.echo(f"Error: the server is running but serves no clients, because {reason}.")
+        return 1
+    click.echo(f"Mode: {status.mode}")
+    return 0

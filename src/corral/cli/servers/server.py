@@ -11,16 +11,18 @@ from typing import TYPE_CHECKING
 import click
 
 from corral.cli.servers.foreground import LEVELS, OneLineFormatter, announce_console, log_to_stderr, own_command
-from corral.ops.processes.server_arguments import Request, configuration_options, reachable, read_configuration
+from corral.cli.servers.server_options import configuration_options
+from corral.ops.processes.server_arguments import Request, reachable, read_configuration
 from corral.system import program as system_program
+from corral.system.net.address import Address
 from corral.system.settings.doubts import comment_hint
 from corral.version import __version__
 from corral.zookeeper import program
-from corral.zookeeper.server.config import Reading, ServerConfig
 
 if TYPE_CHECKING:
     from corral.with_console import WithConsole
     from corral.zookeeper.quorum.peer import Peer
+    from corral.zookeeper.server.config import Reading, ServerConfig
     from corral.zookeeper.server.server import Server
 
 __all__ = ["OneLineFormatter", "server"]
@@ -28,8 +30,7 @@ __all__ = ["OneLineFormatter", "server"]
 
 def announce(config: ServerConfig, port: int) -> None:
     """Print in one line where the server listens, and how to connect."""
-    name = reachable(config.client_port_address)
-    place = f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
+    place = Address(reachable(config.client_port_address), port)
     if config.is_member:
         number, members = config.server_id, len(config.quorum.members)
         click.echo(

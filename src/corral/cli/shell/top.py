@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.cli.shell.command import Command, CommandError, Option
 from corral.cli.shell.ensemble import client_addresses
 from corral.client import KeeperError
-from corral.client.addresses import Address, parse_hosts
+from corral.client.addresses import parse_hosts
+from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -27,13 +28,13 @@ if TYPE_CHECKING:
     from corral.cli.shell.arguments import Arguments
     from corral.cli.shell.shell import Shell
     from corral.client import Client
+    from corral.system.net.address import Address
 
-__all__ = ["COMMANDS", "Connection", "Sample", "ask", "parse_connections", "parse_figures", "rate", "take_sample"]
+__all__ = ["COMMANDS", "Connection", "Sample", "parse_connections", "parse_figures", "rate", "take_sample"]
 
-_PATIENCE_S: Final = 2.0
+_TIMEOUT_S: Final = 2.0
 """A server that does not answer in this time counts as down."""
 _INTERVAL_S: Final = 2.0
-_ANSWER_MAX: Final = 16 * 1024 * 1024
 _CONNECTIONS: Final = 10
 """The number of connections that are shown."""
 
@@ -85,32 +86,17 @@ class Sample:
         return None
 
 
-async def ask(address: Address, word: str) -> str:
-    """The answer of a server to an admin command. Raises OSError, and TimeoutError after :data:`_PATIENCE_S`."""
-    async with asyncio.timeout(_PATIENCE_S):
-        reader, writer = await asyncio.open_connection(address.host, address.port)
-        try:
-            writer.write(word.encode("ascii"))
-            await writer.drain()
-            answer = bytearray()
-            while len(answer) < _ANSWER_MAX and (piece := await reader.read(65536)):
-                answer += piece
-        finally:
-            writer.transport.abort()
-    return answer.decode("utf-8", "replace")
-
-
 async def take_sample(address: Address) -> Sample:
     """Take a sample of one server. If that fails, the sample has the reason."""
     sample = Sample(str(address), time.monotonic())
     try:
-        sample.figures = parse_figures(await ask(address, "mntr"))
+        sample.figures = parse_figures(await send_word(address, "mntr", _TIMEOUT_S))
         if not sample.figures:
-            answer = await ask(address, "srvr")
+            answer = await send_word(address, "srvr", _TIMEOUT_S)
             sample.figures = parse_figures(answer)
             if not sample.figures:
                 sample.problem = answer.strip().partition("\n")[0] or "no answer"
-        sample.connections = parse_connections(await ask(address, "cons"))
+        sample.connections = parse_connections(await send_word(address, "cons", _TIMEOUT_S))
     except OSError as error:
         sample.problem = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
     return sample

@@ -7,8 +7,6 @@ import shlex
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-import click
-
 from corral.ops.cluster.cluster_files import cluster_configurations
 from corral.ops.cluster.control import ask_all, member_as_json, reason_not_serving, report
 from corral.ops.cluster.members import members_of
@@ -20,6 +18,7 @@ if TYPE_CHECKING:
 
     from corral.ops.cluster.members import Health, Member, Remote
     from corral.ops.processes.server_status import ServerStatus
+    from corral.ops.reporter import Reporter
 
 POLL_S: Final = 1.0
 
@@ -105,8 +104,8 @@ def member_findings(
     ]
 
 
-def await_sync(brokers: Sequence[Member], limit_s: float) -> bool:
-    """Wait until all brokers run and all replicas are in sync. Prints what is missing, and returns whether they are."""
+def await_sync(reporter: Reporter, brokers: Sequence[Member], limit_s: float) -> bool:
+    """Wait until all brokers run and all replicas are in sync. Reports what is missing. Returns whether they are."""
     give_up_at = time.monotonic() + limit_s
     shown = None
     while True:
@@ -118,15 +117,15 @@ def await_sync(brokers: Sequence[Member], limit_s: float) -> bool:
         if not problems:
             problems = [f"only {len(running)} of {len(brokers)} brokers run"]
         if time.monotonic() > give_up_at:
-            click.echo(f"not all replicas are in sync after {limit_s:g} s: {'; '.join(problems)}", err=True)
+            reporter.error(f"not all replicas are in sync after {limit_s:g} s: {'; '.join(problems)}")
             return False
         if problems != shown:
-            click.echo(f"waiting: {'; '.join(problems)}")
+            reporter.info(f"waiting: {'; '.join(problems)}")
             shown = problems
         time.sleep(POLL_S)
 
 
-def restart_brokers(brokers: Sequence[Member], patience_s: float) -> bool:
+def restart_brokers(reporter: Reporter, brokers: Sequence[Member], timeout_s: float) -> bool:
     """Restart the brokers one after the other.
 
     Those that do not run are first. The controller is last, so that its work moves to another broker only once.
@@ -137,15 +136,15 @@ def restart_brokers(brokers: Sequence[Member], patience_s: float) -> bool:
     is_controller = [health.status is not None and health.status.broker_id == controller for health in healths]
     order = sorted(range(len(brokers)), key=lambda n: (serving[n], is_controller[n]))
     for done, n in enumerate(order):
-        is_ready = not serving[n] or await_sync(brokers, patience_s)
+        is_ready = not serving[n] or await_sync(reporter, brokers, timeout_s)
         if is_ready:
             outcome = brokers[n].run("restart")
-            report(brokers[n], outcome.lines)
+            report(reporter, brokers[n], outcome.lines)
             if outcome.status == 0:
                 continue
             done += 1
         left = ", ".join(brokers[other].name for other in order[done:])
         if left:
-            click.echo(f"not restarted: {left}", err=True)
+            reporter.error(f"not restarted: {left}")
         return False
-    return await_sync(brokers, patience_s)
+    return await_sync(reporter, brokers, timeout_s)

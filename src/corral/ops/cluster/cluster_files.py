@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from corral.ops.cluster.ensemble_files import member_configurations, numbered_files, write_files
-from corral.ops.cluster.ports import in_brackets
+from corral.system.net.address import bracketed
 from corral.zookeeper.server.config.rewriting import escaped
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def write_cluster(directory: Path, host: str, servers: list[Ports], brokers: Seq
     if directory.exists() and any(directory.iterdir()):
         raise FileExistsError(f"{directory} is not empty")
     write_files(directory / COORDINATION, host, servers, observers=0)
-    place = in_brackets(host)
+    place = bracketed(host)
     coordination = ",".join(f"{place}:{each.client}" for each in servers)
     for number, port in enumerate(brokers, 1):
         home = directory / BROKERS / str(number)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.ops.cluster.ports import in_brackets
+from corral.system.net.address import bracketed
 from corral.zookeeper.server.config.rewriting import escaped
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ def write_files(directory: Path, host: str, ports: list[Ports], observers: int) 
     if directory.exists() and any(directory.iterdir()):
         raise FileExistsError(f"{directory} is not empty")
     first_observer = len(ports) - observers + 1
-    place = in_brackets(host)
+    place = bracketed(host)
     lines = [
         f"server.{sid}={place}:{each.quorum}:{each.election}:{'observer' if sid >= first_observer else 'participant'}"
         for sid, each in enumerate(ports, 1)

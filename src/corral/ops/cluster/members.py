@@ -11,11 +11,10 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-import click
-
-from corral.cli.servers.control import program_of
 from corral.ops.cluster.ensemble_files import member_configurations
+from corral.ops.errors import OpsError
 from corral.ops.processes.file_kinds import is_broker_file, is_server_file
+from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import Request
 from corral.ops.processes.server_status import ServerStatus
 from corral.system.settings.text_files import text_of
@@ -93,8 +92,8 @@ class LocalMember:
         """Ask the server for its status, on its client port."""
         try:
             return Health(program_of(Request((str(self.configuration),)), is_to_run=False).status())
-        except click.ClickException as error:
-            return Health(None, error.message)
+        except OpsError as error:
+            return Health(None, str(error))
 
 
 class Remote(NamedTuple):
@@ -188,7 +187,7 @@ def members_of(
     ``find`` returns the configurations in a directory, by the names of the members.
 
     Raises:
-        click.ClickException: there are no servers, or the file cannot be read.
+        OpsError: there are no servers, or the file cannot be read.
     """
     found: list[Member] = []
     if target.is_dir():
@@ -200,28 +199,28 @@ def members_of(
             name = host if hosts[host] == 1 else f"{host} {configuration}"
             found.append(RemoteMember(name, host, configuration, remote))
     if not found:
-        raise click.ClickException(f"{target} names no server")
+        raise OpsError(f"{target} names no server")
     return found
 
 
 def read_hosts(path: Path) -> list[tuple[str, str]]:
     """Read lines with a host and the path of a configuration on it."""
     if is_broker_file(path) or is_server_file(path):
-        raise click.ClickException(f"{path} is a configuration, not a list of hosts: use `corral start`, `stop`, …")
+        raise OpsError(f"{path} is a configuration, not a list of hosts: use `corral start`, `stop`, …")
     try:
         lines = text_of(path.read_bytes()).splitlines()
     except OSError as error:
-        raise click.ClickException(f"cannot read {path}: {error.strerror}") from error
+        raise OpsError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
-        raise click.ClickException(f"cannot read {path}: {error}") from error
+        raise OpsError(f"cannot read {path}: {error}") from error
     seen: dict[tuple[str, str], int] = {}
     for number, line in enumerate(lines, 1):
         words = COMMENT.sub("", line).split(maxsplit=1)
         if not words:
             continue
         if len(words) == 1 or words[0].startswith("-"):
-            raise click.ClickException(f"{path}, line {number}: {line!r} is not a host and the path of a configuration")
+            raise OpsError(f"{path}, line {number}: {line!r} is not a host and the path of a configuration")
         other = seen.setdefault((words[0], words[1].strip()), number)
         if other != number:
-            raise click.ClickException(f"{path}, line {number}: line {other} has the same server")
+            raise OpsError(f"{path}, line {number}: line {other} has the same server")
     return list(seen)

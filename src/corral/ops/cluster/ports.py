@@ -6,28 +6,18 @@ import contextlib
 import socket
 from typing import TYPE_CHECKING
 
-import click
-
+from corral.ops.errors import OpsError
 from corral.system.settings.values import check_host
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-
-def place_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options for the address and the ports."""
-    host = click.option("--host", default="127.0.0.1", show_default=True, help="The address to listen on.")
-    base_port = click.option(
-        "--base-port", type=click.IntRange(1, 65000), help="The first port.  [default: free ports]"
-    )
-    return host(base_port(command))
+    from collections.abc import Iterator
 
 
 def choose_ports(host: str, count: int, base_port: int | None) -> list[int]:
     """Free ports, or those from ``base_port`` on.
 
     Raises:
-        click.ClickException: there are too few ports from ``base_port`` on.
+        OpsError: there are too few ports from ``base_port`` on.
         ValueError: ``host`` cannot be an address.
         OSError: this machine does not have the address.
     """
@@ -35,7 +25,7 @@ def choose_ports(host: str, count: int, base_port: int | None) -> list[int]:
     if base_port is None:
         return _free_ports(host, count)
     if base_port + count > 65_536:
-        raise click.ClickException(f"there are fewer than {count} ports from {base_port} on")
+        raise OpsError(f"there are fewer than {count} ports from {base_port} on")
     return list(range(base_port, base_port + count))
 
 
@@ -51,18 +41,13 @@ def _free_ports(host: str, count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def explain_place_errors(host: str) -> Iterator[None]:
-    """Turn errors of the address and of the files into a message and exit status 1."""
+def explain_listen_errors(host: str) -> Iterator[None]:
+    """Turn errors of the address and of the files into OpsError."""
     try:
         yield
     except ValueError as error:
-        raise click.ClickException(f"--host: {error}") from error
+        raise OpsError(f"--host: {error}") from error
     except socket.gaierror as error:
-        raise click.ClickException(f"--host: {host!r} is not a known host: {error.strerror}") from error
+        raise OpsError(f"--host: {host!r} is not a known host: {error.strerror}") from error
     except OSError as error:
-        raise click.ClickException(str(error)) from error
-
-
-def in_brackets(host: str) -> str:
-    """The address as it stands before a port."""
-    return f"[{host}]" if ":" in host else host
+        raise OpsError(str(error)) from error

@@ -7,12 +7,11 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-import click
-
 from corral.ops.cluster.cluster_files import PROPERTIES, broker_properties
 from corral.ops.cluster.ensemble_files import CONFIGURATION, Ports
 from corral.ops.cluster.members import destination, run_on_host
-from corral.ops.cluster.ports import in_brackets
+from corral.ops.errors import OpsError
+from corral.system.net.address import bracketed
 from corral.zookeeper.server.config.rewriting import escaped
 
 if TYPE_CHECKING:
@@ -49,7 +48,7 @@ def plan_files(
     if base_port is not None:
         first_port, ports = base_port, Ports(*range(base_port + per_host, base_port + per_host + 3))
     names = [destination(each)[-1].rpartition("@")[2] for each in hosts]
-    places = [in_brackets(each) for each in names]
+    places = [bracketed(each) for each in names]
     coordinating = list(zip(hosts, places, strict=True))[:servers]
     members = [
         f"server.{number}={place}:{ports.quorum}:{ports.election}:participant"
@@ -85,7 +84,7 @@ def plan_files(
 def write_remotely(files: Sequence[RemoteFile], remote: Remote) -> None:
     """Write the files to their hosts, unless one of the hosts cannot be reached or has such a member already.
 
-    Raises click.ClickException.
+    Raises OpsError.
     """
     by_host: dict[str, list[RemoteFile]] = {}
     for each in files:
@@ -115,4 +114,4 @@ def write_remotely(files: Sequence[RemoteFile], remote: Remote) -> None:
             for line in outcome.lines or [f"ssh ended with status {outcome.status}"]
         ]
         if failed:
-            raise click.ClickException("\n".join(failed))
+            raise OpsError("\n".join(failed))

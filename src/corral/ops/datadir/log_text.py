@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import base64
 import time
-from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.jute.ops import OpCode
 from corral.jute.primitives import JuteError, decode_text
-from corral.jute.record import Record
 from corral.jute.records import (
     Acl,
     CheckVersionTxn,
@@ -26,8 +24,15 @@ from corral.jute.records import (
     SetAclTxn,
     SetDataTxn,
 )
-from corral.zookeeper.storage.txnlog import Transaction
+from corral.system.errors import StorageError
+from corral.zookeeper.storage.txnlog import Transaction, decode_entry
 from corral.zookeeper.storage.txnlog.entry import decode_parts
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from corral.jute.record import Record
 
 OP_NAMES: Final[dict[int, str]] = {
     OpCode.ERROR: "error",
@@ -181,3 +186,11 @@ def _escaped(text: str | bytes | None) -> str:
     if isinstance(text, bytes):
         text = decode_text(text)
     return "'" + text.translate(_ESCAPES)
+
+
+def decode_at(path: Path, offset: int, entry: bytes) -> Transaction:
+    """Decode the entry at an offset of a log. Raises StorageError."""
+    try:
+        return decode_entry(entry)
+    except JuteError as error:
+        raise StorageError(f"the transaction cannot be decoded: {error}", path, offset) from error

@@ -13,6 +13,7 @@ import click
 
 from corral.cli.messaging.cluster import Cluster
 from corral.cli.messaging.replicas import minimums, read_state, without_coming_replicas, without_ended_brokers
+from corral.client.addresses import parse_hosts
 from corral.kafka.log.dirs.directory import LOCK_FILE
 from corral.kafka.metadata.topic_configs import TopicConfigs
 from corral.ops.cluster.report import ClusterReport, Condition
@@ -23,6 +24,7 @@ from corral.ops.doctor.findings import Finding, Level, advice, error, warning
 from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_file_in
 from corral.ops.processes.server_arguments import reachable
+from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError
 from corral.system.tls.key_stores import read_key, read_trusted
 
@@ -99,17 +101,18 @@ def _check_settings(config: BrokerConfig) -> Iterator[Finding]:
 
 
 def _check_coordination(config: BrokerConfig) -> Iterator[Finding]:
-    places, _, _ = config.zookeeper.zookeeper_connect.partition("/")
     properties = config.zookeeper_client.properties(config.texts)
+    try:
+        addresses, _ = parse_hosts(config.zookeeper.zookeeper_connect)
+    except ValueError as problem:
+        yield error(str(problem), "the broker cannot start", "correct zookeeper.connect")
+        return
     answers = []
-    for place in places.split(","):
-        host, _, port = place.strip().rpartition(":")
-        if not host or not port.isdecimal():
-            host, port = place.strip(), "2181"
+    for address in addresses:
         if config.zookeeper_client.enable:
-            answers.append(asyncio.run(log_in(place.strip(), properties)))
+            answers.append(asyncio.run(log_in(str(address), properties)))
         else:
-            answers.append(ask_member(place.strip(), host.strip("[]"), int(port)))
+            answers.append(ask_member(str(address), *address))
     silent = [each for each in answers if not each.fields]
     if len(silent) == len(answers):
         yield error(
@@ -214,7 +217,7 @@ def _check_listeners(config: BrokerConfig, path: Path) -> Iterator[Finding]:
     if open_to_all:
         address = open_to_all[0]
         settings = _own_access(config.tls_of(address.listener))
-        yield from check_cluster(f"{reachable(address.host)}:{address.port}", settings)
+        yield from check_cluster(str(Address(reachable(address.host), address.port)), settings)
     else:
         yield advice(
             "all listeners want a login, so the other brokers and the partitions were not checked",
@@ -226,7 +229,7 @@ def _check_listeners(config: BrokerConfig, path: Path) -> Iterator[Finding]:
 def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Finding]:
     """Whether the addresses that clients get lead to a broker, as far as this machine can tell."""
     for address in config.network.advertised_addresses:
-        place = f"{address.host}:{address.port}"
+        place = Address(address.host, address.port)
         try:
             socket.getaddrinfo(address.host, address.port)
             if is_running:

@@ -10,14 +10,15 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.cli.servers.control import pid_file_in
 from corral.ops.doctor import machine
 from corral.ops.doctor.certificates import check_certificates
 from corral.ops.doctor.findings import Finding, advice, error, warning
-from corral.ops.processes.four_letter_words import ask
-from corral.ops.processes.server_arguments import listening_place
-from corral.ops.processes.server_status import place_of
+from corral.ops.processes.programs import pid_file_in
+from corral.ops.processes.server_arguments import local_address
+from corral.ops.processes.server_status import parse_srvr
 from corral.system.disk.lock import LOCK_FILE
+from corral.system.net.address import Address
+from corral.system.net.four_letter_words import send_word
 from corral.system.settings.errors import ConfigError
 from corral.zookeeper.server.config.membership import read_membership
 from corral.zookeeper.storage.files import list_snapshots
@@ -73,7 +74,7 @@ def check_server(reading: Reading, config_path: Path) -> Iterator[Finding]:
     pid = process.number() if process.is_held() else None
     yield from machine.check_limits(pid)
     yield from machine.check_clock()
-    host, port = listening_place(config)
+    host, port = local_address(config)
     if config.secure.is_enabled:
         yield from check_certificates(config.secure.tls, _hosts(config))
     admin = config.admin
@@ -192,14 +193,13 @@ def _check_files(config: ServerConfig) -> Iterator[Finding]:
 
 def ask_member(name: str, host: str, port: int) -> MemberAnswer:
     """Ask a server for its state."""
-    place = place_of(host, port)
+    place = str(Address(host, port))
     try:
-        answer = ask(host, port, "srvr", ANSWER_S)
+        fields = parse_srvr(asyncio.run(send_word(Address(host, port), "srvr", ANSWER_S)))
     except socket.gaierror:
         return MemberAnswer(name, place, {}, f"{host} is not a known host")
     except OSError as problem:
         return MemberAnswer(name, place, {}, f"{place}: {problem.strerror or problem}")
-    fields = dict(line.split(": ", 1) for line in answer.splitlines() if ": " in line)
     return MemberAnswer(name, place, fields, "" if fields else f"{place} does not answer to admin commands")
 
 
@@ -242,7 +242,7 @@ def _host_of(member: Member) -> str:
 
 def knock(name: str, host: str, port: int) -> MemberAnswer:
     """Whether a member runs, as far as its port for elections shows."""
-    place = place_of(host, port)
+    place = str(Address(host, port))
     try:
         socket.create_connection((host, port), ANSWER_S).close()
     except OSError as problem:
@@ -298,7 +298,7 @@ def _check_lag(serving: Sequence[MemberAnswer]) -> Iterator[Finding]:
 
 def check_address(host: str, port: int) -> Iterator[Finding]:
     """A server somewhere, and its ensemble as far as the server tells."""
-    own = ask_member(place_of(host, port), host, port)
+    own = ask_member(str(Address(host, port)), host, port)
     if not own.mode:
         yield error(f"{own.name} serves no clients: {own.problem or 'it has no leader'}", "clients fail", "see its log")
         return
@@ -318,7 +318,7 @@ async def find_members(host: str, port: int) -> Mapping[int, Member]:
     from corral.system.settings.sources import Entry, Layer
 
     try:
-        async with client.connect(place_of(host, port), connect_timeout=ANSWER_S) as connection:
+        async with client.connect(str(Address(host, port)), connect_timeout=ANSWER_S) as connection:
             text = (await connection.get_config()).data.decode("utf-8", "replace")
     except (client.KeeperError, OSError, TimeoutError):
         return {}

@@ -1,22 +1,23 @@
-"""What the commands for a broker take: a ``server.properties``, or options, or both."""
+"""The arguments of the commands for a broker: a ``server.properties``, options, or both."""
 
 from __future__ import annotations
 
-import functools
 import os
 import socket
-from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
-
-import click
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.kafka.server.config.addresses import parse_protocols
+from corral.ops.errors import OpsError, UsageError
 from corral.ops.processes.file_kinds import is_server_file
+from corral.system.net.address import Address
 from corral.system.settings.providers import has_reference
 from corral.system.settings.redaction import redact_assignment, redact_value
 from corral.system.settings.sources import Entry, Layer, entries_of_file
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
 
 DATA_DIR: Final = "corral-data"
 PORT: Final = 9092
@@ -57,14 +58,14 @@ class BrokerRequest(NamedTuple):
         """Port of the coordination service beside the broker."""
         return ZOOKEEPER_PORT if self.zookeeper_port is None else self.zookeeper_port
 
-    def with_free_ports(self) -> BrokerRequest:
-        """The same with other ports for the default ones that another process uses. Says so."""
+    def with_free_ports(self, report: Callable[[str], None]) -> BrokerRequest:
+        """Replace the default ports that another process uses by free ones, and report each."""
         request = self
         if self.port is None and is_port_taken(PORT):
-            click.echo(f"Port {PORT} is in use: Kafka clients are taken on another one.")
+            report(f"Port {PORT} is in use: Kafka clients are taken on another one.")
             request = request._replace(port=0)
         if self.zookeeper_port is None and is_port_taken(ZOOKEEPER_PORT):
-            click.echo(f"Port {ZOOKEEPER_PORT} is in use: ZooKeeper clients are taken on another one.")
+            report(f"Port {ZOOKEEPER_PORT} is in use: ZooKeeper clients are taken on another one.")
             request = request._replace(zookeeper_port=0)
         if self.console_port and is_port_taken(self.console_port):
             request = request._replace(console_port=0)
@@ -105,7 +106,7 @@ class BrokerRequest(NamedTuple):
         if self.properties is None or self.host is not None or self.port is not None:
             host = self.host or "127.0.0.1"
             port = PORT if self.port is None else self.port
-            settings["listeners"] = f"PLAINTEXT://{f'[{host}]' if ':' in host else host}:{port}"
+            settings["listeners"] = f"PLAINTEXT://{Address(host, port)}"
         if self.console_port is not None:
             settings["console.port"] = str(self.console_port)
         entries = [Entry(name, text, "the command line", Layer.ARGUMENT) for name, text in settings.items()]
@@ -113,24 +114,22 @@ class BrokerRequest(NamedTuple):
             key, variable = _split_override(argument, "--override-env")
             if variable not in environment:
                 # The name is not shown, because the user may have given the secret in its place.
-                raise click.BadParameter(f"the variable for {key} is not set", param_hint="--override-env")
+                raise UsageError(f"Invalid value for --override-env: the variable for {key} is not set")
             entries.append(Entry(key, environment[variable].strip(), f"variable {variable}", Layer.ARGUMENT))
         for key, text in map(_split_override, self.overrides):
             entries.append(Entry(key, text, "--override", Layer.ARGUMENT))
         return entries
 
     def read(self) -> Reading:
-        """The configuration. Raises click.ClickException if it is wrong."""
+        """The configuration. Raises OpsError if it is wrong."""
         try:
             self._check_listeners()
             reading = read(self.properties, self.entries(), os.environ)
         except ConfigError as error:
             path = self.properties
             if path is not None and is_server_file(path):
-                raise click.ClickException(
-                    f"{path} is the configuration of a coordination server: corral server {path}"
-                ) from error
-            raise click.ClickException(str(error)) from error
+                raise OpsError(f"{path} is the configuration of a coordination server: corral server {path}") from error
+            raise OpsError(str(error)) from error
         visible = (
             f"--override {key}: other users of this machine see the value in the list of processes; use --override-env"
             for key, text in map(_split_override, self.overrides)
@@ -156,7 +155,7 @@ class BrokerRequest(NamedTuple):
 def _split_override(argument: str, option: str = "--override") -> tuple[str, str]:
     key, equals, text = argument.partition("=")
     if not equals:
-        raise click.BadParameter(f"{redact_assignment(argument)} is not KEY=VALUE", param_hint=option)
+        raise UsageError(f"Invalid value for {option}: {redact_assignment(argument)} is not KEY=VALUE")
     return key.strip(), text.strip()
 
 
@@ -170,45 +169,3 @@ def is_port_taken(port: int, host: str = "127.0.0.1") -> bool:
         except OSError:
             return True
     return False
-
-
-def broker_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Give a command the arguments and options that a :class:`BrokerRequest` holds, and hand it the request."""
-
-    @click.argument("properties", required=False, type=click.Path(dir_okay=False, path_type=Path))
-    @click.option("--port", type=click.IntRange(0, 65535), help=f"Listen on this port.  [default: {PORT}]")
-    @click.option("--host", metavar="ADDRESS", help="Listen on this address.  [default: 127.0.0.1]")
-    @click.option("--data-dir", metavar="DIR", help=f"Keep the data in this directory.  [default: ./{DATA_DIR}]")
-    @click.option("--zookeeper", metavar="HOST:PORT,…", help="Use this coordination service (zookeeper.connect).")
-    @click.option(
-        "--zookeeper-port",
-        type=click.IntRange(0, 65535),
-        help=f"Port of the coordination service that runs beside the broker.  [default: {ZOOKEEPER_PORT}]",
-    )
-    @click.option("--console-port", type=click.IntRange(0, 65535), help="Serve the console, a web page, on this port.")
-    @click.option("--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties.")
-    @click.option(
-        "--override-env",
-        metavar="KEY=VARIABLE",
-        multiple=True,
-        help="A setting whose value is in an environment variable. Use it for secrets.",
-    )
-    @functools.wraps(command)
-    def with_request(
-        properties: Path | None,
-        port: int | None,
-        host: str | None,
-        data_dir: str | None,
-        zookeeper: str | None,
-        zookeeper_port: int | None,
-        overrides: tuple[str, ...],
-        console_port: int | None,
-        override_env: tuple[str, ...],
-        **others: object,
-    ) -> None:
-        request = BrokerRequest(
-            properties, port, host, data_dir, zookeeper, zookeeper_port, overrides, console_port, override_env
-        )
-        command(request, **others)
-
-    return with_request

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.server.config.model import StorageSettings
 from corral.ops.processes.background import Program
-from corral.ops.processes.local_tls import secure
+from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.server_arguments import reachable
-from corral.ops.processes.server_status import PROBE_S, ServerStatus, place_of
+from corral.ops.processes.server_status import PROBE_S, ServerStatus
 from corral.system.errors import StorageError
+from corral.system.net.address import Address
 from corral.system.settings.sources import entries_of_file
 
 if TYPE_CHECKING:
@@ -35,12 +36,12 @@ METADATA: Final = bytes.fromhex("0000000e 0003 0001 00000002 ffff 00000000")
 
 
 def broker_program(request: BrokerRequest, environment: Mapping[str, str] = os.environ) -> Program:
-    """The broker that a request describes. Raises click.ClickException if its configuration is wrong."""
+    """The broker that a request describes. Raises OpsError if its configuration is wrong."""
     config = request.read().config
     address = config.network.addresses[0]
     data_directory = request.data_directory if request.has_own_zookeeper else config.storage.directories[0]
     log_directory = Path(environment.get("LOG_DIR") or data_directory)
-    place = reachable(address.host), address.port
+    place = Address(reachable(address.host), address.port)
     needs_login = bool(config.mechanisms(address.listener))
     return Program(
         command=(sys.executable, "-m", "corral", "broker", *request.as_arguments()),
@@ -84,10 +85,11 @@ def ask_broker(host: str, port: int, tls: TlsSettings | None = None, *, must_hav
     With ``must_have_joined`` it counts only from when it has joined its cluster, which a listener that demands a login
     does not tell.
     """
-    status = ServerStatus(place_of(host, port), kind="broker")
+    status = ServerStatus(str(Address(host, port)), kind="broker")
     is_ready = False
     try:
-        with secure(socket.create_connection((host, port), PROBE_S), tls) as connection:
+        plain = socket.create_connection((host, port), PROBE_S)
+        with plain, plain if tls is None else local_context(tls).wrap_socket(plain) as connection:
             connection.sendall(API_VERSIONS)
             with connection.makefile("rb") as answers:
                 # Each answer begins with the length of what follows, and the correlation id.

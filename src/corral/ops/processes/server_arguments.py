@@ -4,18 +4,16 @@ The commands find a file as zkServer.sh does: a name without a directory is in t
 ``$ZOOCFGDIR``. Without a name they read ``$ZOOCFGDIR/zoo.cfg`` if there is one.
 """
 
-import functools
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import click
-
+from corral.ops.errors import OpsError, UsageError
 from corral.ops.processes.file_kinds import is_broker_file
+from corral.system.net.address import Address
+from corral.system.settings.sources import entries_of_file
 from corral.zookeeper.server.config import ConfigError, Entry, Layer, Reading, ServerConfig, read
-
-__all__ = ["Request", "configuration_options", "listening_place", "reachable", "read_configuration"]
 
 POSITIONS: Final = ("clientPort", "dataDir", "tickTime", "maxClientCnxns")
 """The keys of arguments without a file, in the order of Apache's server."""
@@ -75,32 +73,16 @@ class Request(NamedTuple):
         return named
 
 
-def configuration_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the arguments and options of a :class:`Request` to a command, which gets the request."""
-
-    @click.argument("arguments", nargs=-1, metavar="[ZOO_CFG | PORT DATADIR [TICKTIME] [MAXCNXNS]]")
-    @click.option("--port", type=click.IntRange(0, 65535), help="Listen on this port (clientPort).")
-    @click.option("--data-dir", metavar="DIR", help="Keep the data in this directory (dataDir).")
-    @click.option("--host", metavar="ADDRESS", help="Listen on this address (clientPortAddress).")
-    @functools.wraps(command)
-    def with_request(
-        arguments: tuple[str, ...], port: int | None, data_dir: str | None, host: str | None, **others: object
-    ) -> None:
-        command(Request(arguments, port, data_dir, host), **others)
-
-    return with_request
-
-
 def read_configuration(
     request: Request, environment: Mapping[str, str] = os.environ, *, is_to_run: bool = True
 ) -> Reading:
     """Read the configuration that a request names. ``is_to_run`` is false if the server is only asked or stopped.
 
     Raises:
-        click.ClickException: the configuration is wrong, or there are too many arguments.
+        OpsError: the configuration is wrong, or there are too many arguments.
     """
     if len(request.arguments) > len(POSITIONS):
-        raise click.UsageError(f"too many arguments: {' '.join(request.arguments)}")
+        raise UsageError(f"too many arguments: {' '.join(request.arguments)}")
     entries: Sequence[Entry] = request.entries()
     if NO_AUTOCREATE in environment:
         entries = [*entries, Entry("datadir.autocreate", "false", NO_AUTOCREATE, Layer.ARGUMENT)]
@@ -109,8 +91,8 @@ def read_configuration(
         return read(path, arguments=entries, environment=environment, is_to_run=is_to_run)
     except ConfigError as error:
         if path is not None and is_broker_file(path):
-            raise click.ClickException(f"{path} is the configuration of a broker: corral broker {path}") from error
-        raise click.ClickException(str(error)) from error
+            raise OpsError(f"{path} is the configuration of a broker: corral broker {path}") from error
+        raise OpsError(str(error)) from error
 
 
 def reachable(host: str | None) -> str:
@@ -118,6 +100,23 @@ def reachable(host: str | None) -> str:
     return LOOPBACKS.get(host or "0.0.0.0", host or "")
 
 
-def listening_place(config: ServerConfig) -> tuple[str, int]:
+def local_address(config: ServerConfig) -> Address:
     """Host and port at which a client on this machine reaches a server."""
-    return reachable(config.client_port_address), config.client_port
+    return Address(reachable(config.client_port_address), config.client_port)
+
+
+def data_directories(configuration: Path) -> tuple[Path, Path]:
+    """The directories for snapshots and logs in a configuration file, whose other settings may be wrong.
+
+    Raises:
+        OpsError: the file cannot be read, or does not name them.
+    """
+    try:
+        entries = list(entries_of_file(configuration))
+    except ConfigError as error:
+        raise OpsError(str(error)) from error
+    settings = {entry.key: entry.text for entry in entries}
+    if "dataDir" not in settings:
+        hints = [f"; {entry.place} has {entry.name}" for entry in entries if entry.key.lower() == "datadir"]
+        raise OpsError(f"{configuration}: dataDir is missing{''.join(hints)}")
+    return Path(settings["dataDir"]), Path(settings.get("dataLogDir", settings["dataDir"]))

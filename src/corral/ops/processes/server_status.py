@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.ops.processes.diagnosis import Trouble
-from corral.ops.processes.four_letter_words import ask
+from corral.ops.processes.local_tls import local_context
+from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from corral.system.net.address import Address
     from corral.system.tls.contexts import TlsSettings
 
-__all__ = ["PROBE_S", "ServerStatus", "ask_status", "parse_status", "place_of"]
 
 PROBE_S: Final = 2.0
 """How long to wait for an answer."""
@@ -75,24 +77,18 @@ class ServerStatus(NamedTuple):
         )
 
 
-def place_of(host: str, port: int) -> str:
-    """``host:port``, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-def ask_status(host: str, port: int, timeout_s: float = PROBE_S, tls: TlsSettings | None = None) -> ServerStatus:
-    """Ask a server. ``tls`` has its own settings if it needs TLS."""
-    address = place_of(host, port)
+def ask_status(address: Address, timeout_s: float = PROBE_S, tls: TlsSettings | None = None) -> ServerStatus:
+    """Ask a server for its status. ``tls`` has the server's own settings if it needs TLS."""
     try:
-        answer = ask(host, port, "srvr", timeout_s, tls)
+        response = asyncio.run(send_word(address, "srvr", timeout_s, None if tls is None else local_context(tls)))
     except OSError:
-        return ServerStatus(address)
-    return parse_status(answer, address)
-
-
-def parse_status(answer: str, address: str) -> ServerStatus:
-    """Read an answer to the admin command ``srvr``."""
-    fields = dict(line.split(": ", 1) for line in answer.splitlines() if ": " in line)
+        return ServerStatus(str(address))
+    fields = parse_srvr(response)
     connections = fields.get("Connections", "")
     clients = int(connections) - 1 if connections.isdecimal() else None
-    return ServerStatus(address, bool(answer), fields.get("Mode"), fields.get("Zxid"), clients)
+    return ServerStatus(str(address), bool(response), fields.get("Mode"), fields.get("Zxid"), clients)
+
+
+def parse_srvr(response: str) -> dict[str, str]:
+    """The fields in a response to ``srvr``."""
+    return dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from corral.cli.servers.broker import Services
 from corral.client import Acl, Client, NoAuthError
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
@@ -35,7 +33,6 @@ from corral.kafka.protocol.messages.transactions import (
     EndTxnRequest,
     InitProducerIdRequest,
 )
-from corral.kafka.protocol.schema import Message
 from corral.kafka.security.acl_store import AclStore
 from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.kafka.security.authorizer import ACL_AUTHORIZER
@@ -43,6 +40,12 @@ from corral.system.clock import Clock
 from tests.kafka.groups.e2e.test_share_fetch import Worker
 from tests.support.kafka.broker_cluster import broker_cluster, until
 from tests.support.kafka.running_broker import KafkaConnection, produce_request, run, running_broker, values_of
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from corral.kafka.protocol.schema import Message
+    from corral.services import Services
 
 ADMIN, GUEST = "127.0.0.1", "127.0.0.2"
 TOPIC, CLUSTER = ResourceType.TOPIC, ResourceType.CLUSTER

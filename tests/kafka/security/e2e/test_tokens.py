@@ -8,12 +8,12 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from click import ClickException
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest
 from corral.kafka.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from corral.kafka.protocol.messages.topics import CreatableTopic
+from corral.ops.errors import OpsError
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
 from tests.support.kafka.three_brokers import three_brokers, until
 from tests.support.kafka.token_server import AUDIENCE, ISSUER, TokenServer, public_key, token, unsecured_token
@@ -21,7 +21,7 @@ from tests.support.kafka.token_server import AUDIENCE, ISSUER, TokenServer, publ
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from corral.cli.servers.broker import Services
+    from corral.services import Services
 
 # The brokers of these tests have a second listener, because they do not log in at each other here.
 SETTINGS = {
@@ -109,7 +109,7 @@ def test_keys_in_a_file(tmp_path: Path) -> None:
     settings = {**SETTINGS, "listener_name_plaintext_oauthbearer_sasl_oauthbearer_jwks_endpoint_url": file.as_uri()}
 
     async def test() -> None:
-        with pytest.raises(ClickException, match="is not a file"):
+        with pytest.raises(OpsError, match="is not a file"):
             async with running_broker(tmp_path / "data", **settings):
                 pass
         file.write_text(json.dumps({"keys": [public_key("one")]}))

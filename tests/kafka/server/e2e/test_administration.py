@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from corral.cli.servers.broker import Services
+    from corral.services import Services
 
 TOPIC, BROKER = 2, 4
 

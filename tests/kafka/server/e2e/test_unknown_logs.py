@@ -10,7 +10,6 @@ import pytest
 from click.testing import CliRunner
 
 from corral.cli.recover import recover
-from corral.cli.servers.broker import make_services
 from corral.kafka.controller.member import IdentityError
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.dirs.manager import LogManager
@@ -23,6 +22,7 @@ from corral.kafka.protocol.messages.topics import (
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_services import make_services
 from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster, until
 from tests.support.kafka.running_broker import (
     KafkaConnection,

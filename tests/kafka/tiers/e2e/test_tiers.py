@@ -5,15 +5,11 @@ from __future__ import annotations
 import asyncio
 import shutil
 import threading
-from collections.abc import Callable
-from pathlib import Path
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
-import pytest
 from click.testing import CliRunner
 
 from corral.cli.main import corral as command
-from corral.cli.servers.broker import Services
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.messages.configs import (
@@ -36,6 +32,14 @@ from corral.kafka.tiers.marker import MARKER
 from corral.kafka.tiers.stores import Folder, StoreError
 from tests.kafka.groups.e2e.test_share_fetch import Worker, acquired
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker, values_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    import pytest
+
+    from corral.services import Services
 
 TIERED = {
     "remote_storage_enable": "true",

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import pytest
 
 import corral
-from corral.ops.processes.four_letter_words import ask
 from corral.ops.processes.server_status import parse_status
+from corral.system.net.address import Address
+from corral.system.net.four_letter_words import send_word
 from corral.testing import Ensemble
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 LEADER_FIGURES = {
     "zk_learners",
@@ -36,7 +40,7 @@ def ensemble() -> Iterator[Ensemble]:
 
 def told(ensemble: Ensemble, sid: int, word: str) -> str:
     host, _, port = ensemble.addresses[sid].partition(":")
-    return ask(host, int(port), word)
+    return asyncio.run(send_word(Address(host, int(port)), word, 30))
 
 
 def role_told(ensemble: Ensemble, sid: int) -> str:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
-from corral.ops.processes.four_letter_words import ask
+from corral.system.net.address import Address
+from corral.system.net.four_letter_words import send_word
 from corral.testing import Ensemble
 from corral.zookeeper.quorum.leader import learner_link
 from corral.zookeeper.quorum.leader.term import Leader
@@ -15,6 +16,9 @@ from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import ACK, PROTOCOL_VERSION, LearnerInfo, PacketType, pack
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
 from tests.zookeeper.quorum.e2e.test_peers import Members, client, members
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 PIECE = b"x" * 100_000
 
@@ -137,7 +141,7 @@ def test_only_so_many_observers_are_brought_into_step_at_once(tmp_path: Path) ->
 
 def synced(ensemble: Ensemble, sid: int) -> str:
     host, _, port = ensemble.addresses[sid].partition(":")
-    lines = ask(host, int(port), "mntr").splitlines()
+    lines = asyncio.run(send_word(Address(host, int(port)), "mntr", 30)).splitlines()
     return next(line.split("\t")[1] for line in lines if line.startswith("zk_synced_followers"))
 
 

@@ -1,0 +1,53 @@
+"""The options that ``corral ensemble`` and ``corral cluster`` share."""
+
+import functools
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+
+from corral.ops.cluster.members import Remote
+
+target_argument = click.argument("target", type=click.Path(exists=True, path_type=Path))
+
+
+def remote_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options for commands on other hosts to a command, which gets a :class:`Remote`."""
+
+    @click.option(
+        "--remote-command",
+        envvar="CORRAL_REMOTE_COMMAND",
+        show_envvar=True,
+        default="corral",
+        show_default=True,
+        help="The command for corral on the hosts. PATH is often shorter over ssh than in a terminal.",
+    )
+    @click.option(
+        "--ssh-command",
+        envvar="CORRAL_SSH_COMMAND",
+        show_envvar=True,
+        default="ssh",
+        show_default=True,
+        help="The command for ssh, with its options.",
+    )
+    @functools.wraps(command)
+    def with_remote(remote_command: str, ssh_command: str, **others: object) -> None:
+        try:
+            words = tuple(shlex.split(ssh_command))
+        except ValueError as error:
+            raise click.BadParameter(f"{ssh_command!r}: {error}", param_hint="--ssh-command") from error
+        if not words:
+            raise click.BadParameter("the command is missing", param_hint="--ssh-command")
+        command(remote=Remote(words, remote_command), **others)
+
+    return with_remote
+
+
+def listen_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options for the address and the ports."""
+    host = click.option("--host", default="127.0.0.1", show_default=True, help="The address to listen on.")
+    base_port = click.option(
+        "--base-port", type=click.IntRange(1, 65000), help="The first port.  [default: free ports]"
+    )
+    return host(base_port(command))

@@ -1,0 +1,96 @@
+"""Finds out what the target of ``corral doctor`` is, and runs the checks for it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from corral.ops.doctor.coordination import ANSWER_S, ask_member, check_address, check_server, log_in
+from corral.ops.doctor.findings import Finding, advice, error
+from corral.ops.errors import OpsError
+from corral.ops.processes.file_kinds import is_broker_file
+from corral.ops.processes.server_status import ask_status
+from corral.system.net.address import Address, parse_address
+from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+
+_BROKER_PORTS: Final = range(9092, 9100)
+
+
+def examine(target: str, properties: Path | None = None) -> Iterable[Finding]:
+    """All findings about a configuration file or an address. Raises OpsError if it is neither."""
+    path = Path(target)
+    if path.is_file():
+        return _examine_file(path)
+    try:
+        host, port = parse_address(target)
+    except ValueError:
+        host, port = "", 0
+    if not host or "/" in target:
+        raise OpsError(f"{target} is neither a file nor HOST:PORT")
+    if properties is not None:
+        return _examine_as_client(target, properties)
+    return _examine_address(host, port)
+
+
+def _examine_file(path: Path) -> Iterable[Finding]:
+    if is_broker_file(path):
+        from corral.kafka.server.config import read as read_broker
+        from corral.ops.doctor.brokers import check_broker
+
+        try:
+            return check_broker(read_broker(path, (), os.environ), path)
+        except ConfigError as problem:
+            return [_refused(problem, path, "broker")]
+    from corral.zookeeper.server.config import read
+
+    try:
+        return check_server(read(path, arguments=(), environment=os.environ), path)
+    except ConfigError as problem:
+        return [_refused(problem, path, "server")]
+
+
+def _refused(problem: ConfigError, path: Path, kind: str) -> Finding:
+    """The configuration cannot be used."""
+    if isinstance(problem.__context__, PermissionError):
+        remedy = "run this check as the user of the server, or give this user the file"
+    else:
+        remedy = f"correct {path}, or the file that it names"
+    return error(str(problem), f"the {kind} cannot start", remedy)
+
+
+def _examine_as_client(address: str, properties: Path) -> Iterable[Finding]:
+    if "client.secure" in properties.read_text("latin-1") or "java.security.auth" in properties.read_text("latin-1"):
+        problem = asyncio.run(log_in(address, properties)).problem
+        return [error(problem, "clients with these settings fail, too", "see its log")] if problem else []
+    from corral.cli.messaging.client_properties import read_client_properties
+    from corral.ops.doctor.brokers import check_cluster
+
+    return check_cluster(address, read_client_properties(properties))
+
+
+def _examine_address(host: str, port: int) -> Iterable[Finding]:
+    from corral.ops.doctor.brokers import check_cluster
+    from corral.ops.doctor.certificates import certificate_of, check_shown_certificate
+    from corral.ops.processes.broker_program import ask_broker
+
+    # Servers log what they do not understand, so the question that fits the port comes first.
+    is_broker = port in _BROKER_PORTS and ask_broker(host, port).mode is not None
+    if not is_broker and ask_status(Address(host, port), ANSWER_S).is_running:
+        return check_address(host, port)
+    if is_broker or ask_broker(host, port).mode is not None:
+        return check_cluster(str(Address(host, port)))
+    if certificate_of(host, port, ANSWER_S) is not None:
+        rest = advice(
+            "the port takes only TLS, so only its certificate was checked",
+            "other problems are not in this list",
+            "add --command-config FILE with the settings of a client",
+        )
+        return [*check_shown_certificate(host, port, ANSWER_S), rest]
+    reason = ask_member("", host, port).problem
+    return [error(f"no server answers: {reason}", "no client is served", "start the server, or check the address")]

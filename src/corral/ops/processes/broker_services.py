@@ -1,0 +1,31 @@
+"""Builds the broker that a command's arguments describe."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from corral.services import Services
+
+if TYPE_CHECKING:
+    from corral.kafka.server.config import BrokerConfig
+    from corral.ops.processes.broker_arguments import BrokerRequest
+
+
+def make_services(config: BrokerConfig, request: BrokerRequest) -> Services:
+    """The services that a command asks for; not started."""
+    if not request.has_own_zookeeper:
+        return Services(config)
+    # Imported here because a broker with a file starts sooner without them.
+    from corral.zookeeper.server.config import ServerConfig
+    from corral.zookeeper.server.server import Server
+
+    return Services(
+        config,
+        Server(
+            ServerConfig(
+                data_dir=request.data_directory,
+                client_port=request.own_zookeeper_port,
+                client_port_address="127.0.0.1",
+            )
+        ),
+    )

@@ -1,0 +1,43 @@
+"""Sends a four-letter word, such as ``srvr``, to the client port of a ZooKeeper server."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from typing import TYPE_CHECKING, Final
+
+from corral.system.net.dialing import dial
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
+
+    from corral.system.net.address import Address
+
+_RESPONSE_BYTES_MAX: Final = 64 << 20
+"""Another kind of server may listen on the port, and send without end."""
+
+
+async def send_word(address: Address, word: str, timeout_s: float, tls: SSLContext | None = None) -> str:
+    """The server's whole response. Raises OSError, which is a TimeoutError after ``timeout_s``."""
+    reader = asyncio.StreamReader()
+    response = bytearray()
+    try:
+        async with asyncio.timeout(timeout_s):
+            transport, _ = await dial(
+                lambda: asyncio.StreamReaderProtocol(reader), *address, timeout_s=timeout_s, tls=tls
+            )
+            try:
+                transport.write(word.encode("ascii"))
+                while chunk := await reader.read(1 << 16):
+                    response += chunk
+                    if len(response) > _RESPONSE_BYTES_MAX:
+                        raise OSError(f"the response to {word} is larger than {_RESPONSE_BYTES_MAX >> 20} MiB")
+            finally:
+                transport.abort()
+    except TimeoutError:
+        raise TimeoutError("timed out") from None
+    except ConnectionRefusedError as error:
+        # asyncio's own text is "Connect call failed", which does not name the cause.
+        raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED)) from error
+    return response.decode("utf-8", "replace")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Self
 
 from corral.kafka.protocol.errors import ErrorCode
 
@@ -27,6 +27,12 @@ class ClientError(Exception):
     def __init__(self, message: str, *, is_retriable: bool = False) -> None:
         super().__init__(message)
         self.is_retriable = is_retriable
+
+    def about(self, subject: str, suffix: str = "") -> Self:
+        """The same error with a longer text. Several keys of a request may share an error, so this is a copy."""
+        error = type(self).__new__(type(self), f"{subject}: {self}{suffix}" if subject else f"{self}{suffix}")
+        vars(error).update(vars(self))
+        return error
 
 
 class UnavailableError(ClientError):

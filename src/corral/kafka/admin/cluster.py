@@ -1,0 +1,174 @@
+"""The brokers and partitions of a cluster, and the brokers' log directories."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.kafka.admin.results import Results, scatter, to_each_broker
+from corral.kafka.client.errors import BrokerError, check
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import (
+    DescribableLogDirTopic,
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+)
+from corral.kafka.protocol.partitions import TopicPartition, by_topic
+from corral.system.net.address import Address
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping
+
+    from corral.kafka.client.client import KafkaClient
+    from corral.kafka.client.connection import BrokerConnection
+    from corral.kafka.client.errors import ClientError
+    from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
+
+
+class PartitionState(NamedTuple):
+    """A partition with its replicas."""
+
+    topic: str
+    partition: int
+    leader: int | None
+    replicas: tuple[int, ...]
+    """The first one is the preferred leader."""
+    in_sync: tuple[int, ...]
+    offline: tuple[int, ...] = ()
+
+    @property
+    def topic_partition(self) -> TopicPartition:
+        return TopicPartition(self.topic, self.partition)
+
+    @property
+    def missing(self) -> tuple[int, ...]:
+        """The replicas that are not in sync."""
+        return tuple(replica for replica in self.replicas if replica not in self.in_sync)
+
+    def is_below_minimum(self, min_insync_replicas: int) -> bool:
+        """Whether the leader refuses writes with ``acks=all``."""
+        return self.leader is not None and len(self.in_sync) < min(min_insync_replicas, len(self.replicas))
+
+
+class TopicState(NamedTuple):
+    """A topic with its partitions, in order."""
+
+    name: str
+    topic_id: bytes
+    """All zeros before Kafka 2.8."""
+    is_internal: bool
+    partitions: list[PartitionState]
+
+    @property
+    def topic_partitions(self) -> list[TopicPartition]:
+        return [partition.topic_partition for partition in self.partitions]
+
+    @property
+    def replication_factor(self) -> int:
+        return max((len(partition.replicas) for partition in self.partitions), default=0)
+
+
+class ClusterState(NamedTuple):
+    """The brokers that run, and the topics that the user may describe."""
+
+    cluster_id: str
+    controller: int | None
+    brokers: Mapping[int, Address]
+    racks: Mapping[int, str | None]
+    topics: Mapping[str, TopicState]
+
+    @property
+    def partitions(self) -> list[PartitionState]:
+        return [partition for topic in self.topics.values() for partition in topic.partitions]
+
+
+class LogDirectory(NamedTuple):
+    """One log directory of a broker. Brokers before Kafka 3.3 do not report the size of its disk (KIP-827)."""
+
+    path: str
+    is_failed: bool
+    sizes: dict[TopicPartition, int]
+    """The bytes of each replica."""
+    future_bytes: int
+    """The bytes of replicas that are being moved here from another directory."""
+    total_bytes: int | None
+    usable_bytes: int | None
+
+
+def _topic_state(topic: MetadataResponseTopic) -> TopicState:
+    name = topic.name or ""
+    partitions = [
+        PartitionState(
+            name,
+            row.partition_index,
+            row.leader_id if row.leader_id >= 0 else None,
+            tuple(row.replica_nodes),
+            tuple(row.isr_nodes),
+            tuple(row.offline_replicas),
+        )
+        for row in sorted(topic.partitions, key=lambda row: row.partition_index)
+    ]
+    return TopicState(name, topic.topic_id, topic.is_internal, partitions)
+
+
+async def describe_cluster(client: KafkaClient, *, with_topics: bool = True) -> ClusterState:
+    """The cluster as one broker knows it, sorted by broker id and topic name."""
+    metadata = await client.retry(lambda: client.metadata(None if with_topics else ()))
+    brokers = sorted(metadata.brokers, key=lambda broker: broker.node_id)
+    addresses = {broker.node_id: Address(broker.host, broker.port) for broker in brokers}
+    return ClusterState(
+        metadata.cluster_id or "",
+        metadata.controller_id if metadata.controller_id in addresses else None,
+        addresses,
+        {broker.node_id: broker.rack for broker in brokers},
+        {topic.name: topic for topic in sorted(map(_topic_state, metadata.topics))},
+    )
+
+
+async def describe_topics(client: KafkaClient, names: Collection[str]) -> Results[str, TopicState]:
+    """Some topics. One that does not exist has the error UNKNOWN_TOPIC_OR_PARTITION."""
+    metadata = await client.retry(lambda: client.metadata(names))
+    outcomes: dict[str, TopicState | ClientError] = dict.fromkeys(names, BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR))
+    for topic in metadata.topics:
+        exists = topic.error_code in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE)
+        outcomes[topic.name or ""] = _topic_state(topic) if exists else BrokerError(topic.error_code)
+    return Results(outcomes)
+
+
+async def describe_log_dirs(
+    client: KafkaClient, broker_ids: Iterable[int], partitions: Iterable[TopicPartition] | None = None
+) -> Results[int, list[LogDirectory]]:
+    """The log directories of brokers, with the sizes of some partitions; None: of all. It does not retry."""
+    request = DescribeLogDirsRequest(topics=None)
+    if partitions is not None:
+        topics = by_topic(partitions).items()
+        request.topics = [DescribableLogDirTopic(topic=topic, partitions=numbers) for topic, numbers in topics]
+
+    async def send(connection: BrokerConnection, batch: list[int]) -> dict[int, list[LogDirectory]]:
+        response = await connection.request(request, DescribeLogDirsResponse)
+        check(response.error_code)
+        directories = []
+        for result in response.results:
+            rows = [(topic.name, row) for topic in result.topics for row in topic.partitions]
+            sizes = {
+                TopicPartition(name, row.partition_index): row.partition_size
+                for name, row in rows
+                if not row.is_future_key
+            }
+            future_bytes = sum(row.partition_size for _, row in rows if row.is_future_key)
+            total, usable = (size if size >= 0 else None for size in (result.total_bytes, result.usable_bytes))
+            directories.append(
+                LogDirectory(result.log_dir, bool(result.error_code), sizes, future_bytes, total, usable)
+            )
+        return {batch[0]: directories}
+
+    return await scatter(client, broker_ids, to_each_broker, send, retry=False)
+
+
+def replica_sizes(directories: Mapping[int, list[LogDirectory]]) -> dict[TopicPartition, dict[int, int]]:
+    """The bytes of each replica, by partition and broker id."""
+    sizes: dict[TopicPartition, dict[int, int]] = {}
+    for broker_id, of_broker in directories.items():
+        for directory in of_broker:
+            for partition, size in directory.sizes.items():
+                sizes.setdefault(partition, {})[broker_id] = size
+    return sizes

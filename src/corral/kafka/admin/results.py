@@ -1,0 +1,132 @@
+"""Operations that can fail in part: their results, and the loop that routes and retries them."""
+
+from __future__ import annotations
+
+import asyncio
+import warnings
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
+
+from corral.kafka.client.errors import BrokerError, ClientError
+from corral.kafka.protocol.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from corral.kafka.client.client import KafkaClient
+    from corral.kafka.client.connection import BrokerConnection
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+ANY_BROKER: Final = -1
+Route = Callable[[list[K]], Awaitable[Mapping[K, int | ClientError]]]
+"""Finds the broker id for each key."""
+Send = Callable[["BrokerConnection", list[K]], Awaitable[Mapping[K, V | ClientError]]]
+"""Sends the request for some keys to one broker, and returns the outcome of each."""
+
+
+class Results(Generic[K, V]):
+    """A value or an error for each key. The values are only available together with a decision about the errors."""
+
+    def __init__(self, outcomes: Mapping[K, V | ClientError]) -> None:
+        self._values = {key: value for key, value in outcomes.items() if not isinstance(value, ClientError)}
+        self._errors = {key: error for key, error in outcomes.items() if isinstance(error, ClientError)}
+        self._is_read = False
+
+    def complete(self, subject: str = "{}") -> dict[K, V]:
+        """All values. Raises the first error, after ``subject`` with its key in place of the braces."""
+        values, errors = self.split()
+        for key, error in errors.items():
+            more = f"; {len(errors) - 1} more failed" if len(errors) > 1 else ""
+            raise error.about(subject.replace("{}", str(key)), more)
+        return values
+
+    def split(self) -> tuple[dict[K, V], dict[K, ClientError]]:
+        """The values and the errors."""
+        self._is_read = True
+        return self._values, self._errors
+
+    def __del__(self) -> None:
+        # Python cannot demand that the result of a change is used. Tests fail on this warning.
+        if self._errors and not self._is_read:
+            warnings.warn(f"errors of an admin operation were never read: {self._errors}", RuntimeWarning, stacklevel=1)
+
+
+def outcome(value: V, code: int, message: str | None = None) -> V | ClientError:
+    """``value``, or the error of its part of a response."""
+    return BrokerError(code, message) if code else value
+
+
+def change_outcome(value: V, code: int, message: str | None = None) -> V | ClientError:
+    """As :func:`outcome`, for a change that goes on after a timeout, so that a retry would report a conflict."""
+    if code == ErrorCode.REQUEST_TIMED_OUT:
+        return BrokerError(code, "the change has begun, but did not finish in time", is_retriable=False)
+    return outcome(value, code, message)
+
+
+def broker_timeout_ms(client: KafkaClient) -> int:
+    """How long a broker may work on a request, so that its response comes before the client gives up."""
+    return int(client.timeout_s * 800)
+
+
+def to_controller(client: KafkaClient) -> Route[K]:
+    """The route for changes of the cluster."""
+
+    async def route(keys: list[K]) -> dict[K, int]:
+        return dict.fromkeys(keys, await client.controller_id())
+
+    return route
+
+
+async def to_any_broker(keys: list[K]) -> dict[K, int]:
+    """The route for what every broker knows."""
+    return dict.fromkeys(keys, ANY_BROKER)
+
+
+async def to_each_broker(broker_ids: list[int]) -> dict[int, int]:
+    """The route whose keys are broker ids."""
+    return {broker_id: broker_id for broker_id in broker_ids}
+
+
+async def scatter(
+    client: KafkaClient, keys: Iterable[K], route: Route[K], send: Send[K, V], *, retry: bool = True
+) -> Results[K, V]:
+    """Send each key to its broker, all brokers at once, and repeat for the keys with retriable errors.
+
+    Raises ClientError only if no key could be routed, so that nothing was sent.
+    """
+    pending = list(dict.fromkeys(keys))
+    outcomes: dict[K, V | ClientError] = dict.fromkeys(pending, ClientError("the response does not mention it"))
+    backoff = client.backoff(None if retry else 0)
+    has_sent = False
+
+    async def send_to(broker_id: int, batch: list[K]) -> None:
+        try:
+            connection = await (client.any_broker() if broker_id == ANY_BROKER else client.broker(broker_id))
+            responses = await send(connection, batch)
+        except ClientError as error:
+            responses = dict.fromkeys(batch, error)
+        outcomes.update({key: responses[key] for key in batch if key in responses})
+
+    while pending:
+        batches: dict[int, list[K]] = {}
+        try:
+            routes = await route(pending)
+        except ClientError as error:
+            if not has_sent and (backoff.expired or not error.is_retriable):
+                raise
+            routes = dict.fromkeys(pending, error)
+        for key, target in routes.items():
+            if isinstance(target, ClientError):
+                outcomes[key] = target
+            else:
+                batches.setdefault(target, []).append(key)
+                has_sent = True
+        await asyncio.gather(*(send_to(broker_id, batch) for broker_id, batch in batches.items()))
+        errors = {key: result for key in pending if isinstance(result := outcomes[key], ClientError)}
+        pending = [key for key, failure in errors.items() if failure.is_retriable]
+        for code in {errors[key].code for key in pending}:
+            client.invalidate(code)
+        if not pending or backoff.expired:
+            break
+        await asyncio.sleep(backoff.next())
+    return Results(outcomes)

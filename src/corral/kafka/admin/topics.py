@@ -1,0 +1,111 @@
+"""Create and delete topics, and add partitions."""
+
+from __future__ import annotations
+
+from types import MappingProxyType
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.kafka.admin.results import broker_timeout_ms, change_outcome, scatter, to_controller
+from corral.kafka.client.errors import UnavailableError
+from corral.kafka.protocol.messages.topics import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreatePartitionsRequest,
+    CreatePartitionsResponse,
+    CreatePartitionsTopic,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+)
+from corral.kafka.protocol.partitions import TopicPartition
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from corral.kafka.admin.results import Results
+    from corral.kafka.client.client import KafkaClient
+    from corral.kafka.client.connection import BrokerConnection
+    from corral.kafka.client.errors import ClientError
+
+_DELETES_BY_STATE = 6
+"""The first version of DeleteTopics that takes names or ids (KIP-516)."""
+
+
+class NewTopic(NamedTuple):
+    """A topic to create. -1 stands for the broker's default (KIP-464)."""
+
+    partitions: int = -1
+    replication_factor: int = -1
+    configs: Mapping[str, str] = MappingProxyType({})
+
+
+async def create_topics(
+    client: KafkaClient, topics: Mapping[str, NewTopic], *, validate_only: bool = False
+) -> Results[str, dict[str, str]]:
+    """Create topics. The values are their effective configs, if the cluster reports them (KIP-525)."""
+
+    async def send(connection: BrokerConnection, names: list[str]) -> dict[str, dict[str, str] | ClientError]:
+        creatable = [
+            CreatableTopic(
+                name=name,
+                num_partitions=topics[name].partitions,
+                replication_factor=topics[name].replication_factor,
+                configs=[CreatableTopicConfig(name=key, value=value) for key, value in topics[name].configs.items()],
+            )
+            for name in names
+        ]
+        request = CreateTopicsRequest(
+            topics=creatable, timeout_ms=broker_timeout_ms(client), validate_only=validate_only
+        )
+        return {
+            row.name: change_outcome(
+                {config.name: config.value or "" for config in row.configs or ()}, row.error_code, row.error_message
+            )
+            for row in (await connection.request(request, CreateTopicsResponse)).topics
+        }
+
+    return await scatter(client, topics, to_controller(client), send)
+
+
+async def delete_topics(client: KafkaClient, names: Iterable[str]) -> Results[str, None]:
+    """Delete topics with all their records."""
+
+    async def send(connection: BrokerConnection, batch: list[str]) -> dict[str, ClientError | None]:
+        request = DeleteTopicsRequest(topic_names=batch, timeout_ms=broker_timeout_ms(client))
+        if connection.version(DeleteTopicsRequest) >= _DELETES_BY_STATE:
+            request.topics = [DeleteTopicState(name=name) for name in batch]
+        rows = (await connection.request(request, DeleteTopicsResponse)).responses
+        return {row.name or "": change_outcome(None, row.error_code, row.error_message) for row in rows}
+
+    return await scatter(client, names, to_controller(client), send)
+
+
+async def create_partitions(
+    client: KafkaClient, counts: Mapping[str, int], *, validate_only: bool = False
+) -> Results[str, None]:
+    """Raise the numbers of partitions to ``counts`` (KIP-195)."""
+
+    async def send(connection: BrokerConnection, names: list[str]) -> dict[str, ClientError | None]:
+        topics = [CreatePartitionsTopic(name=name, count=counts[name], assignments=None) for name in names]
+        request = CreatePartitionsRequest(
+            topics=topics, timeout_ms=broker_timeout_ms(client), validate_only=validate_only
+        )
+        rows = (await connection.request(request, CreatePartitionsResponse)).results
+        return {row.name: change_outcome(None, row.error_code, row.error_message) for row in rows}
+
+    return await scatter(client, counts, to_controller(client), send)
+
+
+async def wait_for_leaders(client: KafkaClient, counts: Mapping[str, int]) -> None:
+    """Wait until topics have that many partitions, each with a leader. Brokers learn of new ones a moment late."""
+    partitions = [TopicPartition(name, index) for name, count in counts.items() for index in range(count)]
+
+    async def attempt() -> None:
+        for partition, leader in (await client.leaders(partitions)).items():
+            if not isinstance(leader, int):
+                raise UnavailableError(f"the new partition {partition} is not available: {leader}")
+
+    client.invalidate()
+    await client.retry(attempt)

@@ -101,7 +101,7 @@ class _Fetch:
         if self._broker.tiers is not None and any(position.reads_store for position, _ in self._results):
             wait_ms = max(wait_ms, self._broker.tiers.settings.remote_fetch_max_wait_ms)
         self._timer = self._broker.loop.call_later(wait_ms / 1000, self._finish)
-        self._answer.on_lost = self._stop
+        self._answer.on_lost = self._abandon
         for position, _ in self._results:
             position.watch()
             if session.is_follower and position.is_behind:
@@ -147,9 +147,14 @@ class _Fetch:
 
     def give_way(self) -> None:
         """See :class:`~corral.kafka.server.fetch.sessions.WaitingRequest`."""
-        self._stop()
+        self._abandon()
         code = ErrorCode.INVALID_FETCH_SESSION_EPOCH
         self._answer.send(fetch_codec.build_response(self._head, (), self._version, error_code=code))
+
+    def _abandon(self) -> None:
+        """Send no results."""
+        self._stop()
+        self._results: list[tuple[Position, FetchedPartition]] = []
 
     def _stop(self) -> None:
         """Wait for nothing any more."""
@@ -179,10 +184,12 @@ class _Fetch:
         response = fetch_codec.build_response(
             self._head, results, self._version, throttle_ms=throttle_ms, session_id=session.session_id
         )
+        # The results hold files open, and ``on_lost`` makes a cycle that keeps this object until garbage is collected.
+        self._results = []
         self._answer.send(response, throttle_ms)
 
     def _begin(self) -> None:
-        self._results: list[tuple[Position, FetchedPartition]] = []
+        self._results = []
         self._left = min(self._request.bytes_max, self._broker.config.fetch.fetch_max_bytes)
         self._size = 0
         self._is_complete = not self._session.positions
@@ -196,7 +203,7 @@ class _Fetch:
         if len(due) > _TURN_PARTITIONS:
             session.woken.clear()
             session.request = self
-            self._answer.on_lost = self._stop
+            self._answer.on_lost = self._abandon
             self._is_reading = True
             self._read_in_turns(list(due), then)
             return

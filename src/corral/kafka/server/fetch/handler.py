@@ -154,7 +154,7 @@ class _Fetch:
     def _abandon(self) -> None:
         """Send no results."""
         self._stop()
-        self._results: list[tuple[Position, FetchedPartition]] = []
+        self._answer.on_lost = None
 
     def _stop(self) -> None:
         """Wait for nothing any more."""
@@ -184,12 +184,12 @@ class _Fetch:
         response = fetch_codec.build_response(
             self._head, results, self._version, throttle_ms=throttle_ms, session_id=session.session_id
         )
-        # The results hold files open, and ``on_lost`` makes a cycle that keeps this object until garbage is collected.
-        self._results = []
+        # ``on_lost`` is a reference cycle. It would keep the response, and its open files, until garbage is collected.
+        self._answer.on_lost = None
         self._answer.send(response, throttle_ms)
 
     def _begin(self) -> None:
-        self._results = []
+        self._results: list[tuple[Position, FetchedPartition]] = []
         self._left = min(self._request.bytes_max, self._broker.config.fetch.fetch_max_bytes)
         self._size = 0
         self._is_complete = not self._session.positions

@@ -11,7 +11,7 @@ import datetime
 import itertools
 import logging
 import ssl
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 log = logging.getLogger(__name__)
+
+E = TypeVar("E", bound=x509.ExtensionType)
 
 _LIMIT_S: Final = 10.0
 """For an answer of the authority. The other side waits as long."""
@@ -75,6 +77,7 @@ class Revocation:
         for url in _list_addresses(certificate):
             try:
                 found = await self._list(url, issuer)
+                _check_scope(found, certificate, url)
             except (OSError, ValueError) as error:
                 reasons.append(f"{url}: {error}")
             else:
@@ -113,26 +116,27 @@ def _verified_chain(secured: Any) -> list[bytes]:
     return chain
 
 
+def _extension(owner: x509.Certificate | x509.CertificateRevocationList, kind: type[E]) -> E | None:
+    try:
+        return owner.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
 def _addresses(names: Iterable[x509.GeneralName]) -> list[str]:
     urls = [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]
     return [url for url in urls if url.startswith(("http://", "https://"))]
 
 
 def _list_addresses(certificate: x509.Certificate) -> list[str]:
-    try:
-        points = certificate.extensions.get_extension_for_class(x509.CRLDistributionPoints).value
-    except x509.ExtensionNotFound:
-        return []
+    points = _extension(certificate, x509.CRLDistributionPoints) or ()
     # Others are lists for some reasons only, or lists of another authority.
     whole = [point for point in points if point.reasons is None and point.crl_issuer is None]
     return [url for point in whole for url in _addresses(point.full_name or ())]
 
 
 def _responder_addresses(certificate: x509.Certificate) -> list[str]:
-    try:
-        places = certificate.extensions.get_extension_for_class(x509.AuthorityInformationAccess).value
-    except x509.ExtensionNotFound:
-        return []
+    places = _extension(certificate, x509.AuthorityInformationAccess) or ()
     return _addresses(
         each.access_location for each in places if each.access_method == AuthorityInformationAccessOID.OCSP
     )
@@ -174,18 +178,35 @@ def _check_list(found: x509.CertificateRevocationList, issuer: x509.Certificate)
     for extension in found.extensions:
         if extension.critical and not isinstance(extension.value, x509.IssuingDistributionPoint):
             raise ValueError("the list has a part that is not supported")
-        point = extension.value
-        if isinstance(point, x509.IssuingDistributionPoint) and (
-            point.indirect_crl or point.only_some_reasons or point.only_contains_attribute_certs
-        ):
-            raise ValueError("the list is not complete")
+
+
+def _check_scope(crl: x509.CertificateRevocationList, certificate: x509.Certificate, url: str) -> None:
+    """Raise ValueError unless the CRL covers the certificate (RFC 5280, 6.3.3).
+
+    A CA may sign several CRLs, and they travel over plain HTTP. Absence from another one proves nothing.
+    """
+    scope = _extension(crl, x509.IssuingDistributionPoint)
+    if scope is None:
+        return
+    if scope.indirect_crl or scope.only_some_reasons or scope.only_contains_attribute_certs:
+        raise ValueError("the CRL is not complete")
+    constraints = _extension(certificate, x509.BasicConstraints)
+    is_ca = constraints is not None and constraints.ca
+    if scope.only_contains_user_certs if is_ca else scope.only_contains_ca_certs:
+        raise ValueError("the CRL is for another kind of certificate")
+    if scope.full_name or scope.relative_name:
+        points = [point.full_name or () for point in _extension(certificate, x509.CRLDistributionPoints) or ()]
+        if not any(name in (scope.full_name or ()) for names in points if url in _addresses(names) for name in names):
+            raise ValueError("the CRL is for another distribution point")
 
 
 def _check_times(begin: datetime.datetime, end: datetime.datetime | None) -> None:
     now = datetime.datetime.now(datetime.UTC)
     if begin - _CLOCKS_DIFFER > now:
         raise ValueError("the answer is for the future: compare the clocks")
-    if end is not None and end + _CLOCKS_DIFFER < now:
+    # Without a nextUpdate, an old response could otherwise be replayed for ever.
+    end = end or begin
+    if end + _CLOCKS_DIFFER < now:
         raise ValueError(f"the answer is out of date since {end:%Y-%m-%d %H:%M} UTC")
 
 

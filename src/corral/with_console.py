@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from corral.console.beside import ConsoleBeside
 from corral.console.clusters import Place
 from corral.services import Services
+from corral.system.net.address import Address
 from corral.system.net.listeners import ANY_ADDRESSES
 from corral.system.program import Program
 from corral.zookeeper.server.admin import own_commands
@@ -104,7 +105,7 @@ def _endpoint(service: Services) -> Endpoint:
 def _address(host: str | None, port: int) -> str:
     if host is None or host in ANY_ADDRESSES:
         host = "127.0.0.1"
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return str(Address(host, port))
 
 
 def _answers(

@@ -21,6 +21,7 @@ from corral.move.reading import ReadOptions, reading
 from corral.move.reports import Loss, write_losses
 from corral.move.returning import note_producer
 from corral.move.writing import TimeRuleError, Writer
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
@@ -118,7 +119,7 @@ class Copier:
 
     async def run(self) -> None:
         """Copy. Begin again after faults that pass. Raises MoveError, TakenOverError."""
-        wait_s = _AGAIN_S
+        backoff = Backoff(_AGAIN_S, _AGAIN_MAX_S)
         refused_s: dict[str, float] = {}
         while not self._stopped.is_set():
             before = sum(self._counts.records.values())
@@ -140,11 +141,10 @@ class Copier:
                 self.problem = str(error)
                 log.warning("%s; trying again", self.problem)
                 if sum(self._counts.records.values()) > before:
-                    wait_s = _AGAIN_S
+                    backoff.reset()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(wait_s):
+                    async with asyncio.timeout(backoff.next()):
                         await self._stopped.wait()
-                wait_s = min(2 * wait_s, _AGAIN_MAX_S)
 
     async def _copy(self) -> None:
         """Copy until this is stopped, everything is there, or something fails."""

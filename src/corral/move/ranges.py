@@ -90,11 +90,6 @@ class OffsetMap:
         index = bisect_right(self._targets, offset) - 1
         return index >= 0 and offset < self._targets[index] + self._stretches[index].length
 
-    def has_source(self, offset: int) -> bool:
-        """Whether a record of the source was copied."""
-        index = bisect_right(self._sources, offset) - 1
-        return index >= 0 and offset < self._sources[index] + self._stretches[index].length
-
     def to_source(self, offset: int) -> int:
         """Where a consumer of the target goes on at the source. What is only at the target is behind the end."""
         return self._translate(offset, self._targets, 1, self.copied_until)

@@ -13,6 +13,7 @@ import weakref
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Generic, Self, TypeVar
 
+from corral.system.net.address import bracketed
 from corral.testing.errors import ServerError
 from corral.testing.handling import aside, close_unless_forked
 from corral.testing.in_child import ChildBackend
@@ -96,7 +97,7 @@ class ControlledProgram(abc.ABC, Generic[Config]):
     @property
     def _location(self) -> str:
         """``host:port`` for clients."""
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return f"{bracketed(self.host)}:{self.port}"
 
     @property
     def state(self) -> State:

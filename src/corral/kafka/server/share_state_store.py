@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -12,8 +11,11 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
 from corral.kafka.server.gathered_requests import GatheredRequests
 from corral.kafka.server.handlers.share_state import answer_about_states
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
+    import asyncio
+
     from corral.kafka.groups.share.partition import StateBatch
     from corral.kafka.protocol.schema import Message
     from corral.kafka.server.broker import Broker
@@ -137,19 +139,17 @@ class ShareStateStore:
         """Ask the broker that keeps a state, again and again while it is being replaced."""
         loop = self._broker.loop
         give_up_at = loop.time() + _PATIENCE_S
-        pause_s = _RETRY_S
+        backoff = Backoff(_RETRY_S, _RETRY_MAX_S)
 
         def attempt() -> None:
             if not self._is_closed:
                 self._ask_once(key, request, answered)
 
         def answered(response: Message | None) -> None:
-            nonlocal pause_s
             result = _result_of(response, key)
             error = ErrorCode.NETWORK_EXCEPTION if result is None else ErrorCode(result.error_code)
             if error in _TRANSIENT and loop.time() < give_up_at:
-                loop.call_later(pause_s, attempt)
-                pause_s = min(2 * pause_s, _RETRY_MAX_S)
+                loop.call_later(backoff.next(), attempt)
             else:
                 done(error, None if error else result)
 

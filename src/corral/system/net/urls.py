@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote, urlsplit
 
+from corral.system.net.address import bracketed
 from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ class Url:
     @property
     def authority(self) -> str:
         """The host, and the port if the URL has one."""
-        host = f"[{self.host}]" if ":" in self.host else self.host
+        host = bracketed(self.host)
         return host if self.port is None else f"{host}:{self.port}"
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from corral.system.http.guard import HostPolicy
 from corral.system.http.users import UsersFile
 from corral.system.http.web_server import WebServer
+from corral.system.net.address import Address
 from corral.system.net.urls import is_loopback
 from corral.system.program import run_on_fast_loop
 from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S, Database
@@ -19,6 +18,9 @@ from corral.timeline.http.authorization import OPEN_PATHS
 from corral.timeline.http.execution import Execution
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
     from corral.timeline.http.supervisors import RunningTask
     from corral.timeline.tasks.supervisors import Supervisors
 
@@ -77,8 +79,7 @@ class TimelineServer:
     @property
     def url(self) -> str:
         """Where clients find it."""
-        host = f"[{self._address}]" if ":" in self._address else self._address
-        return f"{'https' if self._is_secure else 'http'}://{host}:{self.port}"
+        return f"{'https' if self._is_secure else 'http'}://{Address(self._address, self.port)}"
 
     def start(self) -> None:
         """Return once clients can connect. Raises OSError, ConfigError."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
+from corral.system.net.address import bracketed
 from corral.system.net.listeners import ANY_ADDRESSES
 from corral.zookeeper.server.config.membership import (
     LARGEST_VERSION,
@@ -165,14 +166,10 @@ def _member_text(member: Member) -> str:
 
 
 def _peer_text(address: PeerAddress) -> str:
-    return f"{_host_text(address.host)}:{address.quorum_port}:{address.election_port}"
+    return f"{bracketed(address.host)}:{address.quorum_port}:{address.election_port}"
 
 
 def _client_text(address: ClientAddress | None) -> str:
     if address is None:
         return ""
-    return f"{_host_text(address.host or '0.0.0.0')}:{address.port}"
-
-
-def _host_text(host: str) -> str:
-    return f"[{host}]" if ":" in host else host
+    return f"{bracketed(address.host or '0.0.0.0')}:{address.port}"

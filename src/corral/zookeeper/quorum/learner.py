@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.ops import RECONFIG
 from corral.jute.primitives import JuteError
+from corral.system.backoff import Backoff
 from corral.system.native import NATIVE
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.history import apply
 from corral.zookeeper.quorum.leader.reconfiguration import is_reconfiguration, read_reconfiguration
 from corral.zookeeper.quorum.learner_server import LearnerServer
-from corral.zookeeper.quorum.member_server import MemberContext
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import (
     ACK,
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from corral.zookeeper.quorum.election.elector import Elector
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import EpochOnDisk, History, HistoryOnDisk
+    from corral.zookeeper.quorum.member_server import MemberContext
     from corral.zookeeper.quorum.packets import RawPacket
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.config.membership import PeerAddress
@@ -157,7 +158,8 @@ class Learning:
 
     async def _connect(self) -> None:
         loop = asyncio.get_running_loop()
-        pause, give_up_at = _CONNECT_PAUSE_FIRST_S, loop.time() + self._connect_for_s
+        backoff = Backoff(_CONNECT_PAUSE_FIRST_S, _CONNECT_PAUSE_MAX_S)
+        give_up_at = loop.time() + self._connect_for_s
         # Without a limit the system would try for minutes to reach an address that does not answer at all.
         attempt_s = self._connect_for_s / max(1, len(self._addresses))
         security = self._elector.security
@@ -177,8 +179,7 @@ class Learning:
                 return
             if loop.time() > give_up_at:
                 raise LeaderLostError("it does not listen")
-            await asyncio.sleep(pause)
-            pause = min(_CONNECT_PAUSE_MAX_S, pause * 2)
+            await asyncio.sleep(backoff.next())
 
     # Synchronisation
 

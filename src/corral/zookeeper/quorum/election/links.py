@@ -16,6 +16,7 @@ import struct
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.system.host import Machine
+from corral.system.net.address import bracketed
 from corral.system.net.listeners import ANY_ADDRESSES, close_listeners, listen
 from corral.zookeeper.quorum.member_security import MemberSecurity
 from corral.zookeeper.server.config.membership import HOST, PeerAddress
@@ -208,9 +209,7 @@ class ElectionLinks:
 
     def _hello(self) -> bytes:
         told = self.own_addresses if self._tells_all_addresses else self.own_addresses[:1]
-        text = "|".join(
-            f"[{a.host}]:{a.election_port}" if ":" in a.host else f"{a.host}:{a.election_port}" for a in told
-        )
+        text = "|".join(f"{bracketed(a.host)}:{a.election_port}" for a in told)
         version = _MANY_ADDRESSES if self._tells_all_addresses else _ONE_ADDRESS
         return _HELLO.pack(version, self.me, len(text.encode())) + text.encode()
 

@@ -5,10 +5,10 @@ Session ids are decimal numbers here; the four letter words show them in hex.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from corral.jute.paths import ROOT
+from corral.system.net.address import bracketed
 from corral.system.settings.redaction import redact_properties
 from corral.zookeeper.server.admin.facts import Call
 from corral.zookeeper.server.admin.metrics import PER_NAMESPACE
@@ -17,6 +17,8 @@ from corral.zookeeper.server.words import OP_NAMES, session_of, version_line
 from corral.zookeeper.storage.files import list_snapshots
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
     from corral.zookeeper.server.admin.callers import Caller
     from corral.zookeeper.server.admin.facts import Subject
     from corral.zookeeper.server.config.membership import Member
@@ -306,7 +308,7 @@ def watches_by_path(call: Call) -> Figures:
 
 def _multiple_addresses(addresses: list[tuple[str, int]]) -> Figures:
     """Apache's class MultipleAddresses as JSON. They are this member's own, so all count as reachable."""
-    texts = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in addresses]
+    texts = [f"{bracketed(host)}:{port}" for host, port in addresses]
     first = next(iter(texts), None)
     return {
         "empty": not texts,

@@ -1,4 +1,4 @@
-"""Rows of a question, read faster than the client library does."""
+"""Reads a result set, faster than PyMySQL does."""
 
 from __future__ import annotations
 
@@ -7,6 +7,13 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import pymysql
 from pymysql.constants import COMMAND
 from pymysql.protocol import MysqlPacket
+
+from corral.mysql.pymysql_internals import (
+    force_close,
+    read_packet,
+    reader_of,
+    send_command,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -22,11 +29,11 @@ _SIZES: Final = {252: 2, 253: 3, 254: 8}
 
 def read_rows(connection: Any, statement: str) -> list[tuple[bytes | None, ...]]:
     """Run a statement that gives rows. Raises pymysql.Error."""
-    connection._execute_command(COMMAND.COM_QUERY, statement)
-    columns = connection._read_packet().read_length_encoded_integer()
+    send_command(connection, COMMAND.COM_QUERY, statement)
+    columns = read_packet(connection).read_length_encoded_integer()
     for _ in range(columns + 1):
         # The descriptions of the columns, and their end.
-        connection._read_packet()
+        read_packet(connection)
     return [_values(packet) for packet in _packets(connection)]
 
 
@@ -55,15 +62,15 @@ def _packets(connection: Any) -> Iterator[bytes]:
 def _receive(connection: Any, missing: int) -> bytes:
     """Read what has arrived, or all that is missing of a large packet: joining many parts would take long."""
     try:
-        file = connection._rfile
+        file = reader_of(connection)
         data: bytes = file.read(missing) if missing > _CHUNK_BYTES else file.read1(_CHUNK_BYTES)
-    except (OSError, ValueError, AttributeError) as error:
+    except (OSError, ValueError) as error:
         _lose(connection, str(error))
     return data or _lose(connection, "the server has closed it")
 
 
 def _lose(connection: Any, reason: str) -> NoReturn:
-    connection._force_close()
+    force_close(connection)
     raise pymysql.OperationalError(2013, f"Lost connection to MySQL server during query ({reason})")
 
 

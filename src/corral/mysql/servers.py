@@ -4,21 +4,26 @@ from __future__ import annotations
 
 import re
 import socket
-import ssl
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
-import pymysql.connections
-from pymysql.constants import CLIENT, CR
+from pymysql.constants import CR
 
+from corral.mysql.pymysql_internals import (
+    StrictTlsConnection,
+    force_close,
+    socket_of,
+)
 from corral.system.settings.errors import ConfigError
 from corral.system.tls.contexts import client_context
 from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
+    import ssl
+
     from pymysql.connections import Connection
 
 __all__ = ["Address", "Server", "connect", "disconnect", "identify", "query", "quoted", "text_literal"]
@@ -74,33 +79,6 @@ class Server:
         return (int(match[1]), int(match[2]), int(match[3])) if match else (0, 0, 0)
 
 
-class _Connection(pymysql.connections.Connection):
-    """A connection that takes little time to make."""
-
-    _usual_context: ClassVar[ssl.SSLContext | None] = None
-
-    def _create_ssl_ctx(self, settings: Any) -> ssl.SSLContext:
-        """Without settings, all connections share one context: to read the machine's certificates takes long."""
-        original: Any = super()
-        if settings:
-            context: ssl.SSLContext = original._create_ssl_ctx(settings)
-            return context
-        if _Connection._usual_context is None:
-            _Connection._usual_context = original._create_ssl_ctx(settings)
-        return _Connection._usual_context
-
-    def _request_authentication(self) -> None:
-        """PyMySQL 1.1 logs in without TLS if the server does not offer it, even though TLS was asked for."""
-        # Any: these attributes are hidden from users of the library.
-        hidden: Any = self
-        if hidden.client_flag & CLIENT.SSL and not hidden.server_capabilities & CLIENT.SSL:
-            raise pymysql.OperationalError(
-                CR.CR_SSL_CONNECTION_ERROR, "TLS is required, but the server does not offer it"
-            )
-        original: Any = super()
-        original._request_authentication()
-
-
 def _tls_context(address: Address) -> ssl.SSLContext:
     """Raises ConfigError."""
     trusted = None if address.ssl_ca is None else StoreFile(setting="ssl_ca", path=Path(address.ssl_ca), type="PEM")
@@ -141,12 +119,10 @@ def connect(address: Address, *, read_timeout: float | None = None, **options: A
         "program_name": "corral",
     }
     try:
-        connection: Connection[Any] = _Connection(**place, **(settings | options))
+        connection: Connection[Any] = StrictTlsConnection(**place, **(settings | options))
     except pymysql.OperationalError as error:
         raise pymysql.OperationalError(error.args[0], f"no connection to {address}: {error.args[-1]}") from error
-    # Any: the socket is hidden from users of the library.
-    hidden: Any = connection
-    _watch(hidden._sock)
+    _watch(socket_of(connection))
     return connection
 
 
@@ -162,11 +138,9 @@ def _watch(raw: socket.socket) -> None:
 
 def disconnect(connection: Any) -> None:
     """End a connection at once, also if another thread waits for it. The server rolls back what was not committed."""
-    raw: socket.socket | None = connection._sock
-    if raw is not None:
-        with suppress(OSError):
-            raw.shutdown(socket.SHUT_RDWR)
-    connection._force_close()
+    with suppress(OSError):
+        socket_of(connection).shutdown(socket.SHUT_RDWR)
+    force_close(connection)
 
 
 def query(connection: Connection[Any], statement: str | bytes) -> Any:

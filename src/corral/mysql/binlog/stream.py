@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import select
 import struct
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import pymysql
 from pymysql.protocol import MysqlPacket
@@ -12,6 +12,11 @@ from pymysql.protocol import MysqlPacket
 from corral.mysql.binlog.decoder import Decoder
 from corral.mysql.binlog.errors import BinlogError
 from corral.mysql.binlog.gtids import GtidSet
+from corral.mysql.pymysql_internals import (
+    read_ok_packet,
+    send_command,
+    socket_of,
+)
 from corral.mysql.servers import connect, disconnect, identify, query, text_literal
 
 if TYPE_CHECKING:
@@ -60,8 +65,7 @@ class Stream:
                 ends the connection of the first one.
             describe: completes the description of tables that the log gives without names.
         """
-        # Any: what a client library hides from its users is needed here.
-        self._connection: Any = connect(address, read_timeout=_SILENCE_S)
+        self._connection = connect(address, read_timeout=_SILENCE_S)
         self.received_bytes = 0
         """All that the source has sent."""
         self._received, self._at = b"", 0
@@ -88,10 +92,10 @@ class Stream:
         """Make this reader visible in SHOW REPLICAS."""
         name = b"corral"
         payload = struct.pack("<IB", server_id, len(name)) + name + bytes(2) + struct.pack("<HII", 0, 0, 0)
-        self._connection._sock.settimeout(_SILENCE_S)
-        self._arrivals.register(self._connection._sock, select.POLLIN)
-        self._connection._execute_command(_REGISTER, payload)
-        self._connection._read_ok_packet()
+        socket_of(self._connection).settimeout(_SILENCE_S)
+        self._arrivals.register(socket_of(self._connection), select.POLLIN)
+        send_command(self._connection, _REGISTER, payload)
+        read_ok_packet(self._connection)
 
     def _ask_mariadb(self, start: Position, server_id: int) -> None:
         # 4: this reader understands GTIDs.
@@ -99,12 +103,12 @@ class Stream:
         query(self._connection, f"SET @slave_connect_state={text_literal(start.gtids)}")
         query(self._connection, "SET @slave_gtid_strict_mode=1")
         query(self._connection, "SET @slave_gtid_ignore_duplicates=0")
-        self._connection._execute_command(_DUMP, struct.pack("<IHI", 4, 0, server_id))
+        send_command(self._connection, _DUMP, struct.pack("<IHI", 4, 0, server_id))
 
     def _ask_mysql(self, start: Position, server_id: int) -> None:
         gtids = GtidSet(start.gtids).encode()
         payload = struct.pack("<HIIQI", _BY_GTID, server_id, 0, 4, len(gtids)) + gtids
-        self._connection._execute_command(_DUMP_BY_GTID, payload)
+        send_command(self._connection, _DUMP_BY_GTID, payload)
 
     def decode_again(self, table: bytes, data: bytes) -> Rows:
         """See :meth:`Decoder.decode_again`."""
@@ -170,8 +174,8 @@ class Stream:
         missing = size - len(parts[0])
         while missing > 0:
             try:
-                data = self._connection._sock.recv(max(_RECEIVE_BYTES, min(missing, _LARGEST_PACKET)))
-            except (OSError, ValueError, AttributeError) as error:
+                data = socket_of(self._connection).recv(max(_RECEIVE_BYTES, min(missing, _LARGEST_PACKET)))
+            except (OSError, ValueError) as error:
                 raise pymysql.OperationalError(2013, f"the connection to the source is lost: {error}") from error
             if not data:
                 raise pymysql.OperationalError(2013, "the source has closed the connection")

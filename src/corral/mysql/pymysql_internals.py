@@ -1,0 +1,80 @@
+"""The only module that uses private members of PyMySQL. Check it when PyMySQL's version changes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, ClassVar
+
+import pymysql
+import pymysql.connections
+from pymysql.constants import CLIENT, CR
+
+if TYPE_CHECKING:
+    import socket
+    import ssl
+    from io import BufferedReader
+
+    from pymysql.protocol import MysqlPacket
+
+
+class StrictTlsConnection(pymysql.connections.Connection):
+    """A connection that never falls back from required TLS to plain text."""
+
+    _usual_context: ClassVar[ssl.SSLContext | None] = None
+
+    def _create_ssl_ctx(self, settings: Any) -> ssl.SSLContext:
+        """Without settings, all connections share one context: to read the machine's certificates takes long."""
+        original: Any = super()
+        if settings:
+            context: ssl.SSLContext = original._create_ssl_ctx(settings)
+            return context
+        if StrictTlsConnection._usual_context is None:
+            StrictTlsConnection._usual_context = original._create_ssl_ctx(settings)
+        return StrictTlsConnection._usual_context
+
+    def _request_authentication(self) -> None:
+        """PyMySQL 1.1 logs in without TLS if the server does not offer it, even though TLS was asked for."""
+        # Any: these attributes are hidden from users of the library.
+        hidden: Any = self
+        if hidden.client_flag & CLIENT.SSL and not hidden.server_capabilities & CLIENT.SSL:
+            raise pymysql.OperationalError(
+                CR.CR_SSL_CONNECTION_ERROR, "TLS is required, but the server does not offer it"
+            )
+        original: Any = super()
+        original._request_authentication()
+
+
+def socket_of(connection: Any) -> socket.socket:
+    """The socket of a connection. Raises OSError if the connection is closed."""
+    raw: socket.socket | None = connection._sock
+    if raw is None:
+        raise OSError("the connection is closed")
+    return raw
+
+
+def reader_of(connection: Any) -> BufferedReader:
+    """The buffered reader of a connection's socket. Raises OSError if the connection is closed."""
+    reader: BufferedReader | None = connection._rfile
+    if reader is None:
+        raise OSError("the connection is closed")
+    return reader
+
+
+def send_command(connection: Any, command: int, payload: str | bytes) -> None:
+    """Send a command of the client/server protocol, without reading its response."""
+    connection._execute_command(command, payload)
+
+
+def read_packet(connection: Any) -> MysqlPacket:
+    """The next packet. Raises pymysql.Error if it is an error packet."""
+    packet: MysqlPacket = connection._read_packet()
+    return packet
+
+
+def read_ok_packet(connection: Any) -> None:
+    """Raise pymysql.Error unless the next packet is an OK packet."""
+    connection._read_ok_packet()
+
+
+def force_close(connection: Any) -> None:
+    """Close a connection without sending COM_QUIT."""
+    connection._force_close()

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 import time
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
-from starlette.applications import Starlette
-from starlette.responses import PlainTextResponse
-from starlette.routing import Route
-
 from corral.mysql.tasks.states import State
-from corral.system.http.web_server import WebServer
+from corral.system.host import Machine
+from corral.system.http.server import HttpRequest, HttpResponse, HttpServer
 from corral.system.metrics.exposition import CONTENT_TYPE, COUNTER, GAUGE, Metric, Sample, render
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-    from starlette.requests import Request
 
     from corral.mysql.tasks.registry import Registry, Task
 
@@ -65,13 +61,17 @@ def task_metrics(tasks: Sequence[Task], now_ms: int) -> list[Metric]:
     return metrics
 
 
-async def serve_metrics(registry: Registry, address: str, port: int) -> WebServer:
-    """Answer ``GET /metrics`` until the server is stopped. Raises OSError."""
+async def serve_metrics(registry: Registry, address: str, port: int) -> HttpServer:
+    """Serve ``GET /metrics`` until the server is stopped. Raises OSError."""
 
-    async def answer(_: Request) -> PlainTextResponse:
+    async def respond(request: HttpRequest) -> HttpResponse:
+        if request.path.rstrip("/") != "/metrics":
+            return HttpResponse(b"not found; there is /metrics\n", status=HTTPStatus.NOT_FOUND)
+        if request.method not in ("GET", "HEAD"):
+            return HttpResponse(status=HTTPStatus.METHOD_NOT_ALLOWED, headers={"allow": "GET, HEAD"})
         metrics = task_metrics(await registry.all(), time.time_ns() // 1_000_000)
-        return PlainTextResponse(render(metrics), headers={"Content-Type": CONTENT_TYPE})
+        return HttpResponse(render(metrics).encode(), CONTENT_TYPE)
 
-    server = WebServer(Starlette(routes=[Route("/metrics", answer)]))
-    await server.start(address, port)
+    server = HttpServer(respond)
+    await server.start(Machine(), address, port)
     return server

@@ -17,8 +17,44 @@ if TYPE_CHECKING:
 
 _PREFIX: Final = "zookeeper."
 _LOGIN_FILE: Final = "java.security.auth.login.config"
-_WITHOUT_MEANING: Final = frozenset({"clientCnxnSocket", "fips-mode", "ssl.hostnameVerification", "sasl.client"})
+_ALWAYS_READ: Final = frozenset(
+    {
+        "client.secure",
+        _LOGIN_FILE,
+        "sasl.client",
+        "sasl.clientconfig",
+        "server.principal",
+        "clientCnxnSocket",
+        "fips-mode",
+    }
+)
 """Settings that are understood, or whose every value leads to the same."""
+_STORE_KEYS: Final = tuple(
+    f"ssl.{store}.{part}"
+    for store in ("keyStore", "trustStore")
+    for part in ("location", "type", "password", "passwordPath")
+)
+_TLS_KEYS: Final = frozenset(
+    {
+        *_STORE_KEYS,
+        "ssl.protocol",
+        "ssl.enabledProtocols",
+        "ssl.ciphersuites",
+        "ssl.hostnameVerification",
+        "ssl.crl",
+        "ssl.ocsp",
+    }
+)
+_KAFKA_NAMES: Final = {
+    "ssl.client.enable": "client.secure",
+    "ssl.enabled.protocols": "ssl.enabledProtocols",
+    "ssl.cipher.suites": "ssl.ciphersuites",
+    "ssl.crl.enable": "ssl.crl",
+    "ssl.ocsp.enable": "ssl.ocsp",
+    **{key.lower(): key for key in _STORE_KEYS},
+}
+"""The names in the file that Kafka's tools take as ``--zk-tls-config-file`` (KIP-515)."""
+_KAFKA_HOST_NAME_CHECK: Final = "ssl.endpoint.identification.algorithm"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,20 +110,31 @@ def read_security(properties: Mapping[str, str] | Path | str) -> Security:
         ConfigError: the file, or one that it names, cannot be used.
     """
     # Imported here because most clients have no settings.
+    from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key
     from corral.system.settings.providers import refuse_placeholder
     from corral.system.settings.sources import entries_of_file
 
     if not isinstance(properties, Mapping):
         properties = {entry.name: entry.text for entry in entries_of_file(Path(properties))}
-    settings = {key.removeprefix(_PREFIX): text for key, text in properties.items()}
+    settings = _in_zookeeper_names({key.removeprefix(_PREFIX): text for key, text in properties.items()})
+    guarded = {"client.secure", _LOGIN_FILE, *_TLS_KEYS, *_KAFKA_NAMES}
     for key, text in settings.items():
+        if key not in guarded and (meant := closest_key(key, guarded, CLEARLY_MEANT)):
+            raise ConfigError(f"unknown key {key} is refused; did you mean {_KAFKA_NAMES.get(meant, meant)}?", key)
         refuse_placeholder(key, text, "write the secret itself, or name a file with passwordPath")
     contexts = _read_tls(settings) if _switch(settings, "client.secure", default=False) else None
     is_to_log_in = settings.get("sasl.client", "true").lower() == "true"
     login = _read_login(settings, properties) if is_to_log_in and _LOGIN_FILE in settings else None
-    known = {"client.secure", _LOGIN_FILE, "sasl.clientconfig", "server.principal", *_WITHOUT_MEANING}
-    unused = tuple(key for key in settings if key not in known and not key.startswith("ssl."))
-    return Security(contexts, login, unused)
+    used = _ALWAYS_READ if contexts is None else _ALWAYS_READ | _TLS_KEYS
+    return Security(contexts, login, tuple(key for key in settings if key not in used))
+
+
+def _in_zookeeper_names(settings: dict[str, str]) -> dict[str, str]:
+    """Kafka's names become ZooKeeper's. If a setting has both, ZooKeeper's wins."""
+    algorithm = settings.pop(_KAFKA_HOST_NAME_CHECK, None)
+    renamed = {} if algorithm is None else {"ssl.hostnameVerification": str(bool(algorithm))}
+    renamed |= {_KAFKA_NAMES[key]: settings.pop(key) for key in settings.keys() & _KAFKA_NAMES}
+    return renamed | settings
 
 
 def _read_tls(settings: Mapping[str, str]) -> Contexts:

@@ -294,3 +294,18 @@ def test_a_key_of_zoo_cfg_that_leaves_a_check_off_is_named(tmp_path: Path, line:
     path = tmp_path / "zoo.cfg"
     path.write_text(f"dataDir={tmp_path}\nclientPort=0\n{line}\n")
     assert warning in zoo.read(path, arguments=(), environment={}).notices[-1].text
+
+
+def test_an_expected_issuer_without_signing_keys_is_refused(tmp_path: Path) -> None:
+    text = f"{SASL}sasl.enabled.mechanisms=OAUTHBEARER\n"
+    read_text(tmp_path, text)
+    with pytest.raises(ConfigError, match=r"line 7.*anybody can write a valid token"):
+        read_text(tmp_path, f"{text}sasl.oauthbearer.expected.issuer=https://login.example.org")
+
+
+def test_authentication_that_is_demanded_in_a_variable_of_kafkas_scripts() -> None:
+    flags = "-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest"
+    with pytest.raises(ConfigError, match="in KAFKA_OPTS has no effect"):
+        zoo.read(None, arguments=(), environment={"KAFKA_OPTS": flags})
+    both = {"KAFKA_OPTS": flags, "SERVER_JVMFLAGS": flags}
+    assert zoo.read(None, arguments=(), environment=both).config.auth.enforce_auth_enabled

@@ -103,6 +103,8 @@ class DynamicConfigs:
         self._own = ""
         """The entity of this broker, from the start on."""
         self._is_started = False
+        self._reported: set[tuple[str, str]] = set()
+        """The entities and keys without an effect that the log has named."""
         self._topic_defaults: dict[str, dict[str, str]] = {}
         """By entity, the last values that could be resolved."""
         entities.resolve = self._resolve_topic_defaults
@@ -167,7 +169,9 @@ class DynamicConfigs:
                     f" server.properties, and remove it from the znode {_HOW_TO_EDIT}",
                     key,
                 )
-            log.warning("the dynamic setting %s in /config/%s has no effect", key, entity)
+            if (entity, key) not in self._reported:
+                self._reported.add((entity, key))
+                log.warning("the dynamic setting %s in /config/%s has no effect", key, entity)
 
     def change(self, entity: str, changes: Sequence[Change], *, is_replacement: bool) -> dict[str, str]:
         """What is to be stored for this broker, or for all, after the changes. Raises ChangeError."""

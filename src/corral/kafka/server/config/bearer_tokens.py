@@ -79,6 +79,13 @@ class BearerSettings:
             raise ConfigError(f"{HANDLER}={handler} is refused, because Corral cannot run Java classes", HANDLER)
         if handler in _CHECKS_SIGNATURES and self.sasl_oauthbearer_jwks_endpoint_url is None:
             raise ConfigError(f"{_KEYS_URL} is missing, and {HANDLER} needs it", HANDLER)
+        expects = self.sasl_oauthbearer_expected_audience or self.sasl_oauthbearer_expected_issuer
+        if handler is None and expects and self.sasl_oauthbearer_jwks_endpoint_url is None:
+            raise ConfigError(
+                f"sasl.oauthbearer.expected.* needs {_KEYS_URL}; without it, anybody can write a valid token",
+                "sasl.oauthbearer.expected.audience",
+                "sasl.oauthbearer.expected.issuer",
+            )
         if self.keys_file is not None and not self.keys_file.is_file():
             raise ConfigError(f"{_KEYS_URL} names {self.keys_file}, which is not a file", _KEYS_URL)
 

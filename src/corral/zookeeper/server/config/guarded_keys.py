@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key
+from corral.system.settings.sources import entries_of_flags
 from corral.zookeeper.server.config.other_keys import OTHER_KEYS, Support
 
 if TYPE_CHECKING:
@@ -15,7 +16,15 @@ if TYPE_CHECKING:
     from corral.system.settings.sources import Entry
     from corral.zookeeper.server.config.model import ServerConfig
 
-__all__ = ["GUARDS", "doubts_about_protection", "is_guarded", "is_strict", "refuse_misspelt", "refuse_unsupported"]
+__all__ = [
+    "GUARDS",
+    "doubts_about_protection",
+    "is_guarded",
+    "is_strict",
+    "refuse_misspelt",
+    "refuse_unread_flags",
+    "refuse_unsupported",
+]
 
 _GUARDED: Final = re.compile(
     r"^(ssl|secureClientPort|audit\.|console\.|dataLogDir|clientPortAddress|skipACL)|auth|sasl|superuser"
@@ -98,3 +107,18 @@ def refuse_misspelt(entry: Entry, effective: Iterable[str]) -> None:
             f" did you mean {meant}?",
             entry.key,
         )
+
+
+def refuse_unread_flags(environment: Mapping[str, str], config: ServerConfig) -> None:
+    """Raise ConfigError if authentication is demanded only in a variable that Corral does not read.
+
+    Kafka's zookeeper-server-start.sh and the JVM read these. Corral cannot, because they may be meant for a broker.
+    """
+    for flag in entries_of_flags(environment, ("KAFKA_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS")):
+        is_demand = flag.key in ("sessionRequireClientSASLAuth", "enforce.auth.enabled") and flag.text.lower() == "true"
+        if is_demand and not config.auth.enforce_auth_enabled:
+            raise ConfigError(
+                f"-D{flag.name} in {flag.place} has no effect, so every client would be served; move the server's"
+                " options to SERVER_JVMFLAGS",
+                flag.key,
+            )

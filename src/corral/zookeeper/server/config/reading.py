@@ -19,6 +19,7 @@ from typing import Final
 
 from corral.system.settings.sources import Entry, Layer, entries_of_file, entries_of_flags
 from corral.zookeeper.server.config.assembly import Reading, assemble
+from corral.zookeeper.server.config.guarded_keys import refuse_unread_flags
 from corral.zookeeper.server.config.model import ServerConfig
 
 __all__ = ["STANDALONE_DEFAULTS", "from_properties", "load", "read"]
@@ -64,4 +65,7 @@ def read(
     """
     written = STANDALONE_DEFAULTS if path is None else entries_of_file(path)
     origin = "the configuration" if path is None else str(path)
-    return assemble([*entries_of_flags(environment), *written, *arguments], origin, path, is_to_run=is_to_run)
+    reading = assemble([*entries_of_flags(environment), *written, *arguments], origin, path, is_to_run=is_to_run)
+    if is_to_run:
+        refuse_unread_flags(environment, reading.config)
+    return reading

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import re
 import signal
 import socket
@@ -11,6 +12,7 @@ import sys
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.log.results import Slice
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
@@ -22,7 +24,7 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.records.batch import Record, build_batch
 from tests.support.kafka.broker_cluster import until
-from tests.support.kafka.running_broker import PATIENCE_S, KafkaConnection, run, values_of
+from tests.support.kafka.running_broker import PATIENCE_S, KafkaConnection, run, running_broker, values_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -145,3 +147,27 @@ def test_more_partitions_and_clients_than_descriptors(tmp_path: Path) -> None:
             assert await consume(client, 0) == [expected] * PARTITIONS
 
     run(test())
+
+
+def test_a_response_that_was_sent_keeps_no_file_open(tmp_path: Path) -> None:
+    """A broker collects garbage rarely, so nothing may depend on that."""
+
+    def open_files() -> int:
+        return sum(isinstance(thing, Slice) and thing.file is not None for thing in gc.get_objects())
+
+    async def test() -> None:
+        async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t")
+            await client.produce("t", b"x" * 100_000)
+            before = open_files()
+            # This request has to wait.
+            assert (await client.fetch("t", min_bytes=1 << 20, max_wait_ms=10)).records
+            await client.ask(ApiVersionsRequest(), 0)
+            await until(lambda: open_files() <= before)
+
+    gc.collect()
+    gc.disable()
+    try:
+        run(test())
+    finally:
+        gc.enable()

@@ -16,7 +16,7 @@ from corral.kafka.records.batch import (
     read_records,
 )
 from corral.kafka.records.compression import Codec
-from corral.move.batches import Copied, select, stamp, transactional_producers
+from corral.move.copy.batches import Copied, select, stamp, transactional_producers
 
 ABORT, COMMIT = (b"\0\0\0\0", b"\0\0\0\1")
 

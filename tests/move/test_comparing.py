@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corral.move.comparing import compare_keys, compare_logs
-from corral.move.consuming import Consumed
+from corral.move.verify.comparing import compare_keys, compare_logs
+from corral.move.verify.consuming import Consumed
 
 
 def log(text):

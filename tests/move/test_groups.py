@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from corral.move.checkpoints.ranges import OffsetMap, join
 from corral.move.groups import NotCopiedError, resume
-from corral.move.ranges import OffsetMap, join
 
 
 class Side:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import random
 
-from corral.move.ledger import Ledger
-from corral.move.progress import maps_of
-from corral.move.ranges import OffsetMap, Stretch
+from corral.move.checkpoints.ranges import OffsetMap, Stretch
+from corral.move.checkpoints.topic import maps_of
+from corral.move.checkpoints.writer import Ledger
 
 PLACE = "t", 0
 

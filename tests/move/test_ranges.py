@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corral.move.ranges import OffsetMap, Stretch, join
+from corral.move.checkpoints.ranges import OffsetMap, Stretch, join
 
 
 def test_each_offset_is_translated_exactly() -> None:

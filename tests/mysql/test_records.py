@@ -7,7 +7,7 @@ import struct
 
 from corral.mysql.binlog.events import Change, Header, Rows
 from corral.mysql.binlog.tables import Column, Kind, Table
-from corral.mysql.core.change_records import change_records
+from corral.mysql.sinks.change_records import change_records
 
 
 def test_a_changed_key_and_unusual_values() -> None:

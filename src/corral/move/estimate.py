@@ -11,8 +11,8 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
 )
+from corral.move.copy.reading import ReadOptions, reading
 from corral.move.links import LinkError, Links
-from corral.move.reading import ReadOptions, reading
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

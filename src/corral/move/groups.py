@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.move.ranges import OffsetMap
+    from corral.move.checkpoints.ranges import OffsetMap
 
 __all__ = ["NotCopiedError", "resume"]
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+from corral.move.checkpoints.topic import SLOTS, fetch_progress
+from corral.move.copy.loop_prevention import keeping_moves_from, moves_from
 from corral.move.links import Links
-from corral.move.progress import SLOTS, fetch_progress
-from corral.move.returning import keeping_moves_from, moves_from
 
 if TYPE_CHECKING:
+    from corral.move.checkpoints.ranges import OffsetMap
     from corral.move.endpoints import Endpoint
-    from corral.move.ranges import OffsetMap
 
 __all__ = ["fetch_copied_ends", "read_opposite"]
 

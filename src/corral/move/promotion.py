@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Final
 
-from corral.move.bindings import read_conflicts
+from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.copy.fetching import find_other
 from corral.move.endpoints import MoveError
 from corral.move.estate import change_settings, read_ends, read_topics
-from corral.move.fetching import find_other
 from corral.move.links import CLIENT_ID
 from corral.move.topic_settings import COPIED_BY
 

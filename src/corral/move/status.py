@@ -10,21 +10,21 @@ from fnmatch import fnmatchcase
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
-from corral.move.bindings import read_conflicts
+from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.checkpoints.reports import losses_in, patterns_in, reports_in
+from corral.move.checkpoints.topic import read_notes, read_progress
+from corral.move.copy.loop_prevention import Returning
+from corral.move.copy.reading import ReadOptions, reading
+from corral.move.copy.time_rules import suspended_rules
 from corral.move.endpoints import MoveError
 from corral.move.estate import describe_open, read_ends, read_topics
 from corral.move.links import LinkError, Links, with_links
-from corral.move.progress import read_notes, read_progress
-from corral.move.reading import ReadOptions, reading
-from corral.move.reports import losses_in, patterns_in, reports_in
-from corral.move.returning import Returning
-from corral.move.time_rules import suspended_rules
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from corral.move.checkpoints.ranges import OffsetMap
     from corral.move.endpoints import Endpoint
-    from corral.move.ranges import OffsetMap
 
 __all__ = ["Status", "TopicStatus"]
 

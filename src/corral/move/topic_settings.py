@@ -13,7 +13,7 @@ from corral.kafka.protocol.messages.topics import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-from corral.move.batches import NO_LIMIT
+from corral.move.copy.batches import NO_LIMIT
 from corral.move.links import with_links
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ __all__ = [
 ]
 
 COPIED_BY: Final = "corral.copied.by"
-"""A setting of Corral's broker: the only client that can write to a topic. See ``move/keeping.py``."""
+"""A setting of Corral's broker: the only client that can write to a topic. See ``move/copy/same_offsets.py``."""
 NOT_COPIED: Final = frozenset(
     {"leader.replication.throttled.replicas", "follower.replication.throttled.replicas", COPIED_BY}
 )

@@ -8,22 +8,22 @@ import time
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Final
 
-from corral.move.bindings import bind, find_conflicts
-from corral.move.copier import Copier, Counts, Journey
+from corral.move.checkpoints.bindings import bind, find_conflicts
+from corral.move.checkpoints.reports import REPORT_S, Report, losses_in, write_patterns, write_report
+from corral.move.checkpoints.topic import SLOTS, create_progress_topic, fetch_progress, note_format, read_notes, slot_of
+from corral.move.copy.copier import Copier, Counts, Journey
+from corral.move.copy.loop_prevention import Returning
+from corral.move.copy.pace import Pace
+from corral.move.copy.same_offsets import KeepingCopier
+from corral.move.copy.time_rules import TimeRules, suspended_rules
+from corral.move.copy.writing import TakenOverError
 from corral.move.endpoints import TIMEOUT_S, MoveError
 from corral.move.estate import OPEN_WAIT_S, describe_open, read_settled_ends
 from corral.move.following import Following
-from corral.move.keeping import KeepingCopier
 from corral.move.links import LinkError, Links, patiently
 from corral.move.opposite import fetch_copied_ends
-from corral.move.pace import Pace
 from corral.move.plan import make_plan, prepare_target
-from corral.move.progress import SLOTS, create_progress_topic, fetch_progress, note_format, read_notes, slot_of
-from corral.move.reports import REPORT_S, Report, losses_in, write_patterns, write_report
-from corral.move.returning import Returning
 from corral.move.sharing import Alone, Shared, worker_name
-from corral.move.time_rules import TimeRules, suspended_rules
-from corral.move.writing import TakenOverError
 from corral.recipes import OwnershipLostError
 
 if TYPE_CHECKING:

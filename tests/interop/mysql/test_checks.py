@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from corral.mysql.core.checks import check_task
-from corral.mysql.core.selection import Selection
-from corral.mysql.core.settings import TaskSettings
+from corral.mysql.checks.task import check_task
+from corral.mysql.schema.selection import Selection
+from corral.mysql.settings import TaskSettings
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import Task, address
 

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 from pymysql.constants import CLIENT
 
-from corral.mysql.core.comparison import compare
-from corral.mysql.core.conflicts import ConflictRule
-from corral.mysql.core.errors import ConflictError, ReplicationError
-from corral.mysql.core.repair import Repair
 from corral.mysql.errors import UnreachableError
+from corral.mysql.sinks.database.conflicts import ConflictRule
+from corral.mysql.task_errors import ConflictError, ReplicationError
+from corral.mysql.verify.comparison import compare
+from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.mysql_workload import TABLES, Workload
 from tests.support.interop.replicated import LIMIT_S, Task, content, difference

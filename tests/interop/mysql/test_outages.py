@@ -19,8 +19,9 @@ import pytest
 from corral import client
 from corral.mysql import servers
 from corral.mysql.binlog import stream
-from corral.mysql.core import delays, writers
-from corral.mysql.core.runs import make_run
+from corral.mysql.pipeline import delays
+from corral.mysql.pipeline.from_task import make_run
+from corral.mysql.sinks.database import writers
 from corral.mysql.tasks import runner
 from corral.mysql.tasks.core import Core
 from corral.mysql.tasks.registry import Registry

@@ -12,8 +12,8 @@ from decimal import Decimal
 from click.testing import CliRunner
 
 from corral.cli.timeline import timeline
-from corral.mysql.core.selection import Selection
-from corral.mysql.core.settings import TaskSettings, Topics
+from corral.mysql.schema.selection import Selection
+from corral.mysql.settings import TaskSettings, Topics
 from corral.testing import Broker
 from corral.timeline.catalog import Catalog
 from tests.support.interop.databases import Database

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from corral.cli.replicator_file import read_tasks
+from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.binlog.positions import Position
-from corral.mysql.core import topic_sink
-from corral.mysql.core.change_records import Record
-from corral.mysql.core.checks import check_task
-from corral.mysql.core.record_pipeline import RecordProgress
-from corral.mysql.core.selection import Selection, TableName
-from corral.mysql.core.settings import TaskSettings, Topics, read_task
-from corral.mysql.core.topic_sink import TopicSink
+from corral.mysql.checks.task import check_task
 from corral.mysql.errors import UnreachableError
+from corral.mysql.pipeline.to_records import RecordProgress
+from corral.mysql.schema.selection import Selection, TableName
+from corral.mysql.settings import TaskSettings, Topics, read_task
+from corral.mysql.sinks import topic_sink
+from corral.mysql.sinks.change_records import Record
+from corral.mysql.sinks.topic_sink import TopicSink
 from corral.testing import Broker
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK

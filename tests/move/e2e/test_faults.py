@@ -11,13 +11,15 @@ import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from corral.kafka.records.batch import Record, build_batch
-from corral.move import consuming, fetching, reading, status
+from corral.move import status
+from corral.move.checkpoints.topic import write_notes
+from corral.move.copy import fetching, reading
+from corral.move.copy.writing import produce
 from corral.move.endpoints import Endpoint, PartitionError
 from corral.move.estate import change_settings
 from corral.move.links import with_links
-from corral.move.progress import write_notes
+from corral.move.verify import consuming
 from corral.move.worker import Worker
-from corral.move.writing import produce
 from corral.testing import Broker
 from tests.support.kafka.random_cluster import (
     LIMIT_S,

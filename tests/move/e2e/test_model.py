@@ -17,8 +17,9 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.tiers.stores import Folder
-from corral.move import estate, fetching, group_offsets, reading, time_rules, worker, writing
+from corral.move import estate, group_offsets, worker
 from corral.move import plan as move_plan
+from corral.move.copy import fetching, reading, time_rules, writing
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
 from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import KINDS, RandomCluster, command, delete_records, wait_until

@@ -16,11 +16,12 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.cli.move.command import move
-from corral.move import group_offsets, turnover
+from corral.move import cutover as turnover
+from corral.move import group_offsets
+from corral.move.checkpoints.topic import PROGRESS_TOPIC, SLOTS, slot_of
+from corral.move.copy.fetching import walk
 from corral.move.endpoints import Endpoint
-from corral.move.fetching import walk
 from corral.move.links import Links
-from corral.move.progress import PROGRESS_TOPIC, SLOTS, slot_of
 from corral.testing import Broker
 
 if TYPE_CHECKING:

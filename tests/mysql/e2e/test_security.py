@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from click.testing import CliRunner
 
 from corral import client
-from corral.cli.replicator_tasks import task
+from corral.cli.replicator.tasks import task
 from corral.testing import Server
 
 if TYPE_CHECKING:

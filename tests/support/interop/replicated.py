@@ -10,10 +10,10 @@ import pymysql
 
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.binlog.positions import Position
-from corral.mysql.core.replication import Replication, Status
-from corral.mysql.core.selection import Selection
-from corral.mysql.core.settings import TaskSettings
+from corral.mysql.pipeline.run import Replication, Status
+from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
+from corral.mysql.settings import TaskSettings
 from tests.support.interop.databases import PASSWORD
 
 if TYPE_CHECKING:

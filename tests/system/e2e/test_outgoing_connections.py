@@ -22,12 +22,12 @@ from corral.console.screens.timeline_source import open_source
 from corral.kafka.client.authentication import BearerAuthenticator, SaslSettings
 from corral.kafka.security.token_keys import TokenKeys
 from corral.kafka.server.config.bearer_tokens import BearerSettings
-from corral.mysql.core import webhook
-from corral.mysql.core.settings import Webhook
 from corral.mysql.errors import UnreachableError
 from corral.mysql.monitor import channels
 from corral.mysql.monitor.alarms import Notice, Occasion
 from corral.mysql.servers import Address, connect
+from corral.mysql.settings import Webhook
+from corral.mysql.sinks import webhook
 from corral.mysql.tasks.secrets import Vault, hide, keep_secrets
 from corral.sasl.exchange import AuthenticationError
 from corral.schemas.kinds import RegistryUnreachableError, SchemaError

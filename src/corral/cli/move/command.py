@@ -16,18 +16,18 @@ from corral.cli.move.cutover import cutover
 from corral.cli.move.progress import copying_bar
 from corral.cli.move.promote import promote
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
-from corral.move.bindings import read_conflicts
+from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.checkpoints.topic import read_notes, read_progress
+from corral.move.copy.time_rules import suspended_rules
 from corral.move.endpoints import MoveError
 from corral.move.estimate import make_estimate
 from corral.move.group_offsets import read_groups
 from corral.move.links import with_links
 from corral.move.plan import make_plan
-from corral.move.progress import read_notes, read_progress
 from corral.move.quotas import read_quotas
 from corral.move.rights import read_rights
 from corral.move.status import Status
-from corral.move.time_rules import suspended_rules
-from corral.move.verifying import verify_topics
+from corral.move.verify.run import verify_topics
 from corral.move.worker import Worker
 from corral.ops.doctor.machine import in_words
 from corral.system.settings.errors import ConfigError

@@ -10,14 +10,14 @@ import click
 from corral.cli.messaging.cluster import explain
 from corral.cli.messaging.output import dry_run_option
 from corral.cli.move.clusters import two_clusters
+from corral.move.cutover import NotYetError, Turnover
 from corral.move.endpoints import MoveError
 from corral.move.links import PASSING, LinkError
-from corral.move.turnover import NotYetError, Turnover
 
 if TYPE_CHECKING:
+    from corral.move.cutover import Step
     from corral.move.endpoints import Endpoint
     from corral.move.group_offsets import Group
-    from corral.move.turnover import Step
 
 __all__ = ["cutover"]
 

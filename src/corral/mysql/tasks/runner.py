@@ -43,7 +43,7 @@ log = logging.getLogger("corral.replicator")
 
 
 class RunStatus(Protocol):
-    """What a run reports; see ``corral.mysql.core.replication.Status``."""
+    """What a run reports; see ``corral.mysql.pipeline.run.Status``."""
 
     @property
     def position(self) -> Any: ...

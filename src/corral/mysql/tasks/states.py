@@ -119,7 +119,7 @@ class Report(_Stored):
     log_kept_s: float = 0.0
     """How long the source keeps its log; 0: for ever, or unknown."""
     notes: str = ""
-    """What the run has left for the next one. See :class:`corral.mysql.core.webhook_sink.Notes`."""
+    """What the run has left for the next one. See :class:`corral.mysql.sinks.webhook_sink.Notes`."""
 
     READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {"state": State}
 

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 from corral.kafka.records.batch import read_records
-from corral.move.batches import stamp
 from corral.move.bounds import fetch_ends, fetch_firsts
-from corral.move.fetching import walk
+from corral.move.copy.batches import stamp
+from corral.move.copy.fetching import walk
+from corral.move.copy.writing import REFUSED, produce
 from corral.move.links import PASSING, LinkError, Links, patiently, say
-from corral.move.writing import REFUSED, produce
 from corral.ops.backup.archive import BackupError
 from corral.ops.backup.records import load_batches, prepare_batches
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from corral.move.batches import Copied
+    from corral.move.copy.batches import Copied
     from corral.move.endpoints import Endpoint
     from corral.move.links import Place
     from corral.ops.backup.archive import Archive, RecordObject

@@ -11,17 +11,17 @@ import cramjam
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
-from corral.move.batches import select, whole_batches
+from corral.move.copy.batches import select, whole_batches
+from corral.move.copy.reading import ReadOptions, reading
 from corral.move.estate import describe_open
 from corral.move.links import LinkError, patiently
-from corral.move.reading import ReadOptions, reading
 from corral.move.topic_settings import batch_limit
 from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from corral.move.batches import Copied
+    from corral.move.copy.batches import Copied
     from corral.move.endpoints import Endpoint
     from corral.ops.backup.archive import Archive
     from corral.ops.backup.plan import Topic

@@ -1,0 +1,32 @@
+"""``corral replicator check``: what is wrong with the tasks of a file, before they run."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import click
+
+from corral.cli.replicator.tasks_file import read_tasks
+from corral.mysql.checks.task import check_task
+from corral.mysql.settings import read_task
+
+__all__ = ["check"]
+
+
+@click.command()
+@click.argument("tasks", type=click.Path(path_type=Path, dir_okay=False))
+def check(tasks: Path) -> None:
+    """Test connections, privileges, settings and tables of all tasks of a file, and say how to solve each problem.
+
+    Nothing is changed. The exit status is 1 if a task cannot run.
+    """
+    has_errors = False
+    for name, table in read_tasks(tasks).items():
+        findings = check_task(read_task(name, table))
+        has_errors = has_errors or any(finding.is_error for finding in findings)
+        click.echo(f"{name}: {'ready' if not findings else ''}".rstrip())
+        for finding in sorted(findings, key=lambda each: not each.is_error):
+            click.echo(f"  {'error' if finding.is_error else 'warning'}: {finding.problem}")
+            click.echo(f"    {finding.remedy}")
+    sys.exit(int(has_errors))

@@ -1,0 +1,323 @@
+"""``corral replicator task``: what people do with tasks at a terminal."""
+
+from __future__ import annotations
+
+import asyncio
+import getpass
+import json
+import sys
+import time
+from contextlib import asynccontextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from corral import client
+from corral.cli.files.options import print_json
+from corral.cli.messaging.output import json_option, print_rows
+from corral.cli.replicator.processes import service_options
+from corral.cli.replicator.service import Service, explained
+from corral.cli.replicator.tasks_file import read_tasks
+from corral.cli.replicator.verify import comparison_options, verify_task
+from corral.mysql.settings import read_task
+from corral.mysql.tasks.acls import set_acl
+from corral.mysql.tasks.registry import Registry, UnknownTaskError
+from corral.mysql.tasks.secrets import Vault
+from corral.mysql.tasks.states import State, Wanted
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+
+    from corral.mysql.tasks.registry import Task
+
+__all__ = ["task"]
+
+_PATIENCE_S = 10.0
+_LOOK_S = 0.2
+_name_argument = click.argument("name")
+
+
+@click.group()
+def task() -> None:
+    """Show and control the tasks of the replicator. It needs only the coordination service."""
+
+
+@asynccontextmanager
+async def _session(zookeeper: Service) -> AsyncIterator[client.Client]:
+    zk, acl = zookeeper.connect(connect_timeout=_PATIENCE_S)
+    async with zk:
+        await acl.read(zk)
+        yield zk
+
+
+@asynccontextmanager
+async def _registry(zookeeper: Service, key_file: Path | None) -> AsyncIterator[Registry]:
+    vault = None if key_file is None else Vault.open(key_file)
+    async with _session(zookeeper) as zk:
+        yield Registry(zk, vault, getpass.getuser())
+
+
+def _run(work: Coroutine[Any, Any, None]) -> None:
+    try:
+        with explained():
+            asyncio.run(work)
+    except UnknownTaskError as error:
+        raise click.ClickException(str(error)) from error
+    except OSError as error:
+        raise click.ClickException(f"no connection to the coordination service: {error}") from error
+
+
+def _row(found: Task, now_ms: int) -> tuple[Any, ...]:
+    report = found.report
+    age_s = None if not report.at_ms else max(0, now_ms - report.at_ms) // 1000
+    return (
+        found.name,
+        found.group,
+        found.state.value,
+        report.lag_s,
+        report.rows_per_s,
+        found.workers[0] if found.workers else None,
+        age_s,
+        report.reason or None,
+    )
+
+
+@task.command("list")
+@json_option
+@service_options
+def list_tasks(as_json: bool, zookeeper: Service, key_file: Path) -> None:
+    """List all tasks with their state and lag."""
+
+    async def work() -> None:
+        async with _registry(zookeeper, None) as registry:
+            rows = [_row(found, time.time_ns() // 1_000_000) for found in await registry.all()]
+        titles = ("TASK", "GROUP", "STATE", "LAG S", "ROWS PER S", "WORKER", "REPORT AGE S", "REASON")
+        print_rows(titles, rows, as_json=as_json)
+
+    _run(work())
+
+
+def _describe(found: Task) -> Iterator[tuple[str, object]]:
+    """What people want to know of a task, with a word for each."""
+    report, comparison = found.report, found.comparison
+    yield "state", f"{found.state.value} since {_time(report.since_ms)}" if report.since_ms else found.state.value
+    if report.reason:
+        yield "reason", report.reason
+    if found.state is not State.NO_WORKER and report.lag_s is not None:
+        yield "behind", f"{report.lag_s:g} s"
+    rows = f"{report.copied_rows:,} copied and {report.changed_rows:,} changed by this worker"
+    yield "rows", f"{rows}, {report.rows_per_s:g} a second"
+    if report.tables_left:
+        yield "first copy", f"{report.tables_left} tables left"
+    if report.conflicts:
+        yield "conflicts", f"{report.conflicts} rows"
+    if report.at_ms:
+        yield "reported", f"{max(0, time.time_ns() // 1_000_000 - report.at_ms) // 1000} s ago"
+    yield "workers", ", ".join(found.workers) or "none: start `corral replicator core`"
+    if found.group:
+        yield "group", found.group
+    if report.position:
+        yield "position", report.position
+    if comparison.at_ms:
+        different = ", ".join(comparison.different)
+        yield "compared", f"{_time(comparison.at_ms)}: {f'different: {different}' if different else 'the same'}"
+
+
+def _time(at_ms: int) -> str:
+    return datetime.fromtimestamp(at_ms / 1000).astimezone().isoformat(" ", "seconds")
+
+
+@task.command()
+@_name_argument
+@json_option
+@service_options
+def status(name: str, as_json: bool, zookeeper: Service, key_file: Path) -> None:
+    """Show how a task is; with --json everything about it, without passwords."""
+
+    async def work() -> None:
+        async with _registry(zookeeper, None) as registry:
+            found = await registry.get(name)
+        if not as_json:
+            for word, text in _describe(found):
+                click.echo(f"{word + ':':<12}{text}")
+            return
+        report = json.loads(found.report.to_json()) | {"state": found.state.value}
+        control = json.loads(found.control.to_json())
+        comparison = json.loads(found.comparison.to_json()) if found.comparison.at_ms else None
+        print_json(
+            {"name": name, "group": found.group, "workers": found.workers, "report": report, "request": control}
+            | {"comparison": comparison, "settings": found.settings}
+        )
+
+    _run(work())
+
+
+@task.command()
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
+@click.option("--group", help="Give the tasks to the workers of a group.")
+@service_options
+def create(file: Path, group: str | None, zookeeper: Service, key_file: Path) -> None:
+    """Add the tasks of a file such as `corral replicator run` takes; those that exist get its settings."""
+
+    async def work() -> None:
+        tables = read_tasks(file)
+        async with _registry(zookeeper, key_file) as registry:
+            known = {each.name for each in await registry.all()}
+            for name, settings in tables.items():
+                if name in known:
+                    await registry.change(name, settings)
+                else:
+                    await registry.create(name, settings, group)
+                click.echo(f"{name}: {'changed' if name in known else 'created'}")
+
+    _run(work())
+
+
+def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Coroutine[Any, Any, object]], *wanted: State) -> None:
+    """Ask for something, and wait a while until the worker has done it."""
+
+    async def work() -> None:
+        async with _registry(zookeeper, None) as registry:
+            await ask(registry)
+            deadline_s = time.monotonic() + _PATIENCE_S
+            while True:
+                found = await registry.get(name)
+                is_followed = found.report.request >= found.control.number or not found.workers
+                if is_followed and (found.state in wanted or not found.workers):
+                    break
+                if time.monotonic() > deadline_s:
+                    click.echo(f"{name}: asked for; its worker has not done it yet", err=True)
+                    break
+                await asyncio.sleep(_LOOK_S)
+        reason = f": {found.report.reason}" if found.state is State.FAILED else ""
+        click.echo(f"{name}: {found.state.value}{reason}")
+        if found.control.wanted is Wanted.RUNNING and not found.workers:
+            click.echo("No process runs it: start one with `corral replicator core`.", err=True)
+
+    _run(work())
+
+
+_WORKING = (State.STARTING, State.COPYING, State.RUNNING, State.FAILED, State.RETRYING)
+
+
+@task.command()
+@_name_argument
+@service_options
+def start(name: str, zookeeper: Service, key_file: Path) -> None:
+    """Run a task; one that has failed tries again."""
+    _ask(name, zookeeper, lambda registry: registry.start(name), *_WORKING)
+
+
+@task.command()
+@_name_argument
+@service_options
+def pause(name: str, zookeeper: Service, key_file: Path) -> None:
+    """Interrupt a task. Its worker keeps it."""
+    _ask(name, zookeeper, lambda registry: registry.pause(name), State.PAUSED)
+
+
+@task.command()
+@_name_argument
+@service_options
+def stop(name: str, zookeeper: Service, key_file: Path) -> None:
+    """Stop a task until somebody starts it."""
+    _ask(name, zookeeper, lambda registry: registry.stop(name), State.STOPPED)
+
+
+@task.command()
+@_name_argument
+@service_options
+def move(name: str, zookeeper: Service, key_file: Path) -> None:
+    """Let the next worker take a task over."""
+    _ask(name, zookeeper, lambda registry: registry.move(name), *_WORKING)
+
+
+@task.command()
+@_name_argument
+@click.argument("position")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@service_options
+def rewind(name: str, position: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
+    """Continue a task from another POSITION, a set of GTIDs."""
+    if not yes:
+        click.confirm(f"Changes after {position} are applied again. Rewind {name}?", abort=True)
+    _ask(name, zookeeper, lambda registry: registry.rewind(name, position), *_WORKING)
+
+
+@task.command()
+@_name_argument
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@service_options
+def skip(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
+    """Leave out the transaction at which a task has stopped, and continue. Its content goes to the log."""
+    if not yes:
+        click.confirm(f"The next transaction of {name} will be missing at the target. Leave it out?", abort=True)
+    _ask(name, zookeeper, lambda registry: registry.skip(name), *_WORKING)
+
+
+@task.command()
+@_name_argument
+@comparison_options
+@service_options
+def verify(name: str, zookeeper: Service, key_file: Path, **options: Any) -> None:
+    """Compare the rows of source and target. The exit status is 1 if something differs.
+
+    The Monitor then sends an alarm, until another comparison finds no difference.
+    """
+    found: list[dict[str, Any]] = []
+
+    async def read() -> None:
+        async with _registry(zookeeper, key_file) as registry:
+            found.append(await registry.readable_settings(name))
+
+    async def note() -> None:
+        async with _registry(zookeeper, None) as registry:
+            await registry.note_comparison(name, different)
+
+    _run(read())
+    # It may take hours, so there is no connection to the coordination service meanwhile.
+    different = verify_task(read_task(name, found[0]), **options)
+    _run(note())
+    sys.exit(1 if different else 0)
+
+
+@task.command("set-acl")
+@click.argument("entries", nargs=-1, required=True, metavar="SCHEME:ID:PERMISSIONS...")
+@service_options
+def set_acl_command(entries: tuple[str, ...], zookeeper: Service, key_file: Path) -> None:
+    """Decide who may see and change the tasks, such as sasl:replicator:cdrwa sasl:console:cdrwa.
+
+    Name the identity of each process of the replicator, and your own. New znodes get the same ACL.
+    """
+    try:
+        acl = [client.Acl.parse(entry) for entry in entries]
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+    async def work() -> None:
+        async with _session(zookeeper) as zk:
+            try:
+                click.echo(f"The ACL of {await set_acl(zk, acl)} znodes is set.")
+            except client.InvalidAclError as error:
+                raise click.ClickException(f"the coordination service does not accept this ACL: {error}") from error
+
+    _run(work())
+
+
+@task.command()
+@_name_argument
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@service_options
+def delete(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
+    """Stop a task and forget it. The copied data stays."""
+    if not yes:
+        click.confirm(f"Delete the task {name}?", abort=True)
+
+    async def work() -> None:
+        async with _registry(zookeeper, None) as registry:
+            await registry.delete(name)
+        click.echo(f"{name}: deleted")
+
+    _run(work())

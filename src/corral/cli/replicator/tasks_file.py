@@ -1,0 +1,53 @@
+"""``tasks.toml``: what the replicator copies."""
+
+from __future__ import annotations
+
+import tomllib
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from corral.cli.messaging.client_properties import read_client_properties
+from corral.mysql.errors import HopelessError
+from corral.mysql.settings import read_task
+from corral.system.settings.text_files import text_of
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+__all__ = ["read_tasks"]
+
+
+def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
+    """The table of each task. Raises click.ClickException if a setting is wrong."""
+    try:
+        content = tomllib.loads(text_of(path.read_bytes()))
+    except OSError as error:
+        raise click.ClickException(f"cannot read {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise click.ClickException(f"{path}: {error}") from error
+    tasks = content.pop("tasks", None)
+    if content:
+        raise click.ClickException(f"{path}: unknown table {next(iter(content))}: a task begins with [tasks.NAME]")
+    if not isinstance(tasks, dict) or not tasks:
+        raise click.ClickException(f"{path} has no task: a task begins with [tasks.NAME]")
+    for name, table in tasks.items():
+        if not isinstance(table, dict):
+            raise click.ClickException(f"{path}: tasks.{name} is not a table: write [tasks.{name}]")
+        _resolve_command_config(table.get("topics"), path.parent)
+        try:
+            read_task(name, table)
+        except HopelessError as error:
+            raise click.ClickException(f"{path}: tasks.{error}") from error
+    return tasks
+
+
+def _resolve_command_config(topics: object, directory: Path) -> None:
+    """Replace the name of a Java client's file by its settings, so that workers on other machines have them."""
+    if not isinstance(topics, dict) or not isinstance(topics.get("command_config"), str):
+        return
+    properties = topics.get("properties", {})
+    if isinstance(properties, dict):
+        settings = read_client_properties(directory / topics.pop("command_config"))
+        settings.pop("bootstrap.servers", None)
+        topics["properties"] = settings | properties

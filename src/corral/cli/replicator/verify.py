@@ -1,0 +1,114 @@
+"""``corral replicator verify``: whether source and target have the same rows."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from corral.cli.replicator.tasks_file import read_tasks
+from corral.mysql.settings import read_task
+from corral.mysql.task_errors import ReplicationError
+from corral.mysql.verify.comparison import compare
+from corral.mysql.verify.repair import Repair
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.verify.comparison import TableResult
+
+__all__ = ["comparison_options", "verify", "verify_task"]
+
+_LISTED = 10
+
+
+def comparison_options(command: Callable[..., None]) -> Callable[..., None]:
+    """How rows are compared, and what happens to those that differ."""
+    for option in (
+        click.option("--yes", is_flag=True, help="Do not ask."),
+        click.option("--repair", is_flag=True, help="Give rows that differ the values of the source."),
+        click.option(
+            "--patience", type=float, default=10, show_default=True, help="Seconds that a change may be on the way."
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+@click.command()
+@click.argument("tasks", type=click.Path(path_type=Path, dir_okay=False))
+@click.option("--task", "names", multiple=True, help="Only this task; can be given several times.")
+@comparison_options
+def verify(tasks: Path, names: tuple[str, ...], **options: Any) -> None:
+    """Compare the rows of source and target, also while they change.
+
+    Without --repair, nothing is changed. The exit status is 1 if something differs.
+    """
+    tables = read_tasks(tasks)
+    for name in names:
+        if name not in tables:
+            raise click.ClickException(f"{tasks} has no task {name}")
+    different = [verify_task(read_task(name, tables[name]), **options) for name in names or tables]
+    sys.exit(1 if any(different) else 0)
+
+
+def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: bool) -> list[str]:
+    """Compare the tables of a task, and say what differs. Returns the tables that still differ at the end."""
+    if settings.writes_records:
+        click.echo(f"{settings.name}: only databases can be compared")
+        return []
+    different = []
+    for result in compare(settings, patience, _show_progress):
+        _show(settings.name, result)
+        count = len(result.missing) + len(result.added) + len(result.changed)
+        if repair and count:
+            if not yes:
+                click.confirm(f"Give {count} rows of the target the values of the source?", abort=True)
+            is_same = _repair(settings, patience, result, count)
+        else:
+            is_same = result.is_same
+        if not is_same:
+            different.append(str(result.name))
+    return different
+
+
+def _repair(settings: TaskSettings, patience_s: float, result: TableResult, count: int) -> bool:
+    try:
+        with closing(Repair(settings, patience_s)) as repair:
+            done = repair.correct(result)
+    except ReplicationError as error:
+        raise click.ClickException(str(error)) from error
+    click.echo(f"{settings.name}: {result.name}: {done} rows corrected")
+    if done < count:
+        click.echo(f"  {count - done} have changed in the meantime: run this again")
+    return done == count and not result.has_more
+
+
+def _show_progress(table: TableName, rows: int) -> None:
+    if sys.stderr.isatty():
+        click.echo(f"\r{table}: {rows} rows", err=True, nl=False)
+
+
+def _show(task: str, result: TableResult) -> None:
+    if sys.stderr.isatty():
+        click.echo("\r\033[K", err=True, nl=False)
+    if result.problem is not None:
+        click.echo(f"{task}: {result.name}: {result.problem}")
+        return
+    click.echo(f"{task}: {result.name}: {result.rows} rows, {'the same' if result.is_same else 'different:'}")
+    for what, keys in (
+        ("missing at the target", result.missing),
+        ("only at the target", result.added),
+        ("other values", result.changed),
+    ):
+        for key in keys[:_LISTED]:
+            click.echo(f"  {what}: {key}")
+        if len(keys) > _LISTED:
+            click.echo(f"  {what}: {len(keys) - _LISTED} more")
+    if result.has_more:
+        click.echo("  the rest was not compared, because so much is different")

@@ -1,0 +1,117 @@
+"""Binds the checkpoints of a move to the identities of both topics, because offsets mean nothing in another log."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from corral.move.bounds import fetch_ends, fetch_firsts
+from corral.move.checkpoints.topic import SLOTS, fetch_progress, notes_of, read_notes, write_notes
+from corral.move.copy.fetching import walk
+from corral.move.copy.loop_prevention import keeping_moves_from
+from corral.move.identity import Identity, fetch_identities
+from corral.move.links import Links, with_links
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+    from corral.move.checkpoints.ranges import OffsetMap
+    from corral.move.endpoints import Endpoint
+
+__all__ = ["bind", "find_conflicts", "read_conflicts"]
+
+_BINDING: Final = "identity"
+
+
+async def _read_bindings(target: Links, move: str) -> dict[str, tuple[Identity, Identity]]:
+    notes, _ = await read_notes(target)
+    return {
+        topic: (Identity(*note["source"]), Identity(*note["target"]))
+        for (topic,), note in notes_of(notes, _BINDING, move).items()
+    }
+
+
+async def bind(source: Links, target: Links, move: str, topics: Collection[str]) -> dict[str, Identity]:
+    """Store the identities of topics that have none yet. Returns those at the source. Raises LinkError, MoveError."""
+    bindings = await _read_bindings(target, move)
+    new = [topic for topic in topics if topic not in bindings]
+    if new:
+        ours, theirs = await fetch_identities(source, new), await fetch_identities(target, new)
+        added = {topic: (ours[topic], theirs[topic]) for topic in ours.keys() & theirs.keys()}
+        notes = {(_BINDING, move, topic): {"source": pair[0], "target": pair[1]} for topic, pair in added.items()}
+        await write_notes(target, dict(notes.items()))
+        bindings |= added
+    return {topic: pair[0] for topic, pair in bindings.items()}
+
+
+async def find_conflicts(
+    source: Links, target: Links, move: str, topics: Collection[str], maps: Mapping[tuple[str, int], OffsetMap]
+) -> dict[str, str]:
+    """A message for each topic of the source whose checkpoints belong to another log. Raises LinkError, MoveError.
+
+    Where ids are not known, the checkpoints in ``maps`` are compared with both logs instead.
+    """
+    bindings = await _read_bindings(target, move)
+    begun = (bindings.keys() | {topic for topic, _ in maps}) & set(topics)
+    if not begun:
+        return {}
+    ours, theirs = await fetch_identities(source, begun), await fetch_identities(target, begun)
+    unknown = Identity(None, None), Identity(None, None)
+    reasons: dict[str, str | None] = {}
+    for topic in begun:
+        before = bindings.get(topic, unknown)
+        reasons[topic] = before[0].conflict(ours.get(topic), source.address) or before[1].conflict(
+            theirs.get(topic), target.address
+        )
+    for place, copied in maps.items():
+        topic = place[0]
+        if topic in begun and not reasons[topic] and not all(side.topic_id for side in bindings.get(topic, unknown)):
+            keeps_offsets = move in await keeping_moves_from(target, ours[topic].cluster_id)
+            reasons[topic] = await _contradiction(source, target, place, copied, keeps_offsets=keeps_offsets)
+    return {
+        topic: f"{topic} cannot continue from its checkpoints: {reason}. To copy it from the beginning, make sure that"
+        " the target does not have the old copy, and begin another move with --name"
+        for topic, reason in sorted(reasons.items())
+        if reason
+    }
+
+
+async def _contradiction(
+    source: Links, target: Links, place: tuple[str, int], copied: OffsetMap, *, keeps_offsets: bool
+) -> str | None:
+    """Why the logs cannot be those that a checkpoint was written for; None if they can."""
+    # With kept offsets the checkpoint also counts offsets without records, which the target does not get.
+    sides = (
+        (source, copied.source_end, copied.copied_until),
+        (
+            target,
+            copied.target_end,
+            0 if keeps_offsets else copied.target_end,
+        ),
+    )
+    last = []
+    for links, after, least_end in sides:
+        if place not in await links.leaders([place[0]]):
+            return f"{links.address} has no leader for partition {place[1]}"
+        first, end = (await fetch_firsts(links, [place]))[place], (await fetch_ends(links, [place]))[place]
+        if end < least_end:
+            return f"partition {place[1]} has fewer records at {links.address} than were copied"
+        if first < after <= end:
+            last += [(record.key, record.value) async for _, record in walk(links, *place, after - 1, after)]
+    if len(set(last)) > 1:
+        return f"the last record that was copied of partition {place[1]} differs between the clusters"
+    return None
+
+
+def read_conflicts(source: Endpoint, target: Endpoint, move: str, topics: Collection[str]) -> dict[str, str]:
+    """:func:`find_conflicts` for blocking code."""
+
+    async def read(links: Links) -> dict[str, str]:
+        source_links = Links(source)
+        try:
+            return await find_conflicts(
+                source_links, links, move, topics, await fetch_progress(links, move, range(SLOTS))
+            )
+        finally:
+            source_links.close()
+
+    return with_links(target, read)

@@ -1,0 +1,98 @@
+"""What the workers of a move say about themselves, in the notes of the progress topic."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from corral.move.checkpoints.topic import notes_of, write_notes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from corral.move.links import Links
+
+__all__ = [
+    "REPORT_S",
+    "Loss",
+    "Report",
+    "losses_in",
+    "patterns_in",
+    "reports_in",
+    "write_losses",
+    "write_patterns",
+    "write_report",
+]
+
+REPORT_S: Final = 5.0
+"""How often a worker reports."""
+_SILENT_S: Final = 4 * REPORT_S
+"""A worker without a report for this long does not run any more."""
+_WORKER: Final = "worker"
+_LOSS: Final = "loss"
+_PATTERN: Final = "pattern"
+
+
+class Report(NamedTuple):
+    """How a worker is."""
+
+    slots: Sequence[int]
+    rates: Mapping[str, float]
+    """Records a second, by topic."""
+    problems: Sequence[str]
+    patterns: Sequence[str]
+    """The topics that it copies, as names or patterns."""
+
+
+async def write_report(target: Links, move: str, worker: str, report: Report | None) -> None:
+    """Store a report; None: the worker ends. Raises LinkError, MoveError."""
+    note: dict[str, Any] | None = None
+    if report is not None:
+        note = report._asdict() | {"at_ms": time.time_ns() // 1_000_000}
+    await write_notes(target, {(_WORKER, move, worker): note})
+
+
+def reports_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[Report]:
+    """The reports of workers that run."""
+    since_ms = time.time_ns() // 1_000_000 - _SILENT_S * 1000
+    return [
+        Report(note["slots"], note["rates"], note["problems"], note.get("patterns", ()))
+        for note in notes_of(notes, _WORKER, move).values()
+        if note["at_ms"] >= since_ms
+    ]
+
+
+async def write_patterns(target: Links, move: str, patterns: Iterable[str]) -> None:
+    """Store which topics a run was given. Raises LinkError, MoveError."""
+    await write_notes(target, {(_PATTERN, move, pattern): True for pattern in patterns})
+
+
+def patterns_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[str]:
+    """The names and patterns of topics that the runs of a move were given."""
+    return [pattern for (pattern,) in notes_of(notes, _PATTERN, move)]
+
+
+class Loss(NamedTuple):
+    """Offsets that the source deleted before they were copied."""
+
+    place: tuple[str, int]
+    offsets: range
+
+    def __str__(self) -> str:
+        span = f"{self.offsets[0]} to {self.offsets[-1]}"
+        return f"{self.place[0]}-{self.place[1]}: the source deleted offsets {span} before they were copied"
+
+
+async def write_losses(target: Links, move: str, losses: Iterable[Loss]) -> None:
+    """Store losses, before a checkpoint passes over them. Raises LinkError, MoveError."""
+    await write_notes(
+        target, {(_LOSS, move, topic, str(index), str(span.start)): span.stop for (topic, index), span in losses}
+    )
+
+
+def losses_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[Loss]:
+    """The losses of all runs of a move."""
+    return [
+        Loss((topic, int(partition)), range(int(start), stop))
+        for (topic, partition, start), stop in notes_of(notes, _LOSS, move).items()
+    ]

@@ -1,0 +1,1 @@
+"""Copies record batches, and accounts for every offset."""

@@ -1,0 +1,251 @@
+"""Takes record batches from one cluster, and makes them ready for another. This only computes.
+
+Most batches stay as they are, compressed: only the fields of their producer change. So a copy costs little more than
+its checksum. Batches that a broker would refuse are written again: those with gaps that compaction has left, and those
+whose times the broker has set. Small ones are joined, because each needs a request of its own. Batches above the
+target's size limit are split.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.batch import (
+    CONTROL,
+    HAS_DELETE_HORIZON,
+    HEADER,
+    HEADER_BYTES,
+    LOG_APPEND_TIME,
+    MAGIC,
+    TRANSACTIONAL,
+    BatchHeader,
+    Record,
+    as_copy,
+    build_batch,
+    checksum,
+    make_header,
+    read_records,
+)
+from corral.kafka.records.compression import Codec
+from corral.move.checkpoints.ranges import Stretch
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Sequence
+
+__all__ = ["NO_LIMIT", "Copied", "Selection", "select", "stamp", "transactional_producers", "whole_batches"]
+
+NO_LIMIT: Final = (1 << 31) - 1
+"""The largest size and the largest offset delta that a batch can have."""
+_SMALL_BYTES: Final = 4096
+_FEW_RECORDS: Final = 100
+"""A batch that is smaller in both ways is joined with its neighbours."""
+_JOINED_BYTES: Final = 256 << 10
+_JOINED_RECORDS: Final = 5000
+_REBUILT: Final = LOG_APPEND_TIME | HAS_DELETE_HORIZON
+_ABORT_MARKER: Final = 0
+
+_ATTRIBUTES: Final = struct.Struct(">h")
+_PRODUCER: Final = struct.Struct(">qhi")
+_CRC: Final = struct.Struct(">I")
+_ATTRIBUTES_AT: Final = 21
+_PRODUCER_AT: Final = 43
+_CRC_AT: Final = 17
+
+
+class Copied(NamedTuple):
+    """A record batch for the target."""
+
+    data: bytearray
+    record_count: int
+    sources: Sequence[tuple[int, int]]
+    """The offsets that its records have at the source: first ones, and how many follow each other from there."""
+
+    def offsets(self) -> Iterator[int]:
+        """The offset of each record at the source."""
+        for first, length in self.sources:
+            yield from range(first, first + length)
+
+    def stretches(self, base_offset: int) -> Iterator[Stretch]:
+        """Where the records are now, if the batch begins at an offset of the target."""
+        for source, length in self.sources:
+            yield Stretch(source, base_offset, length)
+            base_offset += length
+
+
+class Selection(NamedTuple):
+    """What one answer of the source brings."""
+
+    batches: list[Copied]
+    position: int
+    """The next offset to read."""
+
+
+def whole_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
+    """Where each whole batch begins, and its header. The last batch of an answer may be cut off."""
+    start, size = 0, len(data)
+    while size - start >= HEADER_BYTES:
+        header = make_header(HEADER.unpack_from(data, start))
+        if header.magic != MAGIC:
+            raise ProtocolError(f"a record batch has the unknown format {header.magic}")
+        if header.size > size - start or header.length < HEADER_BYTES - 12:
+            return
+        yield start, header
+        start += header.size
+
+
+def transactional_producers(data: bytes) -> set[int]:
+    """The ids of producers that have written in transactions."""
+    return {header.producer_id for _, header in whole_batches(data) if header.attributes & TRANSACTIONAL}
+
+
+def select(
+    data: bytes,
+    position: int,
+    aborted: Iterable[tuple[int, int]],
+    returning: Collection[int] = (),
+    *,
+    keeps_offsets: bool = False,
+    stop: int | None = None,
+    max_bytes: int = NO_LIMIT,
+) -> Selection:
+    """The committed records in an answer, from an offset on.
+
+    Args:
+        data: record batches as a source sends them to a consumer of committed records.
+        position: the first offset that is wanted.
+        aborted: producer ids and first offsets of the aborted transactions in it, as the source names them.
+        returning: ids of producers whose records are passed over, because they come from the target.
+        keeps_offsets: the target stores records at their offsets.
+        stop: batches that begin at this offset or later are not wanted.
+        max_bytes: the largest batch that the target accepts. Only a batch with a single record can be larger.
+
+    Raises ProtocolError if the data is damaged.
+    """
+    first = position
+    groups: list[list[tuple[BatchHeader, memoryview]]] = []
+    """Each becomes one batch."""
+    joined_bytes = joined_records = 0
+    """Of the last group, if small batches can be added to it."""
+    waiting = sorted(aborted, key=lambda each: each[1], reverse=True)
+    aborting: set[int] = set()
+    view = memoryview(data)
+    joined_max = min(_JOINED_BYTES, max_bytes)
+    for start, header in whole_batches(data):
+        last = header.last_offset
+        if last < first:
+            continue
+        if stop is not None and header.base_offset >= stop:
+            position = max(position, stop)
+            break
+        position = last + 1
+        while waiting and waiting[-1][1] <= last:
+            aborting.add(waiting.pop()[0])
+        producer, count, size = header.producer_id, header.record_count, header.size
+        batch = view[start : start + size]
+        if checksum(batch) != header.crc:
+            # The copy gets a new checksum, which would hide the damage.
+            raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
+        if header.attributes & CONTROL:
+            # Compaction leaves a marker's batch without its record.
+            if count and producer in aborting and _marker(batch, header) == _ABORT_MARKER:
+                aborting.discard(producer)
+            continue
+        if not count or (header.attributes & TRANSACTIONAL and (producer in aborting or producer in returning)):
+            continue
+        is_small = size < _SMALL_BYTES and count < _FEW_RECORDS
+        if (
+            is_small
+            and joined_bytes
+            and joined_bytes + size <= joined_max
+            and joined_records + count <= _JOINED_RECORDS
+            and groups[-1][0][0].codec == header.codec
+            and last - groups[-1][0][0].base_offset <= NO_LIMIT
+        ):
+            groups[-1].append((header, batch))
+        else:
+            groups.append([(header, batch)])
+            joined_bytes = joined_records = 0
+        if is_small:
+            joined_bytes += size
+            joined_records += count
+    copy = _keep if keeps_offsets else _copy
+    return Selection([batch for group in groups for batch in copy(group, first, max_bytes)], position)
+
+
+def _keep(group: list[tuple[BatchHeader, memoryview]], first: int, max_bytes: int) -> Iterator[Copied]:
+    """Batches with the records of a group from an offset on, at their offsets."""
+    header, batch = group[0]
+    if len(group) == 1 and header.base_offset >= first and header.size <= max_bytes:
+        yield Copied(as_copy(batch), header.record_count, ((header.base_offset, header.record_count),))
+        return
+    for records, data in _fit(_records(group, first), Codec(header.codec), max_bytes, renumber=False):
+        yield Copied(bytearray(data), len(records), ((records[0].offset, len(records)),))
+
+
+def _copy(group: list[tuple[BatchHeader, memoryview]], first: int, max_bytes: int) -> Iterator[Copied]:
+    """Batches with the records of a group from an offset on, without gaps between their offsets."""
+    header, batch = group[0]
+    count = header.record_count
+    if (
+        len(group) == 1
+        and not header.attributes & _REBUILT
+        and count == header.last_offset_delta + 1
+        and header.base_offset >= first
+        and header.size <= max_bytes
+    ):
+        yield Copied(bytearray(batch), count, ((header.base_offset, count),))
+        return
+    for records, data in _fit(_records(group, first), Codec(header.codec), max_bytes, renumber=True):
+        sources: list[tuple[int, int]] = []
+        for record in records:
+            if sources and sources[-1][0] + sources[-1][1] == record.offset:
+                sources[-1] = sources[-1][0], sources[-1][1] + 1
+            else:
+                sources.append((record.offset, 1))
+        yield Copied(bytearray(data), len(records), sources)
+
+
+def _records(group: list[tuple[BatchHeader, memoryview]], first: int) -> list[Record]:
+    # A header name need not be UTF-8, and its bytes must stay as they are.
+    records = (record for header, batch in group for record in read_records(batch, header, errors="surrogateescape"))
+    return [record for record in records if record.offset >= first]
+
+
+def _fit(
+    records: list[Record], codec: Codec, max_bytes: int, *, renumber: bool
+) -> Iterator[tuple[list[Record], bytes]]:
+    """Encode records in batches of at most ``max_bytes``. Yields each batch with its records."""
+    if not records:
+        return
+    numbered = [record._replace(offset=index) for index, record in enumerate(records)] if renumber else records
+    data = build_batch(numbered, codec=codec)
+    if len(data) <= max_bytes:
+        yield records, data
+    elif len(records) == 1:
+        # The record fitted as its producer compressed it. Every broker since 0.11 accepts these two codecs.
+        yield records, min(data, build_batch(numbered), build_batch(numbered, codec=Codec.GZIP, level=9), key=len)
+    else:
+        length = max(1, len(records) // (len(data) // max(max_bytes, 1) + 1))
+        for start in range(0, len(records), length):
+            yield from _fit(records[start : start + length], codec, max_bytes, renumber=renumber)
+
+
+def _marker(batch: memoryview, header: BatchHeader) -> int:
+    """The kind of a control batch: 0 for an aborted transaction, 1 for a committed one."""
+    key = next(read_records(batch, header)).key or b""
+    return int.from_bytes(key[2:4])
+
+
+def stamp(batch: bytearray, producer_id: int, epoch: int, sequence: int, *, transactional: bool = True) -> None:
+    """Make a batch one of an idempotent producer, and by default of its transaction."""
+    (attributes,) = _ATTRIBUTES.unpack_from(batch, _ATTRIBUTES_AT)
+    _ATTRIBUTES.pack_into(
+        batch, _ATTRIBUTES_AT, attributes | TRANSACTIONAL if transactional else attributes & ~TRANSACTIONAL
+    )
+    _PRODUCER.pack_into(batch, _PRODUCER_AT, producer_id, epoch, sequence)
+    # Base offset and leader epoch are the target's, and not part of the checksum.
+    batch[:8] = bytes(8)
+    batch[12:16] = b"\xff\xff\xff\xff"
+    _CRC.pack_into(batch, _CRC_AT, checksum(batch))

@@ -1,0 +1,261 @@
+"""Copies the records of one slot, until it is stopped or everything is there."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import defaultdict
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.records.batch import Record, build_batch
+from corral.move.bounds import fetch_firsts
+from corral.move.checkpoints.reports import Loss, write_losses
+from corral.move.checkpoints.topic import PROGRESS_TOPIC, fetch_entries, maps_of
+from corral.move.checkpoints.writer import Ledger
+from corral.move.copy.batches import Copied
+from corral.move.copy.loop_prevention import note_producer
+from corral.move.copy.reading import ReadOptions, reading
+from corral.move.copy.writing import TimeRuleError, Writer
+from corral.move.endpoints import TIMEOUT_S, MoveError, PartitionError
+from corral.move.links import LinkError, Links
+from corral.system.backoff import Backoff
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Mapping
+
+    from corral.move.copy.loop_prevention import Returning
+    from corral.move.copy.pace import Pace
+    from corral.move.copy.reading import Chunk, Reader
+    from corral.move.endpoints import Endpoint
+    from corral.move.identity import Identity
+
+__all__ = ["Copier", "Counts", "Journey"]
+
+_TRANSACTION_BYTES: Final = 64 << 20
+_TRANSACTION_S: Final = 1.0
+_QUIET_S: Final = 0.05
+"""A transaction ends when nothing more has come for this long."""
+_AGAIN_S: Final = 0.5
+_AGAIN_MAX_S: Final = 10.0
+_FORGET_S: Final = 600.0
+"""How often to delete notes about records that both clusters have deleted."""
+
+log = logging.getLogger("corral.move")
+
+
+@dataclass(frozen=True)
+class Journey:
+    """What all copiers of a worker have in common."""
+
+    name: str
+    source: Endpoint
+    target: Endpoint
+    source_id: str | None
+    """The id of the source's cluster."""
+    returning: Returning
+    pace: Pace
+    copied_ends: Mapping[tuple[str, int], int]
+    """Below these offsets the source has copies from the target, which must not return."""
+    identities: Mapping[str, Identity]
+    """The topics of the source that the checkpoints belong to. The worker keeps this and the next two up to date."""
+    max_bytes: Mapping[str, int]
+    """The largest batch that each topic accepts at the target."""
+    keeps_times: Container[str]
+    """The topics whose timestamp rules are suspended."""
+
+
+@dataclass(slots=True)
+class Counts:
+    """What was copied since the start, by topic."""
+
+    records: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
+    bytes: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
+    left: dict[tuple[str, int], int] = field(default_factory=dict)
+    """How many offsets of each partition are not at the target yet."""
+    losses: dict[tuple[tuple[str, int], int], Loss] = field(default_factory=dict)
+    """By partition and first offset, because a failed transaction finds a loss again."""
+
+
+class Copier:
+    """Copies some partitions of a slot."""
+
+    def __init__(
+        self,
+        journey: Journey,
+        slot: int,
+        starts: Mapping[tuple[str, int], int],
+        counts: Counts,
+        *,
+        until: Mapping[tuple[str, int], int] | None = None,
+    ) -> None:
+        """``starts`` has the first offset of each partition. With ``until`` it ends when it has reached these offsets;
+        otherwise it follows."""
+        self.starts = dict(starts)
+        self.failed: dict[tuple[str, int], MoveError] = {}
+        """Partitions that cannot be copied now."""
+        self.problem: str | None = None
+        """Why nothing is copied at the moment."""
+        self._journey = journey
+        self._slot = slot
+        self._counts = counts
+        self._until = until
+        self._stopped = asyncio.Event()
+        self._positions: dict[tuple[str, int], int] = {}
+        """The next offset of each partition."""
+        self._noted: set[tuple[str, int]] = set()
+        """Partitions with a note of what was copied, which a group needs to move."""
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether it was told to end."""
+        return self._stopped.is_set()
+
+    def stop(self) -> None:
+        """End after the open transaction."""
+        self._stopped.set()
+
+    async def run(self) -> None:
+        """Copy. Begin again after faults that pass. Raises MoveError, TakenOverError."""
+        backoff = Backoff(_AGAIN_S, _AGAIN_MAX_S)
+        refused_s: dict[str, float] = {}
+        while not self._stopped.is_set():
+            before = sum(self._counts.records.values())
+            try:
+                await self._copy()
+                return
+            except PartitionError as error:
+                if error.place not in self.starts:
+                    # Without the progress topic, nothing can be copied.
+                    raise
+                if isinstance(error, TimeRuleError):
+                    since_s = refused_s.setdefault(error.place[0], time.monotonic())
+                    if time.monotonic() < since_s + TIMEOUT_S:
+                        await asyncio.sleep(_AGAIN_S)
+                        continue
+                log.error("%s", error)  # noqa: TRY400
+                self.failed[error.place] = error
+            except LinkError as error:
+                self.problem = str(error)
+                log.warning("%s; trying again", self.problem)
+                if sum(self._counts.records.values()) > before:
+                    backoff.reset()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(backoff.next()):
+                        await self._stopped.wait()
+
+    async def _copy(self) -> None:
+        """Copy until this is stopped, everything is there, or something fails."""
+        wanted = {place: first for place, first in self.starts.items() if place not in self.failed}
+        if not wanted:
+            if self._until is None:
+                await self._stopped.wait()
+            return
+        await self._copy_places(wanted)
+
+    async def _copy_places(self, wanted: Mapping[tuple[str, int], int]) -> None:
+        journey = self._journey
+        writer = Writer(journey.target, f"corral-move-{journey.name}-{self._slot}", journey.keeps_times)
+        notes = Links(journey.target)
+        try:
+            # Transactions of a worker before this one are complete or gone afterwards, so what is read next is final.
+            await writer.open({PROGRESS_TOPIC, *(topic for topic, _ in wanted)})
+            await note_producer(notes, writer.producer_id, journey.source_id, journey.name)
+            entries = await fetch_entries(notes, [self._slot])
+            ledger = Ledger(journey.name, entries)
+            done = maps_of(entries, journey.name)
+            # If the source has deleted the records at a checkpoint, the reader finds and reports that.
+            self._positions = {
+                place: max(done[place].copied_until, journey.copied_ends.get(place, 0)) if place in done else first
+                for place, first in wanted.items()
+            }
+            self._noted = done.keys() & wanted.keys()
+            async with reading(journey.source, self._positions, self._read_options()) as reader:
+                await self._write_all(writer, reader, ledger)
+        finally:
+            notes.close()
+            writer.close()
+
+    def _read_options(self, *, keeps_offsets: bool = False) -> ReadOptions:
+        journey = self._journey
+        return ReadOptions(
+            self._until, journey.identities, journey.max_bytes, journey.returning, journey.pace, keeps_offsets
+        )
+
+    async def _note_losses(self, chunks: list[Chunk]) -> None:
+        losses = [Loss(chunk.place, chunk.deleted) for chunk in chunks if chunk.deleted]
+        if losses:
+            links = Links(self._journey.target)
+            try:
+                await write_losses(links, self._journey.name, losses)
+            finally:
+                links.close()
+        for loss in losses:
+            log.error("%s", loss)
+            self._counts.losses[loss.place, loss.offsets.start] = loss
+
+    async def _write_all(self, writer: Writer, reader: Reader, ledger: Ledger) -> None:
+        forget_at_s = 0.0
+        while not self._stopped.is_set() and not self._is_done():
+            if time.monotonic() >= forget_at_s:
+                await self._forget(ledger)
+                forget_at_s = time.monotonic() + _FORGET_S
+            chunks = await reader.next(_AGAIN_S)
+            if chunks:
+                await self._write(writer, reader, ledger, chunks)
+            self.problem = None
+
+    async def _forget(self, ledger: Ledger) -> None:
+        places = [place for place in ledger.places if place in self._positions]
+        if places:
+            source, target = Links(self._journey.source), Links(self._journey.target)
+            try:
+                ledger.forget(await fetch_firsts(source, places), await fetch_firsts(target, places))
+            finally:
+                source.close()
+                target.close()
+
+    def _is_done(self) -> bool:
+        until = self._until
+        return until is not None and all(
+            position >= until[place] and place in self._noted for place, position in self._positions.items()
+        )
+
+    async def _write(self, writer: Writer, reader: Reader, ledger: Ledger, chunks: list[Chunk]) -> None:
+        """Copy records in one transaction, together with the progress."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _TRANSACTION_S
+        positions: dict[tuple[str, int], int] = {}
+        ends: dict[tuple[str, int], int] = {}
+        sizes: defaultdict[str, int] = defaultdict(int)
+        size = 0
+        while chunks:
+            await self._note_losses(chunks)
+            batches = {chunk.place: chunk.batches for chunk in chunks if chunk.batches}
+            positions |= {chunk.place: chunk.position for chunk in chunks}
+            ends |= {chunk.place: chunk.end for chunk in chunks}
+            if batches:
+                await writer.write(batches)
+                for (topic, _), found in batches.items():
+                    added = sum(len(batch.data) for batch in found)
+                    sizes[topic] += added
+                    size += added
+            if size >= _TRANSACTION_BYTES or loop.time() > deadline or self._stopped.is_set():
+                break
+            chunks = await reader.next(_QUIET_S)
+        copied = await writer.flush()
+        now_ms = time.time_ns() // 1_000_000
+        notes = ledger.add(copied, positions)
+        progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))
+        await writer.write({(PROGRESS_TOPIC, self._slot): [Copied(bytearray(progress), len(notes), ())]})
+        await writer.flush()
+        await writer.commit()
+        self._positions |= positions
+        self._noted |= positions.keys()
+        self._counts.left |= {place: ends[place] - position for place, position in positions.items()}
+        for topic, added in sizes.items():
+            self._counts.bytes[topic] += added
+        for (topic, _), stretches in copied.items():
+            self._counts.records[topic] += sum(each.length for each in stretches)

@@ -1,0 +1,237 @@
+"""Fetches from one partition, and decides what a response without records means.
+
+A broker sends no records and no error while its tiered storage is not ready, or while a quota holds the client back. So
+an empty response below the last stable offset is never the end of a log: the caller fetches again. The only exception
+is a compacted log whose last batches were removed (KAFKA-17076), which :func:`is_compacted_away` tests for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
+from corral.kafka.protocol.messages.data import (
+    FetchPartition,
+    FetchPartitionData,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    ListOffsetsRequest,
+)
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.batch import Record, read_records
+from corral.move.bounds import fetch_offset
+from corral.move.copy.batches import select
+from corral.move.copy.legacy import upgrade
+from corral.move.endpoints import PartitionError
+from corral.move.links import LinkError, Links, Place, patiently, say, with_links
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from corral.move.endpoints import Endpoint
+
+__all__ = [
+    "COMMITTED",
+    "FETCH_BYTES",
+    "PAUSE_S",
+    "Silence",
+    "aborted_of",
+    "decode_fetch",
+    "find_other",
+    "is_compacted_away",
+    "stable_end",
+    "walk",
+]
+
+COMMITTED: Final = 1
+"""The isolation level read_committed."""
+FETCH_BYTES: Final = 4 << 20
+PAUSE_S: Final = 0.02
+"""Between an empty response and the next request."""
+STALL_S: Final = 120.0
+"""A broker that sends none of the records that it has for this long is reported."""
+_SUSPECT_S: Final = 1.0
+"""After this long without records, test whether compaction has removed them."""
+_PROBES: Final = 5
+_TOPIC_RESOURCE: Final = 2
+_MAX_TIMESTAMP: Final = -3
+_MAX_TIMESTAMP_SINCE: Final = 7
+"""The version of ListOffsets that finds the record with the largest timestamp (KIP-734)."""
+_ABSENT: Final = {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+
+
+class Silence:
+    """A series of empty responses although the broker has records. It begins with the first of them."""
+
+    def __init__(self) -> None:
+        self._began_s = self._excused_s = time.monotonic()
+        self._test_after_s = _SUSPECT_S
+
+    def is_test_due(self) -> bool:
+        """Whether to call :func:`is_compacted_away` now. The intervals double."""
+        is_due = time.monotonic() - self._began_s >= self._test_after_s
+        if is_due:
+            self._test_after_s *= 2
+        return is_due
+
+    def excuse(self) -> None:
+        """The last response had no room for the records, so the time until now does not count as a stall."""
+        self._excused_s = time.monotonic()
+
+    def check(self, address: str, place: tuple[str, int], position: int, end: int, code: int = 0) -> None:
+        """Raise PartitionError if the series has lasted too long. ``code`` is the error of the last response."""
+        if time.monotonic() - self._excused_s > STALL_S:
+            offsets = f"offsets {position} to {end - 1}" if end > position else f"offsets from {position} on"
+            cause = f" ({say(code)})" if code else ""
+            raise PartitionError(
+                place,
+                f"{address} has not sent {offsets} for {STALL_S:.0f} s{cause}; "
+                "check its tiered storage and its quotas, then run the command again",
+            )
+
+
+def decode_fetch(data: memoryview, version: int, position: int) -> FetchResponse:
+    """Decode a response, and copy its records: the buffer is used again."""
+    response = FetchResponse.decode(data, version, position)
+    for topic in response.responses:
+        for partition in topic.partitions:
+            partition.records = bytes(partition.records or b"")
+    return response
+
+
+def aborted_of(data: FetchPartitionData) -> list[tuple[int, int]]:
+    """Producer id and first offset of each aborted transaction in a response."""
+    return [(aborted.producer_id, aborted.first_offset) for aborted in data.aborted_transactions or ()]
+
+
+def stable_end(data: FetchPartitionData) -> int:
+    """The offset up to which a consumer of committed records can read."""
+    return data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
+
+
+async def _fetch(
+    links: Links, leader: Place, place: tuple[str, int], offset: int, max_bytes: int = FETCH_BYTES
+) -> FetchPartitionData | None:
+    """The response for one partition, without waiting for new records. None: a quota holds this client back."""
+    partition = FetchPartition(partition=place[1], fetch_offset=offset, partition_max_bytes=max_bytes)
+    request = FetchRequest(
+        min_bytes=1,
+        max_bytes=max_bytes,
+        isolation_level=COMMITTED,
+        topics=[FetchTopic(topic=place[0], partitions=[partition])],
+    )
+    response = await links.ask_encoded(leader, request, decode_fetch)
+    if response.error_code:
+        raise LinkError(f"{links.address}: {say(response.error_code)}")
+    data = response.responses[0].partitions[0] if response.responses else None
+    if data is None or (response.throttle_time_ms and not data.records):
+        await asyncio.sleep(max(response.throttle_time_ms / 1000, PAUSE_S))
+        return None
+    return data
+
+
+async def is_compacted_away(links: Links, leader: Place, place: tuple[str, int], position: int) -> bool:
+    """Whether compaction has removed all records from an offset up to the last stable offset that the caller saw.
+
+    The topic must be compacted and have no remote log, and the broker's time index must know no record there. Then the
+    broker must repeatedly send an earlier record, and nothing from this offset on. Raises LinkError, MoveError.
+    """
+    resource = DescribeConfigsResource(resource_type=_TOPIC_RESOURCE, resource_name=place[0], configuration_keys=None)
+    response = await links.ask(leader, DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
+    settings = {entry.name: entry.value or "" for entry in response.results[0].configs}
+    if "compact" not in settings.get("cleanup.policy", "") or settings.get("remote.storage.enable") == "true":
+        return False
+    oldest = await fetch_offset(links, leader, place, 0)
+    if oldest >= position:
+        return False
+    has_newest = (await links.connect(leader)).version(ListOffsetsRequest) >= _MAX_TIMESTAMP_SINCE
+    if has_newest and oldest >= 0 and await fetch_offset(links, leader, place, _MAX_TIMESTAMP) >= position:
+        return False
+    # Each probe is an offset, and whether a batch must come from there.
+    probes = [(position, False)] if oldest < 0 else [(oldest, True), (position, False)]
+    for offset, has_batch in probes * _PROBES:
+        data = await _fetch(links, leader, place, offset, 1)
+        if data is None or data.error_code or bool(data.records) != has_batch:
+            return False
+    return True
+
+
+async def _leader_of(links: Links, topic: str, partition: int) -> Place | None:
+    """None if the partition does not exist for this user. Raises LinkError while it has no leader."""
+    metadata = await links.metadata([topic])
+    described = metadata.topics[0]
+    leaders = {each.partition_index: each.leader_id for each in described.partitions}
+    if described.error_code in _ABSENT or (not described.error_code and leaders and partition not in leaders):
+        return None
+    for broker in metadata.brokers:
+        if broker.node_id == leaders.get(partition):
+            return Place(broker.host, broker.port)
+    raise LinkError(f"{topic}-{partition} has no leader at {links.address}")
+
+
+async def walk(
+    links: Links, topic: str, partition: int, first: int = 0, stop: int | None = None, *, settled: bool = False
+) -> AsyncIterator[tuple[int, Record]]:
+    """The committed records between two offsets, each with its offset. Without ``stop`` it goes to the end.
+
+    ``settled``: wait for transactions that are not complete yet. A partition that does not exist has no records. Raises
+    LinkError, MoveError.
+    """
+    place = topic, partition
+    leader = await patiently(lambda: _leader_of(links, topic, partition))
+    position = first
+    high_watermark = 0
+    silence: Silence | None = None
+    while leader is not None and (stop is None or position < stop):
+        data = await _fetch(links, leader, place, position)
+        if data is None:
+            continue
+        if data.error_code:
+            raise LinkError(f"cannot read {topic}-{partition} from {links.address}: {say(data.error_code)}")
+        assert isinstance(data.records, bytes)
+        before, end = position, stable_end(data)
+        try:
+            batches, position = select(upgrade(data.records), position, aborted_of(data), stop=stop)
+        except ProtocolError as error:
+            raise PartitionError(place, f"cannot read from {links.address}: {error}") from error
+        for batch in batches:
+            records = read_records(bytes(batch.data), errors="surrogateescape")
+            for offset, record in zip(batch.offsets(), records, strict=True):
+                if stop is not None and offset >= stop:
+                    return
+                yield offset, record
+        if position == before < end:
+            silence = silence or Silence()
+            if not (silence.is_test_due() and await is_compacted_away(links, leader, place, position)):
+                silence.check(links.address, place, position, end)
+                await asyncio.sleep(PAUSE_S)
+                continue
+            position = end
+        silence = None
+        if position >= end:
+            high_watermark = high_watermark or data.high_watermark
+            if not settled or end >= high_watermark:
+                return
+            await asyncio.sleep(PAUSE_S)
+
+
+def find_other(
+    endpoint: Endpoint, place: tuple[str, int], first: int, stop: int, is_copy: Callable[[int], bool]
+) -> int | None:
+    """The offset of the first record in a range that is not a copy. Raises LinkError, MoveError."""
+
+    async def search(links: Links) -> int | None:
+        async for offset, _ in walk(links, *place, first, stop):
+            if not is_copy(offset):
+                return offset
+        return None
+
+    return with_links(endpoint, search)

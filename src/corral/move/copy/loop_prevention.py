@@ -1,0 +1,69 @@
+"""Finds records that came from the target, so that two moves in opposite directions do not copy them back.
+
+Each batch names its producer. A worker notes the id of its producer at the target before it copies anything. So the
+move in the other direction, which reads there, knows which batches are copies. The records themselves need no mark.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.records.batch import NO_PRODUCER
+from corral.move.checkpoints.topic import read_notes, write_notes
+
+if TYPE_CHECKING:
+    from corral.move.links import Links
+
+__all__ = ["Returning", "keeping_moves_from", "moves_from", "note_copies", "note_producer"]
+
+_PRODUCER: Final = "producer"
+
+
+class Returning:
+    """The producers at the source that copy from the target."""
+
+    def __init__(self, source: Links, target_id: str | None) -> None:
+        """``target_id`` is the id of the target's cluster."""
+        self.producers: set[int] = set()
+        self._source = source
+        self._target_id = target_id
+        self._known: set[int] = set()
+        self._position = 0
+        self._reading = asyncio.Lock()
+
+    async def learn(self, producers: set[int]) -> None:
+        """Look up producers that have not been seen before. Raises LinkError, MoveError."""
+        if producers <= self._known:
+            return
+        async with self._reading:
+            if producers <= self._known:
+                return
+            notes, self._position = await read_notes(self._source, self._position)
+            for key, note in notes.items():
+                if key[0] == _PRODUCER and note["from"] == self._target_id:
+                    self.producers.add(int(key[1]))
+            self._known |= producers
+
+
+async def note_producer(target: Links, producer: int, source_id: str | None, move: str) -> None:
+    """Say that a producer copies. Raises LinkError, MoveError."""
+    await write_notes(target, {(_PRODUCER, str(producer)): {"from": source_id, "move": move}})
+
+
+async def note_copies(target: Links, source_id: str | None, move: str) -> None:
+    """Say that a move copies records with their offsets, which belong to no producer. Raises LinkError, MoveError."""
+    await write_notes(target, {(_PRODUCER, str(NO_PRODUCER), move): {"from": source_id, "move": move}})
+
+
+async def keeping_moves_from(links: Links, other_id: str | None) -> set[str]:
+    """As :func:`moves_from`, only those that keep offsets. Raises LinkError, MoveError."""
+    notes, _ = await read_notes(links)
+    kept = str(NO_PRODUCER)
+    return {note["move"] for key, note in notes.items() if key[:2] == (_PRODUCER, kept) and note["from"] == other_id}
+
+
+async def moves_from(links: Links, other_id: str | None) -> set[str]:
+    """The names of the moves that have copied from another cluster to this one. Raises LinkError, MoveError."""
+    notes, _ = await read_notes(links)
+    return {note["move"] for key, note in notes.items() if key[0] == _PRODUCER and note["from"] == other_id}

@@ -1,0 +1,286 @@
+"""Reads record batches from the source, as they are stored, and accounts for every offset.
+
+The position in a partition only moves over batches that the broker has sent, over offsets that it reports as deleted,
+and over the end of a compacted log (see ``move/copy/fetching.py``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.move.bounds import EARLIEST, fetch_offset
+from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
+from corral.move.copy.fetching import (
+    COMMITTED,
+    FETCH_BYTES,
+    PAUSE_S,
+    Silence,
+    aborted_of,
+    decode_fetch,
+    is_compacted_away,
+    stable_end,
+)
+from corral.move.copy.legacy import upgrade
+from corral.move.copy.pace import Pace
+from corral.move.endpoints import PartitionError
+from corral.move.identity import fetch_identities
+from corral.move.links import LinkError, Links, say
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Mapping, Sequence
+
+    from corral.move.copy.batches import Copied
+    from corral.move.copy.loop_prevention import Returning
+    from corral.move.endpoints import Endpoint
+    from corral.move.identity import Identity
+    from corral.move.links import Place
+
+__all__ = ["Chunk", "ReadOptions", "Reader", "reading"]
+
+_WAIT_MS: Final = 500
+_PARTITION_BYTES: Final = 2 << 20
+_ANSWERS_AHEAD: Final = 2
+_REFUSED: Final = {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSAGE}
+
+
+class Chunk(NamedTuple):
+    """What came next in one partition."""
+
+    place: tuple[str, int]
+    batches: Sequence[Copied]
+    position: int
+    """The next offset."""
+    end: int
+    """The high watermark of the partition."""
+    deleted: range = range(0)
+    """Offsets before ``position`` that the source deleted before they were read."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOptions:
+    """Where a reader stops, and how it prepares the batches."""
+
+    until: Mapping[tuple[str, int], int] | None = None
+    """The offset at which to stop in each partition. None: follow."""
+    identities: Mapping[str, Identity] = field(default_factory=dict)
+    """The topics that the positions belong to. Records of another topic with the same name are refused."""
+    max_bytes: Mapping[str, int] = field(default_factory=dict)
+    """The largest batch, by topic."""
+    returning: Returning | None = None
+    pace: Pace = field(default_factory=Pace)
+    keeps_offsets: bool = False
+
+
+@asynccontextmanager
+async def reading(
+    source: Endpoint, positions: Mapping[tuple[str, int], int], options: ReadOptions
+) -> AsyncIterator[Reader]:
+    """A reader that fetches from these offsets on while the block runs."""
+    reader = Reader(source, positions, options)
+    task = asyncio.create_task(reader.run())
+    try:
+        yield reader
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+class Reader:
+    """Reads partitions, with one request at a time to each broker that leads some of them."""
+
+    def __init__(self, source: Endpoint, positions: Mapping[tuple[str, int], int], options: ReadOptions) -> None:
+        self._links = Links(source)
+        self._address = source.address
+        self._positions = dict(positions)
+        self._options = options
+        self._ends: dict[tuple[str, int], int] = {}
+        """The last stable offset of each partition that the broker has responded for."""
+        self._silences: dict[tuple[str, int], Silence] = {}
+        self._chunks: asyncio.Queue[list[Chunk]] = asyncio.Queue(_ANSWERS_AHEAD)
+        self._failure: Exception | None = None
+
+    async def next(self, timeout_s: float) -> list[Chunk]:
+        """New records, and partitions that were asked for the first time; nothing if that takes too long.
+
+        Raises LinkError, MoveError.
+        """
+        try:
+            async with asyncio.timeout(timeout_s):
+                chunks = await self._chunks.get()
+        except TimeoutError:
+            return []
+        if not chunks and self._failure is not None:
+            raise self._failure
+        return chunks
+
+    async def run(self) -> None:
+        """Read until this is cancelled or all partitions are finished. :meth:`next` raises what goes wrong."""
+        try:
+            await self._run()
+        except Exception as error:
+            self._failure = error
+            await self._chunks.put([])
+
+    async def _run(self) -> None:
+        jobs = []
+        try:
+            leaders = await self._links.leaders(topic for topic, _ in self._positions)
+            by_leader: defaultdict[Place, list[tuple[str, int]]] = defaultdict(list)
+            for place in self._positions:
+                if place not in leaders:
+                    await self._check_identities(None, [place])
+                    raise LinkError(f"{place[0]}-{place[1]} has no leader at {self._address}")
+                by_leader[leaders[place]].append(place)
+            jobs = [asyncio.create_task(self._follow(leader, places)) for leader, places in by_leader.items()]
+            await asyncio.gather(*jobs)
+        finally:
+            for job in jobs:
+                job.cancel()
+            self._links.close()
+
+    async def _follow(self, leader: Place, places: list[tuple[str, int]]) -> None:
+        until = self._options.until
+        while places:
+            answer = await self._links.ask_encoded(leader, self._request(places), decode_fetch)
+            if answer.error_code:
+                raise LinkError(f"{self._address}: {say(answer.error_code)}")
+            results = {
+                (topic.topic, data.partition_index): data for topic in answer.responses for data in topic.partitions
+            }
+            size = sum(len(data.records or b"") for data in results.values())
+            # After the response, so that the records in it are known to be of the right topic.
+            news = [place for place, data in results.items() if data.records or data.error_code]
+            await self._check_identities(leader, news)
+            chunks = [
+                chunk for place, data in results.items() if (chunk := await self._take(leader, place, data, size))
+            ]
+            if not chunks:
+                await asyncio.sleep(PAUSE_S)
+                continue
+            # The broker fills its answer in the order of the request: the others come first next time.
+            served = {chunk.place for chunk in chunks}
+            places.sort(key=served.__contains__)
+            if until is not None:
+                places = [place for place in places if place not in served or self._positions[place] < until[place]]
+            await self._options.pace.spend(size)
+            await self._chunks.put(chunks)
+
+    def _request(self, places: Sequence[tuple[str, int]]) -> FetchRequest:
+        # The first response tells the ends, so it must not wait for new records.
+        is_first = any(place not in self._ends for place in places)
+        return FetchRequest(
+            max_wait_ms=_WAIT_MS,
+            min_bytes=0 if is_first else 1,
+            max_bytes=FETCH_BYTES,
+            isolation_level=COMMITTED,
+            topics=[
+                # One entry for each partition keeps their order.
+                FetchTopic(
+                    topic=topic,
+                    partitions=[
+                        FetchPartition(
+                            partition=partition,
+                            fetch_offset=self._positions[topic, partition],
+                            partition_max_bytes=_PARTITION_BYTES,
+                        )
+                    ],
+                )
+                for topic, partition in places
+            ],
+        )
+
+    async def _check_identities(self, broker: Place | None, places: Sequence[tuple[str, int]]) -> None:
+        """Raise PartitionError if a topic is not the one that the position belongs to."""
+        expected = self._options.identities
+        known = [place for place in places if place[0] in expected]
+        if known:
+            identities = await fetch_identities(self._links, (topic for topic, _ in known), broker)
+            for place in known:
+                if place[0] not in identities:
+                    # A broker that has just started knows no topic yet.
+                    raise LinkError(f"{self._address} does not have the topic {place[0]}")
+                if conflict := expected[place[0]].conflict(identities[place[0]], self._address):
+                    raise PartitionError(place, conflict)
+
+    async def _take(self, leader: Place, place: tuple[str, int], data: FetchPartitionData, size: int) -> Chunk | None:
+        """Use the response for one partition. None if it says nothing new. ``size`` counts all its partitions."""
+        before = self._positions[place]
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            return await self._pass_over_deleted(leader, place)
+        if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and await self._leads(leader, place):
+            # The remote store may come back.
+            self._silences.setdefault(place, Silence()).check(self._address, place, before, -1, data.error_code)
+            return None
+        if data.error_code in _REFUSED:
+            raise PartitionError(place, f"cannot read from {self._address}: {say(data.error_code)}")
+        if data.error_code:
+            raise LinkError(f"cannot read {place[0]}-{place[1]} from {self._address}: {say(data.error_code)}")
+        batches = await self._select(place, data) if data.records else ()
+        end = stable_end(data)
+        if self._options.until is not None:
+            end = min(end, self._options.until[place])
+        if self._positions[place] == before < end:
+            await self._bear_silence(leader, place, end, has_room=not size)
+        else:
+            self._silences.pop(place, None)
+        is_news = self._positions[place] != before or place not in self._ends
+        self._ends[place] = end
+        return Chunk(place, batches, self._positions[place], data.high_watermark) if is_news else None
+
+    async def _leads(self, broker: Place, place: tuple[str, int]) -> bool:
+        return (await self._links.leaders([place[0]])).get(place) == broker
+
+    async def _select(self, place: tuple[str, int], data: FetchPartitionData) -> Sequence[Copied]:
+        """The batches to copy. Moves the position."""
+        options, records = self._options, data.records
+        assert isinstance(records, bytes)
+        try:
+            records = upgrade(records)
+            if options.returning is not None:
+                await options.returning.learn(transactional_producers(records))
+            batches, self._positions[place] = select(
+                records,
+                self._positions[place],
+                aborted_of(data),
+                () if options.returning is None else options.returning.producers,
+                keeps_offsets=options.keeps_offsets,
+                stop=None if options.until is None else options.until[place],
+                max_bytes=options.max_bytes.get(place[0], NO_LIMIT),
+            )
+        except ProtocolError as error:
+            raise PartitionError(place, f"cannot read from {self._address}: {error}") from error
+        return batches
+
+    async def _bear_silence(self, leader: Place, place: tuple[str, int], end: int, *, has_room: bool) -> None:
+        """The broker has offsets up to ``end``, and has sent nothing of them."""
+        position = self._positions[place]
+        silence = self._silences.setdefault(place, Silence())
+        if silence.is_test_due() and await is_compacted_away(self._links, leader, place, position):
+            self._positions[place] = end
+            del self._silences[place]
+        elif has_room:
+            silence.check(self._address, place, position, end)
+        else:
+            # Other partitions have filled the response, so this one has only waited for its turn.
+            silence.excuse()
+
+    async def _pass_over_deleted(self, leader: Place, place: tuple[str, int]) -> Chunk:
+        """The source does not have the next record: it was deleted there, or the whole log was replaced."""
+        position = self._positions[place]
+        first = await fetch_offset(self._links, leader, place, EARLIEST)
+        if position >= first:
+            raise PartitionError(
+                place,
+                f"{self._address} has no offset {position}: the log was truncated, or the topic was created again",
+            )
+        if self._options.until is not None:
+            first = max(position, min(first, self._options.until[place]))
+        self._positions[place] = first
+        return Chunk(place, (), first, first, range(position, first))

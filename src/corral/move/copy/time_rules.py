@@ -1,0 +1,91 @@
+"""Suspends the timestamp rules of topics while a move copies to them.
+
+With ``LogAppendTime`` the copies would lose their timestamps, and limits on timestamps would refuse old records. Only
+topics that the move has created are changed: others may have producers that rely on the rules. A note has the values to
+restore, and is written first, so the next run restores them after a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.move.checkpoints.topic import notes_of, read_notes, write_notes
+from corral.move.estate import change_settings, read_topics
+from corral.move.topic_settings import NO_TIME_RULES, time_rules
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping
+
+    from corral.move.endpoints import Endpoint
+    from corral.move.links import Links
+    from corral.move.plan import Plan
+
+__all__ = ["TimeRules", "suspended_rules"]
+
+_TIME_RULES: Final = "time-rules"
+
+log = logging.getLogger("corral.move")
+
+
+def suspended_rules(notes: Mapping[tuple[str, ...], Any], move: str) -> dict[str, dict[str, str | None]]:
+    """The settings to restore for each topic that a move has created. None stands for the broker's default."""
+    return {topic: rules for (topic,), rules in notes_of(notes, _TIME_RULES, move).items()}
+
+
+class TimeRules:
+    """``links`` lead to the target. All methods raise LinkError, MoveError, KafkaException."""
+
+    def __init__(self, target: Endpoint, move: str) -> None:
+        self.topics: set[str] = set()
+        """The topics that must keep the timestamps of copies."""
+        self._target = target
+        self._move = move
+        self._forbidden: set[str] = set()
+        """Topics whose settings this user may not change."""
+
+    async def claim(self, links: Links, topics: Iterable[str]) -> None:
+        """Note that the move is about to create these topics."""
+        await write_notes(links, {(_TIME_RULES, self._move, topic): {} for topic in topics})
+
+    async def suspend(self, links: Links, plan: Plan, changed: Mapping[str, Collection[str]]) -> None:
+        """Suspend the rules that are in force. ``changed`` has the settings that were copied since the plan."""
+        notes, _ = await read_notes(links)
+        noted = suspended_rules(notes, self._move)
+        ours = (noted.keys() & plan.topics.keys()) - plan.obstacles.keys() - self._forbidden
+        outdated = ours & {*plan.new, *changed}
+        topics = plan.existing | await asyncio.to_thread(read_topics, self._target, outdated)
+        for name in sorted(ours & topics.keys()):
+            in_force = time_rules(topics[name].all_settings)
+            rules = {key: value for key, value in noted[name].items() if key not in changed.get(name, ())}
+            rules |= {key: topics[name].settings.get(key) for key in in_force}
+            if rules != noted[name]:
+                await write_notes(links, {(_TIME_RULES, self._move, name): rules})
+            if in_force and not await asyncio.to_thread(self._lift, name, in_force):
+                self._forbidden.add(name)
+                await write_notes(links, {(_TIME_RULES, self._move, name): noted[name]})
+        self.topics.clear()
+        self.topics.update(ours - self._forbidden)
+
+    def _lift(self, topic: str, rules: Mapping[str, str]) -> bool:
+        """False if this user may not. The copy can still succeed: a limit may not concern any record."""
+        from confluent_kafka import KafkaError, KafkaException
+
+        try:
+            change_settings(self._target, topic, {key: NO_TIME_RULES[key] for key in rules})
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.TOPIC_AUTHORIZATION_FAILED:
+                raise
+            log.warning("%s may replace or refuse timestamps: without the ACL AlterConfigs, %s stays", topic, rules)
+            return False
+        log.info("%s: suspended at the target until this run ends: %s", topic, ", ".join(rules))
+        return True
+
+    async def restore(self, links: Links) -> None:
+        """Put the rules in force again."""
+        notes, _ = await read_notes(links)
+        for name, rules in suspended_rules(notes, self._move).items():
+            if rules and name in self.topics:
+                await asyncio.to_thread(change_settings, self._target, name, rules)
+                await write_notes(links, {(_TIME_RULES, self._move, name): {}})

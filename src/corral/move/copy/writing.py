@@ -1,0 +1,271 @@
+"""Writes record batches to the target in transactions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.data import (
+    PartitionProduceData,
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from corral.kafka.protocol.messages.transactions import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+    EndTxnRequest,
+    EndTxnResponse,
+    InitProducerIdRequest,
+    InitProducerIdResponse,
+)
+from corral.move.copy.batches import stamp
+from corral.move.endpoints import TIMEOUT_S, MoveError, PartitionError
+from corral.move.links import PASSING, TRANSACTION, LinkError, Links, Place, say
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+
+    from corral.move.checkpoints.ranges import Stretch
+    from corral.move.copy.batches import Copied
+    from corral.move.endpoints import Endpoint
+
+__all__ = ["REFUSED", "TakenOverError", "TimeRuleError", "Writer", "produce"]
+
+A = TypeVar("A")
+
+_TRANSACTION_TIMEOUT_MS: Final = 60_000
+_RETRY_S: Final = 0.01
+_REQUEST_BYTES: Final = 8 << 20
+_SEQUENCE_END: Final = 1 << 31
+_ALL_REPLICAS: Final = -1
+_REPLACED: Final = {
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.PRODUCER_FENCED,
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+}
+REFUSED: Final = {
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.POLICY_VIOLATION,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
+    ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT,
+}
+"""Errors that come again until a person changes something."""
+_FORBIDDEN: Final = {
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+    ErrorCode.INVALID_TRANSACTION_TIMEOUT,
+}
+
+
+class TakenOverError(Exception):
+    """Another worker copies the same partitions."""
+
+
+class TimeRuleError(PartitionError):
+    """A topic replaces or refuses timestamps although its rules are suspended. A broker may not know that yet."""
+
+
+async def produce(
+    links: Links, leaders: Mapping[tuple[str, int], Place], place: tuple[str, int], batch: bytes | bytearray
+) -> PartitionProduceResponse:
+    """Write one batch without a transaction. The caller checks the result. Raises LinkError, MoveError."""
+    if place not in leaders:
+        raise LinkError(f"{place[0]}-{place[1]} has no leader at {links.address}")
+    partition = PartitionProduceData(index=place[1], records=memoryview(batch))
+    request = ProduceRequest(
+        acks=_ALL_REPLICAS,
+        timeout_ms=int(TIMEOUT_S * 1000),
+        topic_data=[TopicProduceData(name=place[0], partition_data=[partition])],
+    )
+    return (await links.ask(leaders[place], request, ProduceResponse)).responses[0].partition_responses[0]
+
+
+class Writer:
+    """A producer with transactions, one after the other.
+
+    It repeats no record: after an error, a new writer with the same id ends the open transaction, and the work begins
+    again where the last one was committed.
+    """
+
+    def __init__(self, target: Endpoint, transactional_id: str, keeps_times: Container[str] = ()) -> None:
+        """``keeps_times`` has the topics that must keep the timestamps of their records."""
+        self._keeps_times = keeps_times
+        self._links = Links(target)
+        self._coordination = Links(target)
+        """Answers of the coordinator must not wait behind large requests."""
+        self._address = target.address
+        self._id = transactional_id
+        self._coordinator = Place("", 0)
+        self._leaders: Mapping[tuple[str, int], Place] = {}
+        self.producer_id = -1
+        self._epoch = -1
+        self._sequences: defaultdict[tuple[str, int], int] = defaultdict(int)
+        self._added: set[tuple[str, int]] = set()
+        """The partitions of the open transaction."""
+        self._sent: list[asyncio.Task[list[tuple[tuple[str, int], Stretch]]]] = []
+
+    async def open(self, topics: Iterable[str]) -> None:
+        """End what an earlier writer with this id has left. Raises LinkError, MoveError."""
+        self._leaders = await self._links.leaders(topics)
+        self._coordinator = await self._coordination.coordinator(TRANSACTION, self._id)
+        request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS)
+        answer = await self._until_done(
+            lambda: self._coordination.ask(self._coordinator, request, InitProducerIdResponse),
+            lambda found: found.error_code,
+        )
+        self.producer_id, self._epoch = answer.producer_id, answer.producer_epoch
+
+    def close(self) -> None:
+        """End the connections. The broker aborts a transaction that is still open."""
+        for task in self._sent:
+            task.cancel()
+        self._links.close()
+        self._coordination.close()
+
+    async def write(self, batches: Mapping[tuple[str, int], Sequence[Copied]]) -> None:
+        """Send batches; :meth:`flush` waits for their acknowledgements. Raises LinkError, MoveError, TakenOverError."""
+        await self._add(batches.keys() - self._added)
+        # A request takes one batch for each partition.
+        for turn in range(max(map(len, batches.values()), default=0)):
+            requests: defaultdict[Place, list[tuple[tuple[str, int], Copied]]] = defaultdict(list)
+            for place, found in batches.items():
+                if turn < len(found):
+                    leader = self._leaders.get(place)
+                    if leader is None:
+                        raise LinkError(f"{place[0]}-{place[1]} has no leader at {self._address}")
+                    requests[leader].append((place, found[turn]))
+            for leader, parts in requests.items():
+                # With a connection, the requests of the tasks go out in the order in which the tasks are made.
+                await self._links.connect(leader)
+                self._send(leader, parts)
+        # Let the requests go out in this order.
+        await asyncio.sleep(0)
+
+    def _send(self, leader: Place, parts: list[tuple[tuple[str, int], Copied]]) -> None:
+        """Send batches to a broker, in several requests if they are large."""
+        size = 0
+        request: list[tuple[tuple[str, int], Copied]] = []
+        for place, batch in parts:
+            if request and size + len(batch.data) > _REQUEST_BYTES:
+                self._sent.append(asyncio.create_task(self._produce(leader, request)))
+                request, size = [], 0
+            request.append((place, batch))
+            size += len(batch.data)
+            sequence = self._sequences[place]
+            stamp(batch.data, self.producer_id, self._epoch, sequence)
+            self._sequences[place] = (sequence + batch.record_count) % _SEQUENCE_END
+        self._sent.append(asyncio.create_task(self._produce(leader, request)))
+
+    async def _produce(
+        self, leader: Place, parts: list[tuple[tuple[str, int], Copied]]
+    ) -> list[tuple[tuple[str, int], Stretch]]:
+        topics: dict[str, TopicProduceData] = {}
+        for (topic, partition), batch in parts:
+            data = topics.setdefault(topic, TopicProduceData(name=topic))
+            data.partition_data.append(PartitionProduceData(index=partition, records=memoryview(batch.data)))
+        request = ProduceRequest(
+            transactional_id=self._id,
+            acks=_ALL_REPLICAS,
+            timeout_ms=int(TIMEOUT_S * 1000),
+            topic_data=list(topics.values()),
+        )
+        answer = await self._links.ask(leader, request, ProduceResponse)
+        found = {(topic.name, each.index): each for topic in answer.responses for each in topic.partition_responses}
+        copied: list[tuple[tuple[str, int], Stretch]] = []
+        for place, batch in parts:
+            result = found[place]
+            is_replaced = not result.error_code and result.log_append_time_ms >= 0
+            if place[0] in self._keeps_times and (is_replaced or result.error_code == ErrorCode.INVALID_TIMESTAMP):
+                raise TimeRuleError(place, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
+            if result.error_code in REFUSED:
+                reason = say(result.error_code, result.error_message)
+                if result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
+                    reason += "; raise max.message.bytes of the topic there"
+                raise PartitionError(place, f"{self._address} refuses records: {reason}")
+            self._check(result.error_code, result.error_message)
+            copied.extend((place, each) for each in batch.stretches(result.base_offset))
+        return copied
+
+    async def flush(self) -> dict[tuple[str, int], list[Stretch]]:
+        """Wait until all batches are acknowledged. Returns where their records are now."""
+        copied: defaultdict[tuple[str, int], list[Stretch]] = defaultdict(list)
+        sent, self._sent = self._sent, []
+        try:
+            for found in await asyncio.gather(*sent):
+                for place, stretch in found:
+                    copied[place].append(stretch)
+        finally:
+            for task in sent:
+                task.cancel()
+        return copied
+
+    async def commit(self) -> None:
+        """Make everything that was written visible. Raises LinkError, MoveError, TakenOverError."""
+        request = EndTxnRequest(
+            transactional_id=self._id, producer_id=self.producer_id, producer_epoch=self._epoch, committed=True
+        )
+        await self._until_done(
+            lambda: self._coordination.ask(self._coordinator, request, EndTxnResponse), lambda found: found.error_code
+        )
+        self._added.clear()
+
+    async def _add(self, places: set[tuple[str, int]]) -> None:
+        """Make partitions part of the open transaction."""
+        if not places:
+            return
+        topics: defaultdict[str, list[int]] = defaultdict(list)
+        for topic, partition in sorted(places):
+            topics[topic].append(partition)
+        request = AddPartitionsToTxnRequest(
+            v3_and_below_transactional_id=self._id,
+            v3_and_below_producer_id=self.producer_id,
+            v3_and_below_producer_epoch=self._epoch,
+            v3_and_below_topics=[AddPartitionsToTxnTopic(name=name, partitions=each) for name, each in topics.items()],
+        )
+
+        def error_of(answer: AddPartitionsToTxnResponse) -> int:
+            codes = [
+                each.partition_error_code
+                for topic in answer.results_by_topic_v3_and_below
+                for each in topic.results_by_partition
+            ]
+            # The others are then not attempted.
+            return next((code for code in codes if code and code != ErrorCode.OPERATION_NOT_ATTEMPTED), 0)
+
+        await self._until_done(
+            lambda: self._coordination.ask(self._coordinator, request, AddPartitionsToTxnResponse), error_of
+        )
+        self._added |= places
+
+    async def _until_done(self, ask: Callable[[], Awaitable[A]], error_of: Callable[[A], int]) -> A:
+        """Ask the coordinator until it is ready: the transaction before may not be complete yet."""
+        deadline = asyncio.get_running_loop().time() + TIMEOUT_S
+        while True:
+            answer = await ask()
+            code = error_of(answer)
+            if code == ErrorCode.NOT_COORDINATOR:
+                raise LinkError(f"another broker of {self._address} coordinates the transactions now")
+            if code not in PASSING:
+                self._check(code)
+                return answer
+            if asyncio.get_running_loop().time() > deadline:
+                raise LinkError(f"{self._address} does not complete the transaction before: {say(code)}")
+            await asyncio.sleep(_RETRY_S)
+
+    def _check(self, code: int, message: str | None = None) -> None:
+        if not code:
+            return
+        if code in _REPLACED:
+            raise TakenOverError
+        if code in _FORBIDDEN:
+            raise MoveError(f"{self._address}: {say(code, message)}")
+        raise LinkError(f"{self._address}: {say(code, message)}")

@@ -1,0 +1,165 @@
+"""Lets one consumer group go on at the other cluster."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.checkpoints.cutovers import read_departures, write_departures
+from corral.move.checkpoints.ranges import OffsetMap
+from corral.move.checkpoints.topic import read_progress
+from corral.move.copy.fetching import find_other
+from corral.move.endpoints import MoveError
+from corral.move.estate import read_ends, read_topics
+from corral.move.group_offsets import commit, read_groups
+from corral.move.groups import NotCopiedError, resume
+from corral.move.opposite import read_opposite
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from corral.move.endpoints import Endpoint
+    from corral.move.group_offsets import Group
+
+__all__ = ["NotYetError", "Step", "Turnover"]
+
+
+class NotYetError(Exception):
+    """The group cannot move at this moment. Waiting may help."""
+
+
+class Step(NamedTuple):
+    """Where a group goes on in one partition."""
+
+    place: tuple[str, int]
+    before: int
+    """Its offset in the cluster that it leaves."""
+    after: int
+    deleted: int
+    """Offsets that the group has not read, and that the entered cluster has deleted already."""
+    has_left: bool = False
+    """An earlier command has moved it, and the group has read nothing since then in the cluster that it left."""
+
+
+class Turnover:
+    """Moves groups from one cluster to the other one."""
+
+    def __init__(self, source: Endpoint, target: Endpoint, name: str, patterns: Sequence[str], *, back: bool) -> None:
+        """``back``: from the target to the source of the move."""
+        self._source = source
+        self._target = target
+        self._name = name
+        self._patterns = patterns
+        self._is_back = back
+        self.leaving, self.entering = (target, source) if back else (source, target)
+
+    def prepare(self, name: str, *, force: bool) -> tuple[Group, list[Step]]:
+        """Find out where a group goes on. Nothing is changed.
+
+        ``force`` is for a group that returns although it has not read records which only the new cluster has.
+
+        Raises NotYetError, MoveError, KafkaException.
+        """
+        topics = read_topics(self.leaving, self._patterns)
+        group = read_groups(self.leaving, topics, [name]).get(name)
+        if group is None:
+            raise MoveError(f"{self.leaving.address} has no group {name} with offsets of these topics")
+        there = read_groups(self.entering, topics, [name]).get(name)
+        departures = read_departures(self._target, self._name, name, back=self._is_back)
+        left = {
+            place: Step(place, offset, there.offsets[place], 0, has_left=True)
+            for place, offset in group.offsets.items()
+            if there is not None and place in there.offsets and departures.get(place) == offset
+        }
+        if len(left) == len(group.offsets) and not group.has_members:
+            return group, sorted(left.values())
+        for side, found in ((self.leaving, group), (self.entering, there)):
+            if found is not None and found.has_members:
+                raise NotYetError(f"{name} has members at {side.address}: stop its consumers first")
+        # Copying goes on meanwhile. So the maps come after the ends of what the group could read, which they must
+        # cover, and before the ends of what it will read, which must cover them.
+        read = {topic for topic, _ in group.offsets}
+        if conflicts := read_conflicts(self._source, self._target, self._name, read):
+            raise MoveError("; ".join(conflicts.values()))
+        left_ends = read_ends(self.leaving, [topics[topic] for topic in read])
+        forth = read_progress(self._target, self._name, settled=True)
+        back = read_opposite(self._source, self._target, settled=True)
+        ends = read_ends(self.entering, read_topics(self.entering, read).values(), committed=False)
+        if self._is_back:
+            forth, back = back, forth
+            if not force:
+                self._check_left_behind(group, left_ends, forth, back)
+        steps = []
+        for place, offset in sorted(group.offsets.items()):
+            if place not in ends:
+                raise NotYetError(
+                    f"{self.entering.address} lacks {place[0]}-{place[1]}, which {name} reads:"
+                    " copy it, or leave the topic out with --topic"
+                )
+            step = left.get(place)
+            steps.append(step or self._step(name, place, offset, ends[place], forth.get(place), back.get(place)))
+        return group, steps
+
+    def _step(
+        self,
+        group: str,
+        place: tuple[str, int],
+        offset: int,
+        ends: tuple[int, int],
+        forth: OffsetMap | None,
+        back: OffsetMap | None,
+    ) -> Step:
+        first, end = ends
+
+        def find_own(start: int, stop: int) -> int | None:
+            return self._find_own(self.entering, place, max(start, first), stop, forth)
+
+        if forth is None and back is None:
+            raise NotYetError(f"{place[0]}-{place[1]} was not copied yet")
+        try:
+            found = resume(offset, forth, back, find_own)
+        except NotCopiedError:
+            raise NotYetError(
+                f"{group} has read more of {place[0]}-{place[1]} than was copied: wait until `status` shows no lag"
+            ) from None
+        return Step(place, offset, min(max(found, first), max(end, first)), max(0, first - found))
+
+    def _find_own(
+        self, endpoint: Endpoint, place: tuple[str, int], start: int, stop: int, copies: OffsetMap | None
+    ) -> int | None:
+        """The first record of a range that is not a copy."""
+        copies = copies or OffsetMap()
+        return find_other(endpoint, place, start, stop, copies.has_target)
+
+    def _check_left_behind(
+        self,
+        group: Group,
+        ends: Mapping[tuple[str, int], tuple[int, int]],
+        forth: Mapping[tuple[str, int], OffsetMap],
+        back: Mapping[tuple[str, int], OffsetMap],
+    ) -> None:
+        """Raise NotYetError if the group has not read records that were only written to the new cluster."""
+        for place, offset in group.offsets.items():
+            known = back.get(place)
+            if place in forth or known is None or place not in ends:
+                continue
+            first, end = ends[place]
+            for start, stop in (*known.gaps, (known.target_end, end)):
+                if self._find_own(self.leaving, place, max(start, offset, first), stop, known) is not None:
+                    raise NotYetError(
+                        f"{group.name} has not read all records of {place[0]}-{place[1]} that were written to"
+                        f" {self.leaving.address}, and {self.entering.address} lacks them. Copy them back first:"
+                        f" corral move run --from {self.leaving.address} --to {self.entering.address};"
+                        " or leave them behind with --force"
+                    )
+
+    def commit(self, group: Group, steps: Sequence[Step]) -> None:
+        """Let the group go on there. Raises LinkError, MoveError, KafkaException.
+
+        If this is interrupted, the same command finds the same steps again, as long as no consumer has started there.
+        """
+        new = [step for step in steps if not step.has_left]
+        if new:
+            commit(self.entering, group, {step.place: step.after for step in new})
+            offsets = {step.place: step.before for step in new}
+            write_departures(self._target, self._name, group.name, offsets, back=self._is_back)

@@ -1,0 +1,1 @@
+"""Checks a move with ordinary consumers, independently of the copier."""

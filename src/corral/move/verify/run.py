@@ -1,0 +1,89 @@
+"""Checks that the target has what the source has, with ordinary consumers and without the move's checkpoints."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.move.endpoints import TIMEOUT_S, PartitionError
+from corral.move.estate import PROGRESS_TOPIC, read_topics
+from corral.move.topic_settings import losses
+from corral.move.verify.comparing import compare_keys, compare_logs
+from corral.move.verify.consuming import PlainConsumer
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from corral.move.endpoints import Endpoint
+    from corral.move.estate import Topic
+    from corral.move.verify.comparing import Comparison
+
+__all__ = ["Verdict", "verify_topics"]
+
+
+class Verdict(NamedTuple):
+    """The result for one partition."""
+
+    is_same: bool
+    text: str
+    warnings: tuple[str, ...] = ()
+
+
+def verify_topics(source: Endpoint, target: Endpoint, topics: Mapping[str, Topic], wait_s: float) -> Iterator[Verdict]:
+    """Compare each partition of these topics of the source. Raises MoveError, KafkaException."""
+    copies = read_topics(target, topics)
+    # A cluster with this topic is the target of a move, too. Then each cluster has its own order of the records.
+    needs_order = PROGRESS_TOPIC not in source.admin.list_topics(timeout=TIMEOUT_S).topics
+    with PlainConsumer(source, wait_s) as ours, PlainConsumer(target, wait_s) as theirs:
+        for name, topic in topics.items():
+            copy = copies.get(name)
+            for partition in range(topic.partitions):
+                try:
+                    verdict = _verify(ours, theirs, topic, copy, partition, needs_order=needs_order)
+                except PartitionError as error:
+                    verdict = Verdict(False, f"{name}-{partition}: NOT COMPARED, {error.reason}")
+                if copy is not None and partition == 0:
+                    verdict = verdict._replace(warnings=tuple(losses(name, topic.all_settings, copy.all_settings)))
+                yield verdict
+
+
+def _verify(
+    ours: PlainConsumer, theirs: PlainConsumer, topic: Topic, copy: Topic | None, partition: int, *, needs_order: bool
+) -> Verdict:
+    place = topic.name, partition
+    offsets, hidden = ours.offsets(place)
+    exists = copy is not None and partition < copy.partitions
+    copied, hidden_there = theirs.offsets(place) if exists else (range(0), range(0))
+    read_source = partial(ours.records, place, offsets, is_compacted=topic.is_compacted)
+    read_target = partial(theirs.records, place, copied, is_compacted=copy is not None and copy.is_compacted)
+    if topic.is_compacted:
+        result = compare_keys(read_source, read_target)
+    else:
+        result = compare_logs(read_source, read_target, has_deleted=offsets.start > 0)
+    faults = [] if exists else ["the target does not have this partition"]
+    faults += _faults(result, needs_order=needs_order)
+    if hidden:
+        faults.append(f"an open transaction at the source hides offsets {hidden[0]} to {hidden[-1]}")
+    remarks = []
+    if result.extra:
+        remarks.append(f"{result.extra} more only at the target")
+    if result.is_reordered and not needs_order:
+        remarks.append("in another order, as after copying in both directions")
+    if result.missing and copied.start:
+        remarks.append(f"the target has deleted its offsets below {copied.start}")
+    if result.missing and hidden_there:
+        remarks.append(f"an open transaction at the target hides its offsets from {hidden_there[0]} on")
+    if result.missing and copy is not None and copy.all_settings.get("message.timestamp.type") == "LogAppendTime":
+        remarks.append("the target may have replaced timestamps (message.timestamp.type)")
+    counts = f"{result.records} and {result.records - result.missing_count + result.duplicates} records"
+    head = f"{topic.name}-{partition}: {'DIFFERENT' if faults else 'the same'}, {counts}"
+    return Verdict(not faults, "; ".join([head, *faults, *remarks]))
+
+
+def _faults(result: Comparison, *, needs_order: bool) -> Iterator[str]:
+    if result.missing:
+        yield f"the target lacks {result.missing_count}, at the source's offsets {result.describe_missing()}"
+    if result.duplicates:
+        yield f"the target has {result.duplicates} duplicates"
+    if result.is_reordered and needs_order:
+        yield "the target has them in another order"

@@ -1,0 +1,92 @@
+"""Whether the log of a source has all changes, in a form that a task can use. A running task repeats this check."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import pymysql
+
+from corral.mysql.checks.findings import Finding, some
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.source.database import Source
+
+__all__ = ["check_binlog", "check_replica"]
+
+_GTID_STEPS: Final = (
+    "run one after the other: SET GLOBAL enforce_gtid_consistency=ON; SET GLOBAL gtid_mode=OFF_PERMISSIVE;"
+    " SET GLOBAL gtid_mode=ON_PERMISSIVE; SET GLOBAL gtid_mode=ON; and set both in its my.cnf"
+)
+_DENIED: Final = 1227
+
+
+def check_binlog(settings: TaskSettings, source: Source) -> Iterator[Finding]:
+    """What is wrong with the settings of the source's log."""
+    if source.variable("log_bin") == "OFF":
+        yield Finding(True, "the source writes no binary log", "set log_bin in its my.cnf, and restart it")
+        return
+    for name, wanted in (("binlog_format", "ROW"), ("binlog_row_image", "FULL")):
+        value = source.variable(name)
+        if value not in (None, wanted):
+            yield Finding(
+                True,
+                f"the source has {name}={value}",
+                f"SET GLOBAL {name}='{wanted}'; also in its my.cnf; then let its clients connect again",
+            )
+    if settings.writes_records and source.variable("binlog_row_metadata") != "FULL":
+        yield Finding(
+            True,
+            "the records need the names of columns, which the log of the source does not have",
+            "SET GLOBAL binlog_row_metadata='FULL'; also in its my.cnf; MySQL 5.7 cannot do it",
+        )
+    if not source.server.is_mariadb and source.variable("gtid_mode") != "ON":
+        yield Finding(True, "the source has no GTIDs", _GTID_STEPS)
+    yield from check_replica(source)
+    yield from _check_filters(settings, source)
+
+
+def check_replica(source: Source) -> Iterator[Finding]:
+    """Whether the source receives changes from another server without logging them."""
+    name = "log_slave_updates" if source.variable("log_replica_updates") is None else "log_replica_updates"
+    if source.variable(name) == "OFF" and (source.variable("wsrep_on") == "ON" or _is_replica(source)):
+        yield Finding(
+            True,
+            f"the source is a replica with {name}=OFF, so its log lacks the changes of its primary",
+            f"set {name}=ON in its my.cnf and restart it, or use the primary as the source",
+        )
+
+
+def _is_replica(source: Source) -> bool:
+    is_old = source.server.number < (8, 0, 22)
+    shown = "ALL SLAVES" if source.server.is_mariadb else "SLAVE" if is_old else "REPLICA"
+    try:
+        return bool(source.query(f"SHOW {shown} STATUS"))
+    except pymysql.OperationalError as error:
+        if error.args[0] != _DENIED:
+            raise
+    # MariaDB wants the privilege SLAVE MONITOR. Every user can see whether replication is running.
+    rows = source.query("SHOW GLOBAL STATUS WHERE variable_name IN ('Slave_running', 'Slaves_running')")
+    return any(value not in (b"OFF", b"0") for _, value in rows)
+
+
+def _check_filters(settings: TaskSettings, source: Source) -> Iterator[Finding]:
+    status = None
+    # Another check names a missing privilege.
+    with suppress(pymysql.OperationalError):
+        status = source.binlog_status()
+    if not status or not any(status[0][2:4]):
+        return
+    logged, ignored = ({*filter(None, (text or b"").decode().split(","))} for text in status[0][2:4])
+    name = "binlog_do_db" if logged else "binlog_ignore_db"
+    databases = source.databases(settings.selection)
+    missing = [each for each in databases if (each not in logged if logged else each in ignored)]
+    remedy = f"remove {name} from its my.cnf, and restart it"
+    if missing:
+        yield Finding(True, f"{name} keeps the changes of {some(missing)} out of the source's log", remedy)
+    else:
+        problem = f"with {name}, the source's log lacks schema changes from sessions with another default database"
+        yield Finding(False, problem, remedy)

@@ -1,0 +1,38 @@
+"""What a check of a task finds."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.mysql.errors import UnreachableError
+from corral.mysql.task_errors import ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+__all__ = ["Finding", "raise_for_errors", "some"]
+
+
+class Finding(NamedTuple):
+    """A problem."""
+
+    is_error: bool
+    """Whether the task cannot run before it is solved."""
+    problem: str
+    remedy: str
+    may_pass: bool = False
+    """Whether a task waits for it to be solved: a server is away, a privilege is missing."""
+
+
+def raise_for_errors(findings: Iterable[Finding]) -> None:
+    """Raises ReplicationError, or UnreachableError if all errors may pass."""
+    errors = [finding for finding in findings if finding.is_error]
+    if errors:
+        kind = UnreachableError if all(error.may_pass for error in errors) else ReplicationError
+        raise kind("; ".join(f"{error.problem}: {error.remedy}" for error in errors))
+
+
+def some(names: Iterable[object]) -> str:
+    """The first names of a list, for a message."""
+    texts = [str(name) for name in names]
+    return ", ".join(texts[:10]) + (f" and {len(texts) - 10} more" if len(texts) > 10 else "")

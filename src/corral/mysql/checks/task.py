@@ -1,0 +1,353 @@
+"""What would stop a task, or make it go wrong, found before it runs."""
+
+from __future__ import annotations
+
+import re
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
+
+from corral.mysql.binlog.stream import Stream
+from corral.mysql.checks.binlog import check_binlog
+from corral.mysql.checks.findings import Finding, some
+from corral.mysql.schema.selection import OWN_DATABASE
+from corral.mysql.schema.tables import read_variable
+from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.sinks.webhook import WebhookClient
+from corral.mysql.source.database import Source
+from corral.system.settings.redaction import redact_url
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.servers import Address
+    from corral.mysql.settings import TaskSettings, Webhook
+
+__all__ = ["Finding", "check_task"]
+
+_ON_SOURCE: Final = ("REPLICATION SLAVE", "REPLICATION CLIENT")
+_ON_TARGET: Final = ("SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES")
+_GRANT: Final = re.compile(r"GRANT (?P<rights>.+?) ON (?P<scope>\S+) TO ")
+_DENIED: Final = (1044, 1045, 1142, 1227)
+
+
+def check_task(settings: TaskSettings) -> list[Finding]:
+    """Everything that is wrong with a task. Changes nothing."""
+    findings: list[Finding] = []
+    source = _reach("source", settings.source, findings)
+    target = None if settings.writes_records else _reach("target", settings.target, findings)
+    if settings.webhook is not None:
+        findings += _check_webhook(settings.webhook)
+    with ExitStack() as opened:
+        for connection in filter(None, (source, target)):
+            opened.callback(disconnect, connection)
+        names: list[TableName] = []
+        if source is not None:
+            reader = opened.enter_context(closing(Source(settings.source)))
+            names = reader.tables(settings.selection)
+            findings += _check_source(settings, reader, source, names)
+        if settings.topics is not None:
+            # Imported here because the client library for topics takes long to load.
+            from corral.mysql.sinks.topic_clients import check_topics
+
+            findings += check_topics(settings.topics, map(settings.selection.target, names))
+        if target is not None:
+            findings += _check_target(target)
+        if source is not None and target is not None:
+            findings += _check_target_rights(settings, names, target)
+            if not any(finding.is_error for finding in findings):
+                findings += _check_both(settings, names, source, target)
+    return findings
+
+
+def _reach(side: str, address: Address, findings: list[Finding]) -> Any:
+    try:
+        return connect(address)
+    except (pymysql.MySQLError, OSError, RuntimeError) as error:
+        code = error.args[0] if isinstance(error, pymysql.MySQLError) else 0
+        remedy = "check host and port, and that the server listens there (bind_address)"
+        if code in _DENIED:
+            remedy = "check user and password, and that the user may come from this machine"
+        elif "CERTIFICATE_VERIFY_FAILED" in str(error):
+            remedy = (
+                "set ssl_ca to the authority of the server's certificate, and host to a name in it"
+                ' (or ssl_mode = "VERIFY_CA")'
+            )
+        elif isinstance(error, RuntimeError):
+            remedy = "set ssl_ca"
+        findings.append(Finding(True, f"{side}: {error.args[-1]}", remedy, may_pass=True))
+        return None
+
+
+def _check_webhook(webhook: Webhook) -> Iterator[Finding]:
+    client = WebhookClient(webhook)
+    try:
+        client.connect()
+    except OSError as error:
+        yield Finding(
+            True,
+            f"no connection to {redact_url(webhook.url, secret_path=True)}: {error}",
+            "correct url, or start the program there",
+            may_pass=True,
+        )
+
+
+def _check_source(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
+    yield from check_binlog(settings, source)
+    has_gtids = source.server.is_mariadb or source.variable("gtid_mode") == "ON"
+    if source.variable("log_bin") != "OFF" and has_gtids:
+        yield from _check_log_rights(settings, source, connection)
+    yield from _check_tables(settings, source, connection, names)
+    yield from _check_letter_case(settings.selection, source)
+    yield from _check_column_names(settings.selection, source, names)
+    yield from _check_hidden(settings.selection, source, names)
+    yield from _check_cascades(settings, source, names)
+
+
+def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -> Iterator[Finding]:
+    """Read a little of the log, as the task will do."""
+    user = _user(connection)
+    try:
+        position = source.position()
+    except pymysql.MySQLError:
+        missing = _missing_rights(connection, "*", _ON_SOURCE) or _ON_SOURCE
+        remedy = f"GRANT {', '.join(missing)} ON *.* TO {user}"
+        yield Finding(True, f"{user} may not ask the source for its position", remedy, may_pass=True)
+        return
+    try:
+        # Another number than the task's own, which may be running.
+        with Stream(settings.source, position, settings.replica_id ^ 1) as stream:
+            next(iter(stream))
+    except pymysql.MySQLError as error:
+        yield Finding(
+            True,
+            f"{user} may not read the log of the source: {error.args[-1]}",
+            f"GRANT REPLICATION SLAVE ON *.* TO {user}",
+            may_pass=True,
+        )
+
+
+def _check_tables(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
+    if not names:
+        # An empty database gets its tables later.
+        yield Finding(
+            not any(map(settings.selection.has_whole_database, source.databases(settings.selection))),
+            f"no table of the source matches {', '.join(settings.selection.include)}, or {_user(connection)} sees none",
+            f"correct include, or GRANT SELECT ON database.* TO {_user(connection)}",
+            may_pass=True,
+        )
+    without_key = [name for name in names if not (schema := source.cached_schema(name)) or not schema.key]
+    for schema_name in sorted({name.schema for name in without_key}) if settings.first_copy else ():
+        if _missing_rights(connection, schema_name, ("LOCK TABLES",)):
+            yield Finding(
+                True,
+                f"{_user(connection)} may not lock tables of {schema_name}, which the first copy needs for those"
+                " without a primary key",
+                f"GRANT LOCK TABLES ON {quoted(schema_name)}.* TO {_user(connection)}",
+                may_pass=True,
+            )
+    if without_key:
+        yield Finding(
+            False,
+            f"these tables have no primary key, so each change reads the whole table: {some(without_key)}",
+            "add a primary key if they are large or change often",
+        )
+    rows = query(
+        connection,
+        "SELECT table_schema, table_name FROM information_schema.tables"
+        " WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND engine <> 'InnoDB'",
+    )
+    others = {(schema.decode(), table.decode()) for schema, table in rows}
+    unsafe = [name for name in names if name in others]
+    if unsafe:
+        at_target = "" if settings.writes_records else ", and they become InnoDB at the target"
+        yield Finding(
+            False,
+            f"these tables have no transactions, so their first copy may miss changes{at_target}: {some(unsafe)}",
+            "ALTER TABLE ... ENGINE=InnoDB, or do not change them during the first copy",
+        )
+
+
+def _check_letter_case(selection: Selection, source: Source) -> Iterator[Finding]:
+    tables = [".".join(key.split(".")[:2]) for key in selection.renamed]
+    wrong = [each for each in (*selection.include, *selection.exclude, *tables) if each != each.lower()]
+    if source.folds_names and wrong:
+        problem = f"the source has lower_case_table_names=1, so these names match nothing: {some(wrong)}"
+        yield Finding(True, problem, "write them in small letters")
+    if source.variable("lower_case_table_names") == "2":
+        problem = "the source has lower_case_table_names=2, and the task tells names apart by their case"
+        yield Finding(False, problem, "create and name all copied tables in small letters")
+
+
+def _check_hidden(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    columns = {
+        name: [column.name for column in schema.columns] for name in names if (schema := source.cached_schema(name))
+    }
+    for pattern in selection.hidden if names else ():
+        alone = replace(selection, hidden=(pattern,))
+        if not any(alone.hidden_columns(name, each) for name, each in columns.items()):
+            # A pattern may be meant for tables that come later. A plain name is a mistake that lets values through.
+            is_plain = not any(sign in pattern for sign in "*?[")
+            yield Finding(is_plain, f"hide: {pattern} matches no column that is copied", "correct hide or include")
+
+
+def _check_cascades(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    if not source.server.is_mariadb and source.server.number >= (9, 6, 0):
+        return
+    keys = source.foreign_keys(settings.selection)
+    copied = set(names)
+    parents = sorted({key.parent for key in keys.keys if settings.writes_records or key.parent not in copied})
+    parents = [parent for parent in parents if not copied.isdisjoint(keys.reachable(parent))]
+    if parents and settings.writes_records:
+        problem = f"no records tell what foreign keys do to the children of {some(parents)}: the log lacks it"
+        yield Finding(False, problem, "change the children before their parents, or let consumers follow the parents")
+    elif parents:
+        problem = f"these tables are not copied, so the task stops when a cascade begins in one: {some(parents)}"
+        yield Finding(False, problem, "include them")
+
+
+def _check_column_names(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    for name in sorted(selection.with_column_names()):
+        schema = source.cached_schema(name) if name in names else None
+        existing = {column.name.lower(): column.name for column in schema.columns} if schema is not None else {}
+        renamed = selection.column_names(name)
+        for column, new in renamed.items():
+            if column not in existing:
+                yield Finding(
+                    True, f"rename: {name} has no column {column}, or is not copied", "correct rename or include"
+                )
+            elif new.lower() in existing and new.lower() not in renamed:
+                yield Finding(True, f"rename: {name} has a column {new} already", "choose another name in rename")
+        if len({new.lower() for new in renamed.values()}) < len(renamed):
+            yield Finding(True, f"rename: two columns of {name} get the same name", "choose another name in rename")
+
+
+def _check_target(connection: Any) -> Iterator[Finding]:
+    if read_variable(connection, "read_only") not in (None, "OFF", "NO_LOCK"):
+        yield Finding(
+            True,
+            "the target is read-only",
+            "SET GLOBAL read_only=OFF, or use the server that it follows",
+            may_pass=True,
+        )
+
+
+def _check_target_rights(settings: TaskSettings, names: list[TableName], target: Any) -> Iterator[Finding]:
+    for schema in sorted({OWN_DATABASE, *(settings.selection.target(name).schema for name in names)}):
+        missing = _missing_rights(target, schema, _ON_TARGET)
+        if missing:
+            user = _user(target)
+            yield Finding(
+                True,
+                f"{user} lacks rights on {schema} at the target",
+                f"GRANT {', '.join(missing)} ON {quoted(schema)}.* TO {user}",
+                may_pass=True,
+            )
+
+
+def _check_both(settings: TaskSettings, names: list[TableName], source: Any, target: Any) -> Iterator[Finding]:
+    selection = settings.selection
+    # Several MariaDB servers may have the same server_id.
+    places = [query(each, "SELECT @@hostname, @@port, @@datadir") for each in (source, target)]
+    if places[0] == places[1] and any(selection.target(name) == name for name in names):
+        yield Finding(True, "source and target are the same server", "set another target, or rename the databases")
+        return
+    if settings.two_way:
+        yield from _check_two_way(source, target)
+    limits = [int(read_variable(each, "max_allowed_packet") or 0) for each in (source, target)]
+    if limits[1] < limits[0]:
+        yield Finding(
+            False,
+            f"the target takes rows of {limits[1]} bytes, and the source rows of {limits[0]} bytes",
+            f"SET GLOBAL max_allowed_packet={limits[0]} at the target",
+        )
+    yield from _check_target_tables(settings, names, target)
+
+
+def _check_two_way(source: Any, target: Any) -> Iterator[Finding]:
+    servers = [identify(source), identify(target)]
+    if servers[0].identity == servers[1].identity:
+        yield Finding(
+            True,
+            f"both servers have server_id={servers[0].identity}, so their changes cannot be told apart",
+            "set another server_id in the my.cnf of one of them, and restart it",
+        )
+    if read_variable(target, "log_bin") == "OFF":
+        yield Finding(
+            True,
+            "the target writes no binary log, so nothing can be copied back",
+            "set log_bin in its my.cnf, and restart it",
+        )
+    steps = [
+        (read_variable(side, "auto_increment_increment"), read_variable(side, "auto_increment_offset"))
+        for side in (source, target)
+    ]
+    if steps[0] == steps[1]:
+        yield Finding(
+            False,
+            "new rows of both servers get the same numbers",
+            "SET GLOBAL auto_increment_increment=2 on both, and SET GLOBAL auto_increment_offset=2 on one of them;"
+            " also in their my.cnf",
+        )
+
+
+def _check_target_tables(settings: TaskSettings, names: list[TableName], target: Any) -> Iterator[Finding]:
+    triggers = {
+        (schema.decode(), table.decode())
+        for schema, table in query(
+            target, "SELECT event_object_schema, event_object_table FROM information_schema.triggers"
+        )
+    }
+    existing = {
+        (schema.decode(), table.decode())
+        for schema, table in query(target, "SELECT table_schema, table_name FROM information_schema.tables")
+    }
+    copies = [settings.selection.target(name) for name in names]
+    triggered = [str(name) for name in copies if name in triggers]
+    if triggered:
+        yield Finding(
+            False,
+            f"triggers of the target will change rows once more: {some(triggered)}",
+            "drop them there: what they do at the source is copied",
+        )
+    has_begun = (OWN_DATABASE, "tasks") in existing and query(
+        target,
+        f"SELECT 1 FROM {quoted(OWN_DATABASE, 'tasks')}"
+        f" WHERE name = {text_literal(settings.name)} AND position IS NOT NULL",
+    )
+    if has_begun or not settings.first_copy:
+        return
+    full = [
+        str(name) for name in copies if name in existing and query(target, f"SELECT 1 FROM {quoted(*name)} LIMIT 1")
+    ]
+    if full:
+        yield Finding(
+            True,
+            f"the target has rows in tables that are to be copied: {some(full)}",
+            "empty them, or set first_copy = false if both sides are the same now",
+        )
+
+
+def _user(connection: Any) -> str:
+    """The user that the server has recognised, as GRANT wants it."""
+    name, _, host = query(connection, "SELECT CURRENT_USER()")[0][0].decode().rpartition("@")
+    return f"'{name}'@'{host}'"
+
+
+def _missing_rights(connection: Any, schema: str, wanted: tuple[str, ...]) -> list[str]:
+    missing = set(wanted)
+    for (line,) in query(connection, "SHOW GRANTS"):
+        match = _GRANT.match(line.decode())
+        if match is None:
+            # A role, whose rights are not in the list.
+            return []
+        scope = match["scope"].replace("`", "").replace("\\", "")
+        # A grant on some tables or columns counts, too: they may be the ones that the task needs.
+        if fnmatchcase(schema, scope.rpartition(".")[0].translate({ord("%"): "*", ord("_"): "?"})):
+            rights = [right.partition("(")[0].strip() for right in match["rights"].split(",")]
+            missing -= missing if "ALL PRIVILEGES" in rights else set(rights)
+    return [right for right in wanted if right in missing]

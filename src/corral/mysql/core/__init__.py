@@ -1,1 +1,0 @@
-"""Copying: from the log of a source into another database."""

@@ -1,0 +1,1 @@
+"""One run of a task: from the source's binlog to a sink."""

@@ -1,0 +1,274 @@
+"""One run of a task: from the stored position on, until it is stopped or something fails."""
+
+from __future__ import annotations
+
+import logging
+import time
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from threading import Event as Flag
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+
+import pymysql
+
+from corral.mysql.binlog.events import Heartbeat
+from corral.mysql.binlog.stream import Stream
+from corral.mysql.checks.binlog import check_binlog, check_replica
+from corral.mysql.checks.findings import raise_for_errors
+from corral.mysql.checks.task import check_task
+from corral.mysql.errors import UnreachableError
+from corral.mysql.pipeline.delays import find_delay
+from corral.mysql.pipeline.status import Status
+from corral.mysql.pipeline.to_database import Pipeline
+from corral.mysql.pipeline.to_records import RecordPipeline
+from corral.mysql.sinks.database.target import Target
+from corral.mysql.sinks.webhook_sink import WebhookSink
+from corral.mysql.source.database import Source
+from corral.mysql.source.rollbacks import Rollbacks
+from corral.mysql.source.xa import PreparedTransactions
+from corral.mysql.task_errors import ConflictError, PurgedError, ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.pipeline.to_records import RecordSink
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.servers import Address
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.sinks.webhook_sink import Notes
+    from corral.mysql.source.xa import KeptRows
+
+__all__ = ["Replication", "Status"]
+
+_CAREFUL_S: Final = 60.0
+_CHECK_S: Final = 30.0
+"""How often a source without changes is asked whether it has become a replica."""
+
+log = logging.getLogger("corral.replicator")
+
+
+class _Closable(Protocol):
+    def close(self) -> None: ...
+
+
+_C = TypeVar("_C", bound=_Closable)
+
+
+class _StoppedError(Exception):
+    pass
+
+
+class Replication:
+    """Copies changes until :meth:`stop` is called from another thread.
+
+    A run that ends in any way has stored the last transaction with its position, or nothing of it. The next run
+    continues there.
+    """
+
+    def __init__(
+        self,
+        settings: TaskSettings,
+        report: Callable[[Status], None],
+        start: Position | None = None,
+        notes: Notes | None = None,
+        *,
+        skips: bool = False,
+    ) -> None:
+        """Prepare a run; nothing is sent yet.
+
+        Args:
+            settings: the task.
+            report: is called about once a second, in the thread that calls :meth:`run`.
+            start: continue here instead of at the stored position.
+            notes: where the position is kept if the target is a webhook.
+            skips: leave out the next transaction that changes something.
+        """
+        self._settings = settings
+        self._report = report
+        self._start = start
+        self._notes = notes
+        self._skips = skips
+        self._careful_until = 0.0
+        """Until then each transaction is committed alone, and each row has its own statement. So the one that fails is
+        known, and the order is the source's."""
+        self._stopped = Flag()
+        self._stream: Stream | None = None
+        self._connections: list[_Closable] = []
+        self._sides: list[tuple[str, Address, Source | Target]] = []
+
+    def stop(self) -> None:
+        """Make :meth:`run` return soon. What is not committed is repeated by the next run."""
+        self._stopped.set()
+        for connection in self._connections:
+            connection.close()
+
+    def delay(self) -> str | None:
+        """What a server has been busy with for long, if the run waits for it. For any thread."""
+        for name, address, side in self._sides:
+            # Without a connection, the run will say so itself.
+            with suppress(pymysql.MySQLError, OSError):
+                found = find_delay(name, address, side.sessions)
+                if found is not None:
+                    return found
+        return None
+
+    def run(self) -> None:
+        """Copy until this is stopped.
+
+        Raises ReplicationError and BinlogError if somebody must change something, ReplacedError if another runner has
+        taken over, UnreachableError if a server is away or has a problem, and pymysql.Error if a statement is wrong.
+        """
+        try:
+            try:
+                with ExitStack() as opened:
+                    self._run(opened)
+            except ConflictError:
+                if self._stopped.is_set() or self._settings.topics is not None:
+                    raise
+                self._careful_until = time.monotonic() + _CAREFUL_S
+                with ExitStack() as opened:
+                    self._run(opened)
+        except Exception as error:
+            if self._stopped.is_set():
+                return
+            if isinstance(error, ConflictError) and not self._settings.writes_records:
+                raise ConflictError(f"{error}. {_AFTER_CONFLICT}") from error
+            if isinstance(error, pymysql.MySQLError) and error.args[0] in _LOG_ERRORS:
+                raise _explained(str(error.args[1])) from error
+            if isinstance(error, pymysql.OperationalError | pymysql.InternalError):
+                # What is wrong with a server may pass: it is away, its disk is full, a password has changed.
+                raise UnreachableError(self._explain(error)) from error
+            raise
+
+    def _explain(self, error: pymysql.MySQLError) -> str:
+        """What is wrong, and how to solve it if that is known."""
+        text = str(error.args[-1])
+        if error.args[0] in _FULL:
+            return f"no room at the target: {text}"
+        if error.args[0] in _FORBIDDEN:
+            # The check knows which server it is, and the statement that helps.
+            with suppress(pymysql.MySQLError, OSError):
+                found = [finding for finding in check_task(self._settings) if finding.is_error]
+                return "; ".join(f"{finding.problem}: {finding.remedy}" for finding in found) or text
+        return text
+
+    def _run(self, opened: ExitStack) -> None:
+        settings = self._settings
+        source = self._keep(opened, Source(settings.source))
+        self._sides = [("source", settings.source, source)]
+        raise_for_errors(check_binlog(settings, source))
+        if settings.writes_records:
+            self._write_records(opened, source)
+            return
+        target = self._keep(
+            opened,
+            Target(
+                settings.target,
+                settings.name,
+                source.collations,
+                is_two_way=settings.two_way,
+                rule=settings.conflicts,
+                newest_by=settings.newest_by,
+                selection=settings.selection,
+                writers=1 if self._careful_until else settings.writers,
+                merges=not self._careful_until,
+            ),
+        )
+        self._sides.insert(0, ("target", settings.target, target))
+        progress = target.take_over()
+        self._check_first_start(progress.position)
+        pipeline = Pipeline(settings, source, target, progress, self._start, self._add_bytes, skips=self._skips)
+        log.info("task %s continues at %s", settings.name, target.position)
+        stream = Stream(settings.source, target.position, settings.replica_id, pipeline.describe)
+        self._follow(opened, source, stream, pipeline, target)
+
+    def _check_first_start(self, stored: Position | None) -> None:
+        """Refuse a new task that ``check`` refuses. Later, tables and privileges are judged when they are needed."""
+        if stored is None and self._start is None:
+            raise_for_errors(check_task(self._settings))
+
+    def _write_records(self, opened: ExitStack, source: Source) -> None:
+        settings = self._settings
+        sink: RecordSink
+        if settings.topics is not None:
+            # Imported here because the client library for topics takes long to load.
+            from corral.mysql.sinks.topic_sink import TopicSink
+
+            sink, name = TopicSink(settings.name, settings.topics), settings.topics.prefix
+        else:
+            assert settings.webhook is not None
+            if self._notes is None:
+                raise ReplicationError("a task with a webhook needs a place for its position")
+            sink, name = WebhookSink(settings.name, settings.webhook, self._notes), settings.name
+        self._keep(opened, sink)
+        self._check_first_start(sink.progress.position)
+        pipeline = RecordPipeline(settings, name, sink, source, self._start, self._add_bytes, skips=self._skips)
+        self._follow(
+            opened, source, Stream(settings.source, pipeline.read_from, settings.replica_id), pipeline, pipeline
+        )
+
+    def _follow(
+        self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline | RecordPipeline, store: KeptRows
+    ) -> None:
+        """Give a pipeline the changes that the source has committed."""
+        self._stream = self._keep(opened, stream)
+        # Once is enough, also if this has to begin again.
+        self._start, self._skips = None, False
+        selection = self._settings.selection
+
+        def is_relevant(name: TableName) -> bool:
+            return selection.has(name) or source.foreign_keys(selection).is_parent(name)
+
+        rollbacks = Rollbacks(is_relevant)
+        opened.callback(rollbacks.close)
+        prepared = PreparedTransactions(is_relevant, store, stream.decode_again)
+        reporter = pipeline.reporter
+        checked = time.monotonic()
+        for event in stream:
+            if self._stopped.is_set():
+                return
+            reporter.follow(event)
+            for kept in rollbacks.follow(event):
+                for each in prepared.follow(kept):
+                    pipeline.handle(each, has_more=stream.has_more and time.monotonic() >= self._careful_until)
+                    reporter.tick()
+            reporter.tick()
+            if isinstance(event, Heartbeat) and time.monotonic() - checked > _CHECK_S:
+                checked = time.monotonic()
+                raise_for_errors(check_replica(source))
+
+    def _add_bytes(self, status: Status) -> None:
+        self._report(replace(status, log_bytes=self._stream.received_bytes if self._stream is not None else 0))
+
+    def _keep(self, opened: ExitStack, connection: _C) -> _C:
+        """Close a connection when the run ends or is stopped."""
+        opened.callback(connection.close)
+        self._connections.append(connection)
+        if self._stopped.is_set():
+            raise _StoppedError
+        return connection
+
+
+_AFTER_CONFLICT: Final = (
+    "The target was changed by others, or its table differs from the source's: correct it there and start the task"
+    " again, or set `conflicts`"
+)
+_FULL: Final = (1021, 1114)
+"""The errors for a full disk and a full table."""
+_FORBIDDEN: Final = (1044, 1045, 1142, 1143, 1227, 1290)
+"""A wrong password, missing rights, and a server that is read-only."""
+_LOG_ERRORS: Final = (1236, 4052)
+"""The source cannot send its log. MariaDB has the second one for readers with the same number."""
+
+
+def _explained(reason: str) -> Exception:
+    if "server_uuid/server_id" in reason:
+        same_id: Exception = pymysql.OperationalError(
+            _LOG_ERRORS[0],
+            f"another reader of the source has the same server_id: set another one for this task ({reason})",
+        )
+        return same_id
+    if "purged" in reason or "Could not find" in reason:
+        return PurgedError(f"the source has deleted a part of its log before it was copied: {reason}")
+    return ReplicationError(f"the source cannot continue its log: {reason}")

@@ -1,0 +1,1 @@
+"""Tables and statements: definitions, character sets, what a DDL statement does, and which tables are copied."""

@@ -1,0 +1,78 @@
+"""Differences between MySQL and MariaDB in the definitions of tables."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from corral.mysql.schema.statement_tokens import conditional_comments, read_tokens, replaced
+
+if TYPE_CHECKING:
+    from corral.mysql.servers import Server
+
+__all__ = ["translated", "with_portable_comments"]
+
+_COLLATION: Final = re.compile(
+    r"\b(?:utf8mb4_0900_(?P<mysql>ai_ci|as_ci|as_cs|bin)"
+    r"|(?:(?P<charset>utf8mb[34])_)?uca1400_(?:nopad_)?(?P<mariadb>a[is]_c[is])"
+    r"|(?P<padded>\w+?)_nopad_(?P<kind>bin|ci))\b"
+)
+"""Collations that only some servers have: the defaults of MySQL 8 and MariaDB 11.5, and MariaDB's without padding."""
+_STRUCTURAL: Final = frozenset({"CREATE", "ALTER", "DROP", "ADD", "MODIFY", "CHANGE", "RENAME", "TRUNCATE"})
+_HAS_UCA_1400: Final = (10, 10, 1)
+_HAS_UCA_900: Final = (8, 0, 17)
+
+
+def translated(statement: str, server: Server) -> str:
+    """A statement with the collations of this server that are nearest to the original ones."""
+    return _COLLATION.sub(
+        lambda match: _for_mariadb(match, server) if server.is_mariadb else _for_mysql(match, server), statement
+    )
+
+
+def with_portable_comments(statement: str, sql_mode: int, source: Server) -> str:
+    """A statement whose conditional comments mean the same to every target as they did to the source.
+
+    A server turns those that it has skipped into plain comments in its log. The others lose their version, so that the
+    target does not skip a column. Options of tables and columns that are newer than MySQL 5.7 keep it, because
+    other servers do without them: ``/*!80016 DEFAULT ENCRYPTION='N' */``.
+    """
+    changes = []
+    for opening, end in conditional_comments(statement, sql_mode):
+        marker, _, version = opening[0].partition("!")
+        if marker == "/*M" and not source.is_mariadb:
+            changes.append((opening.start(), end, " "))
+            continue
+        words = [token.word for token in read_tokens(statement[opening.end() : end - 2], sql_mode)]
+        is_structural = "," in words[:1] + words[-1:] or not _STRUCTURAL.isdisjoint(words)
+        if is_structural or (marker == "/*" and int(version or 0) < 80000):
+            changes += [(opening.start(), opening.end(), " "), (end - 2, end, " ")]
+    return replaced(statement, changes)
+
+
+def _for_mariadb(match: re.Match[str], server: Server) -> str:
+    kind = match["mysql"]
+    if kind == "bin":
+        return "utf8mb4_nopad_bin"
+    has_new = server.number >= _HAS_UCA_1400
+    if kind is not None:
+        if has_new:
+            return f"utf8mb4_uca1400_nopad_{kind}"
+        return "utf8mb4_nopad_bin" if kind == "as_cs" else "utf8mb4_unicode_520_nopad_ci"
+    if match["mariadb"] is None or has_new:
+        return match[0]
+    return f"{match['charset'] or 'utf8mb4'}_unicode_520_ci"
+
+
+def _for_mysql(match: re.Match[str], server: Server) -> str:
+    has_new = server.number >= _HAS_UCA_900
+    if match["mysql"] is not None:
+        if has_new:
+            return match[0]
+        return "utf8mb4_bin" if match["mysql"] in ("bin", "as_cs") else "utf8mb4_unicode_520_ci"
+    if match["mariadb"] is None:
+        return f"{match['padded']}_{match['kind']}"
+    if not has_new or match["charset"] == "utf8mb3":
+        return f"{match['charset'] or 'utf8mb4'}_unicode_520_ci".replace("utf8mb3", "utf8")
+    # There is none for accents that do not matter in upper and lower case that does.
+    return f"utf8mb4_0900_{match['mariadb'].replace('ai_cs', 'as_cs')}"

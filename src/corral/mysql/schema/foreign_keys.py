@@ -1,0 +1,125 @@
+"""The foreign keys of a server, and which tables a change reaches through them."""
+
+from __future__ import annotations
+
+import re
+from graphlib import CycleError, TopologicalSorter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from corral.mysql.schema.selection import TableName
+from corral.mysql.servers import quoted, text_literal
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+__all__ = ["ForeignKey", "ForeignKeys", "parents_first", "read_foreign_keys"]
+
+_ACTION: Final = re.compile(r" ON (DELETE|UPDATE) (CASCADE|SET NULL|SET DEFAULT)(?=[A-Z ]*,?$)")
+
+
+class ForeignKey(NamedTuple):
+    """A foreign key. The names of columns are in small letters."""
+
+    child: TableName
+    name: str
+    parent: TableName
+    columns: frozenset[str]
+    parent_columns: frozenset[str]
+
+
+def read_foreign_keys(query: Callable[[str], Any], where: str) -> list[ForeignKey]:
+    """The foreign keys of the tables that fulfil a condition on ``table_schema`` and ``table_name``."""
+    columns: dict[tuple[str, ...], list[list[str]]] = {}
+    # MariaDB hides referential_constraints from a user who may only SELECT.
+    for row in query(
+        "SELECT table_schema, table_name, constraint_name, referenced_table_schema, referenced_table_name,"
+        " LOWER(column_name), LOWER(referenced_column_name) FROM information_schema.key_column_usage"
+        f" WHERE {where} AND referenced_table_name IS NOT NULL"
+    ):
+        values = [value.decode() for value in row]
+        columns.setdefault(tuple(values[:5]), []).append(values[5:])
+    return [
+        ForeignKey(TableName(*key[:2]), key[2], TableName(*key[3:]), *map(frozenset, zip(*pairs, strict=True)))
+        for key, pairs in columns.items()
+    ]
+
+
+def parents_first(tables: Sequence[TableName], keys: Iterable[ForeignKey]) -> list[TableName]:
+    """Tables after those that they refer to. A cycle is broken at one of its own foreign keys."""
+    parents: dict[TableName, list[TableName]] = {name: [] for name in tables}
+    for key in keys:
+        if key.child in parents and key.parent in parents and key.parent != key.child:
+            parents[key.child].append(key.parent)
+    while True:
+        try:
+            return list(TopologicalSorter(parents).static_order())
+        except CycleError as error:
+            parent, child, *_ = error.args[1]
+            parents[child].remove(parent)
+
+
+class ForeignKeys:
+    """The foreign keys of some databases and of all their ancestors, as they are when this is made."""
+
+    def __init__(
+        self, query: Callable[[str], Any], definition: Callable[[TableName], str | None], schemas: Iterable[str]
+    ) -> None:
+        """``definition`` gives the result of SHOW CREATE TABLE."""
+        self._definition = definition
+        self.keys: list[ForeignKey] = []
+        known: set[str] = set()
+        new = set(schemas)
+        while new:
+            known |= new
+            for schema in sorted(new):
+                self.keys += read_foreign_keys(query, f"table_schema = {text_literal(schema)}")
+            new = {key.parent.schema for key in self.keys} - known
+        self._children: dict[TableName, list[ForeignKey]] = {}
+        for key in self.keys:
+            self._children.setdefault(key.parent, []).append(key)
+        self._actions: dict[ForeignKey, dict[str, str]] = {}
+        self._effects: dict[tuple[TableName, frozenset[str] | None], dict[TableName, set[TableName]]] = {}
+
+    def referenced_columns(self, name: TableName) -> frozenset[str]:
+        """The columns of a table that foreign keys refer to."""
+        return frozenset(column for key in self._children.get(name, ()) for column in key.parent_columns)
+
+    def is_parent(self, name: TableName) -> bool:
+        """Whether a foreign key refers to a table."""
+        return name in self._children
+
+    def reachable(self, name: TableName) -> set[TableName]:
+        """The tables that any change of a table can change."""
+        return {*self.effects(name, None), *self.effects(name, self.referenced_columns(name))}
+
+    def effects(self, name: TableName, columns: frozenset[str] | None) -> dict[TableName, set[TableName]]:
+        """The tables that an update of ``columns``, or a delete if that is None, can change.
+
+        Each comes with the tables that pass the change on to it, including ``name``.
+        """
+        if (name, columns) not in self._effects:
+            upstream: dict[TableName, set[TableName]] = {}
+            pending, seen = [(name, columns)], set()
+            while pending:
+                change = table, changed = pending.pop()
+                for key in self._children.get(table, ()):
+                    if changed is not None and changed.isdisjoint(key.parent_columns):
+                        continue
+                    action = self._action(key, "DELETE" if changed is None else "UPDATE")
+                    if action is None:
+                        continue
+                    before = upstream.get(key.child, set())
+                    upstream[key.child] = before | {table} | upstream.get(table, set())
+                    if (change, key) not in seen or upstream[key.child] != before:
+                        seen.add((change, key))
+                        pending.append((key.child, None if changed is None and action == "CASCADE" else key.columns))
+            self._effects[name, columns] = upstream
+        return self._effects[name, columns]
+
+    def _action(self, key: ForeignKey, event: str) -> str | None:
+        """What a foreign key does to the child ON DELETE or ON UPDATE; None if it changes nothing."""
+        if key not in self._actions:
+            start = f"  CONSTRAINT {quoted(key.name)} FOREIGN KEY "
+            lines = (self._definition(key.child) or "").split("\n")
+            self._actions[key] = dict(_ACTION.findall(next((line for line in lines if line.startswith(start)), "")))
+        return self._actions[key].get(event)

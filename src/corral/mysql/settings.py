@@ -1,0 +1,242 @@
+"""What a task copies from where to where, and the table of ``tasks.toml`` that says so."""
+
+from __future__ import annotations
+
+import os
+import re
+import zlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, Final
+
+from corral.mysql.schema.selection import Selection
+from corral.mysql.servers import Address
+from corral.mysql.sinks.database.conflicts import ConflictRule
+from corral.mysql.task_errors import ReplicationError
+from corral.system.net.urls import parse_url
+from corral.system.settings.errors import ConfigError
+
+__all__ = ["TaskSettings", "Topics", "Webhook", "read_task"]
+
+
+@dataclass(frozen=True, slots=True)
+class Topics:
+    """Topics that get a record for each changed row."""
+
+    brokers: str
+    prefix: str
+    """The topic of a table is PREFIX.DATABASE.TABLE."""
+    properties: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Settings of librdkafka, such as those for TLS and SASL."""
+
+
+@dataclass(frozen=True, slots=True)
+class Webhook:
+    """A program that takes changes over HTTP."""
+
+    url: str = field(repr=False)
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """What each request has, such as ``Authorization``."""
+    rows: int = 500
+    """The changes in one request at most."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskSettings:
+    """A task."""
+
+    name: str
+    source: Address
+    target: Address
+    selection: Selection = field(default_factory=Selection)
+    first_copy: bool = True
+    """Copy the tables before following their changes. Otherwise both sides must be the same at the start."""
+    server_id: int | None = None
+    """The number of the task among the replicas of the source; by default it follows from the name."""
+    two_way: bool = False
+    """Another task copies changes of the target to the source."""
+    conflicts: ConflictRule = ConflictRule.STOP
+    """What to do when a row of the target is not as the source had it."""
+    newest_by: str | None = None
+    """The column that tells which row is the newest."""
+    writers: int = 4
+    """How many transactions are applied to the target at once."""
+    topics: Topics | None = None
+    """Where changes go instead of to the target."""
+    webhook: Webhook | None = None
+    """Where changes go instead of to the target."""
+
+    @property
+    def writes_records(self) -> bool:
+        """Whether the target is not a database."""
+        return self.topics is not None or self.webhook is not None
+
+    @property
+    def replica_id(self) -> int:
+        """The number of the task among the replicas of the source.
+
+        It belongs to the task and not to the machine, so that a new runner throws out one that only seems to be dead.
+        """
+        return self.server_id or 0x40000000 | zlib.crc32(self.name.encode()) & 0x3FFFFFFF
+
+
+_KEYS: Final = (
+    "source",
+    "target",
+    "topics",
+    "webhook",
+    "include",
+    "exclude",
+    "hide",
+    "rename",
+    "first_copy",
+    "server_id",
+    "two_way",
+    "conflicts",
+    "newest_by",
+    "writers",
+)
+_OWN_PROPERTIES: Final = frozenset(
+    {"bootstrap.servers", "metadata.broker.list", "transactional.id", "group.id", "isolation.level"}
+    | {"enable.auto.commit", "enable.partition.eof", "auto.offset.reset"}
+)
+_PASSWORDS: Final = ("password_env", "password_file")
+
+
+def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
+    """The settings of a task from its table. Raises ReplicationError with the key that is wrong."""
+    _check_keys(name, table, _KEYS)
+    renamed = _typed(name, table, "rename", dict, {})
+    for key, value in renamed.items():
+        if not isinstance(value, str) or not value:
+            raise ReplicationError(f"{name}.rename.{key} must be a text")
+    topics = _read_topics(f"{name}.topics", table["topics"]) if "topics" in table else None
+    webhook = _read_webhook(f"{name}.webhook", table["webhook"]) if "webhook" in table else None
+    targets = [key for key in ("target", "topics", "webhook") if key in table]
+    if len(targets) > 1:
+        raise ReplicationError(f"{name} has both {' and '.join(targets)}: make several tasks of it")
+    rules = [rule.value for rule in ConflictRule]
+    rule = _typed(name, table, "conflicts", str, "stop")
+    if rule not in rules:
+        raise ReplicationError(f"{name}.conflicts must be one of {', '.join(rules)}, not {rule!r}")
+    if (rule == "newest") != ("newest_by" in table):
+        raise ReplicationError(f'{name}: conflicts = "newest" and newest_by = "COLUMN" belong together')
+    return TaskSettings(
+        name,
+        _read_address(f"{name}.source", table.get("source")),
+        _read_address(f"{name}.target", table.get("target")) if topics is None and webhook is None else Address(),
+        Selection(
+            _patterns(name, table, "include", ("*",)),
+            _patterns(name, table, "exclude", ()),
+            renamed,
+            _hidden(name, table),
+        ),
+        first_copy=_typed(name, table, "first_copy", bool, True),
+        server_id=_typed(name, table, "server_id", int, None),
+        two_way=_typed(name, table, "two_way", bool, False),
+        conflicts=ConflictRule(rule),
+        newest_by=_typed(name, table, "newest_by", str, None),
+        writers=_typed(name, table, "writers", int, 4),
+        topics=topics,
+        webhook=webhook,
+    )
+
+
+def _read_topics(place: str, table: object) -> Topics:
+    if not isinstance(table, Mapping) or "brokers" not in table or "prefix" not in table:
+        raise ReplicationError(f"{place} needs brokers and prefix")
+    # The commands replace command_config by its settings when they read the file.
+    _check_keys(place, table, ("brokers", "prefix", "properties", "command_config"))
+    if "command_config" in table:
+        raise ReplicationError(f"{place}.command_config must be the path of a file, in tasks.toml")
+    prefix = _typed(place, table, "prefix", str, None)
+    if not re.fullmatch(r"[a-zA-Z0-9._-]+", prefix):
+        raise ReplicationError(f"{place}.prefix may have only letters, digits, '.', '_' and '-', not {prefix!r}")
+    properties = _typed(place, table, "properties", dict, {})
+    for key, value in properties.items():
+        if key in _OWN_PROPERTIES:
+            raise ReplicationError(f"{place}.properties: the task sets {key} itself")
+        if not isinstance(value, str | int | float):
+            raise ReplicationError(
+                f"{place}.properties.{key} must be a text or a number: put names with dots in quotes"
+            )
+    texts = {key: str(value).lower() if isinstance(value, bool) else str(value) for key, value in properties.items()}
+    return Topics(_typed(place, table, "brokers", str, None), prefix, texts)
+
+
+def _read_webhook(place: str, table: object) -> Webhook:
+    if not isinstance(table, Mapping) or "url" not in table:
+        raise ReplicationError(f"{place} needs url")
+    _check_keys(place, table, ("url", "headers", "rows"))
+    url = _typed(place, table, "url", str, None)
+    try:
+        parse_url(url)
+    except ValueError as error:
+        raise ReplicationError(f"{place}.url: {error}") from None
+    headers = _typed(place, table, "headers", dict, {})
+    for key, value in headers.items():
+        if not isinstance(value, str) or not value.isprintable() or not key.isascii():
+            raise ReplicationError(f"{place}.headers.{key} must be a text in one line")
+    rows = _typed(place, table, "rows", int, 500)
+    if rows < 1:
+        raise ReplicationError(f"{place}.rows must be at least 1, not {rows}")
+    return Webhook(url, headers, rows)
+
+
+def _check_keys(place: str, table: Mapping[str, Any], known: tuple[str, ...]) -> None:
+    for key in table:
+        if key not in known:
+            near = get_close_matches(key, known, 1)
+            advice = f"did you mean {near[0]}?" if near else f"known are {', '.join(known)}"
+            raise ReplicationError(f"{place} has the unknown key {key}: {advice}")
+
+
+def _typed(place: str, table: Mapping[str, Any], key: str, kind: type, default: Any) -> Any:
+    value = table.get(key, default)
+    # True is an int for Python, but not for people.
+    if value is not default and (not isinstance(value, kind) or (kind is int and isinstance(value, bool))):
+        names = {str: "a text", int: "a number", bool: "true or false", list: "a list", dict: "a table"}
+        raise ReplicationError(f"{place}.{key} must be {names[kind]}, not {value!r}")
+    return value
+
+
+def _patterns(place: str, table: Mapping[str, Any], key: str, default: tuple[str, ...]) -> tuple[str, ...]:
+    value = _typed(place, table, key, list, default)
+    if not all(isinstance(each, str) and each for each in value):
+        raise ReplicationError(f'{place}.{key} must be a list of names, such as ["shop", "crm.customers"]')
+    return tuple(value)
+
+
+def _hidden(name: str, table: Mapping[str, Any]) -> tuple[str, ...]:
+    patterns = _patterns(name, table, "hide", ())
+    for pattern in patterns:
+        if pattern.count(".") != 2:
+            raise ReplicationError(f"{name}.hide: {pattern!r} is not DATABASE.TABLE.COLUMN")
+    return patterns
+
+
+def _read_address(place: str, table: object) -> Address:
+    if not isinstance(table, Mapping):
+        raise ReplicationError(f"{place} is missing: it needs host, user and password")
+    known = {each.name: each for each in fields(Address)}
+    _check_keys(place, table, (*known, *_PASSWORDS))
+    values = {key: _typed(place, table, key, int if key == "port" else str, None) for key in known if key in table}
+    if sum(key in table for key in ("password", *_PASSWORDS)) > 1:
+        raise ReplicationError(f"{place} has more than one password")
+    variable = _typed(place, table, "password_env", str, None)
+    if variable is not None:
+        if variable not in os.environ:
+            raise ReplicationError(f"{place}.password_env: the environment has no variable {variable}")
+        values["password"] = os.environ[variable]
+    file = _typed(place, table, "password_file", str, None)
+    if file is not None:
+        try:
+            values["password"] = Path(file).read_text().rstrip("\r\n")
+        except OSError as error:
+            raise ReplicationError(f"{place}.password_file: cannot read {file}: {error.strerror}") from error
+    try:
+        return Address(**values)
+    except ConfigError as error:
+        raise ReplicationError(f"{place}: {error}") from error

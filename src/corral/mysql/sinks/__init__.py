@@ -1,0 +1,1 @@
+"""Where changes go: a database, topics or a webhook."""

@@ -1,0 +1,1 @@
+"""The sink that applies changes to another database."""

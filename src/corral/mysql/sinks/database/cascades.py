@@ -1,0 +1,120 @@
+"""Foreign keys at a target that lacks parent rows.
+
+Before MySQL 9.6, and in MariaDB, the log does not contain what ON DELETE and ON UPDATE did to children. The target's
+own foreign keys repeat it, which needs every row on the way. While a parent is not complete, its children are written
+without checks, and a child that misses a cascade is copied again.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from corral.mysql.binlog.events import Change
+from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.sinks.database.snapshot import Treatment
+from corral.mysql.task_errors import ReplicationError
+
+if TYPE_CHECKING:
+    from corral.mysql.binlog.events import Rows
+    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.sinks.database.snapshot import FirstCopy
+    from corral.mysql.sinks.database.target import Target
+    from corral.mysql.source.database import Source
+
+__all__ = ["Cascades"]
+
+
+class Cascades:
+    """Decides when the target checks foreign keys, and finds the tables that miss a cascade."""
+
+    def __init__(
+        self, source: Source, target: Target, selection: Selection, copy: FirstCopy, *, is_two_way: bool
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._selection = selection
+        self._copy = copy
+        self._is_two_way = is_two_way
+        self._targets: dict[TableName, TableName | None] = {}
+        self._sources: dict[TableName, list[TableName]] = {}
+
+    def can_check(self, event: Rows, name: TableName) -> bool:
+        """Whether the target can apply an event with its foreign keys switched on."""
+        target = self._target_of(name)
+        if event.change is Change.DELETE or target is None:
+            return True
+        for parent in self._target.parents(target):
+            if parent not in self._sources:
+                self._sources[parent] = self._selection.sources(parent)
+            if not any(map(self._is_complete, self._sources[parent])):
+                return False
+        return True
+
+    def effects(self, event: Rows, name: TableName) -> dict[TableName, set[TableName]]:
+        """The copied tables that an event may have changed unseen, each with the tables that lead to it."""
+        if event.change is Change.INSERT or event.logs_cascades or not event.checks_foreign_keys:
+            return {}
+        keys = self._source.foreign_keys(self._selection)
+        if not keys.is_parent(name):
+            return {}
+        columns = None if event.change is Change.DELETE else self._changed(event, name, keys.referenced_columns(name))
+        return {child: via for child, via in keys.effects(name, columns).items() if self._target_of(child) is not None}
+
+    def follow(self, event: Rows, name: TableName) -> None:
+        """Call this before an event of any table is applied. Raises ReplicationError."""
+        effects = self.effects(event, name)
+        for child in effects:
+            self._copy.note_cascade(child)
+        # A table that is emptied is a gap for its own children.
+        while (missed := self._missed(event, name, effects)) is not None:
+            child, gap = missed
+            if self._target_of(gap) is None:
+                raise ReplicationError(
+                    f"a change of {name} can change {child} through a foreign key, which the log does not show, and"
+                    f" {gap} is not copied: include {gap}, or skip the transaction and run"
+                    " 'corral replicator verify --repair'"
+                )
+            if self._is_two_way and not self._copy.has(child):
+                raise ReplicationError(
+                    f"a change of {name} can change {child} through a foreign key, and the target lacks parent rows:"
+                    " skip the transaction, and run 'corral replicator verify --repair' after the first copy"
+                )
+            self._copy.restart(child, f"a foreign key may have changed it while the target lacks parent rows of {gap}")
+
+    def _missed(
+        self, event: Rows, name: TableName, effects: dict[TableName, set[TableName]]
+    ) -> tuple[TableName, TableName] | None:
+        """A table with rows at the target that the cascade does not reach there, and the table at which it ends."""
+        for child, via in effects.items():
+            gaps = [table for table in via if not self._is_complete(table)]
+            if not gaps and not self.can_check(event, name):
+                gaps = [name]
+            if gaps and self._copy.treatment(child) is not Treatment.SKIP and self._exists(child):
+                return child, min(gaps, key=lambda table: self._target_of(table) is not None)
+        return None
+
+    def _changed(self, event: Rows, name: TableName, referenced: frozenset[str]) -> frozenset[str]:
+        """The referenced columns that an update has changed."""
+        names = [column.name for column in event.table.columns]
+        if not event.table.is_named:
+            schema = self._source.cached_schema(name)
+            if schema is None or len(schema.columns) + schema.hash_keys != len(names):
+                return referenced
+            names = [column.name for column in schema.columns]
+        return frozenset(
+            column
+            for index, column in enumerate(str(each).lower() for each in names)
+            if column in referenced and any(new[index] not in (ABSENT, old[index]) for old, new in event.rows)
+        )
+
+    def _target_of(self, name: TableName) -> TableName | None:
+        if name not in self._targets:
+            self._targets[name] = self._selection.target(name) if self._selection.has(name) else None
+        return self._targets[name]
+
+    def _exists(self, name: TableName) -> bool:
+        target = self._target_of(name)
+        return target is not None and self._target.schema(target) is not None
+
+    def _is_complete(self, name: TableName) -> bool:
+        return not self._copy.has(name) and self._exists(name)

@@ -1,0 +1,182 @@
+"""What the target knows about a task: the position, stored in the same transaction as the rows."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.mysql.binlog.positions import Position
+from corral.mysql.schema.selection import OWN_DATABASE, TableName
+from corral.mysql.servers import query, quoted, text_literal
+from corral.mysql.task_errors import ReplacedError
+
+if TYPE_CHECKING:
+    from pymysql.connections import Connection
+
+__all__ = ["CopyState", "PendingChange", "Progress", "ProgressStore", "TableCopy"]
+
+_TASKS: Final = quoted(OWN_DATABASE, "tasks")
+_COPIES: Final = quoted(OWN_DATABASE, "copies")
+_PREPARED: Final = quoted(OWN_DATABASE, "prepared")
+_TABLES: Final = (
+    f"CREATE DATABASE IF NOT EXISTS {quoted(OWN_DATABASE)}",
+    f"""CREATE TABLE IF NOT EXISTS {_TASKS} (
+        name VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin PRIMARY KEY,
+        runner BIGINT UNSIGNED NOT NULL,
+        position LONGTEXT,
+        pending LONGTEXT,
+        changed TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)
+    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4""",
+    f"""CREATE TABLE IF NOT EXISTS {_COPIES} (
+        task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
+        source_schema VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
+        source_table VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
+        state VARCHAR(10) NOT NULL,
+        rest LONGTEXT,
+        copied BIGINT UNSIGNED NOT NULL,
+        PRIMARY KEY (task, source_schema, source_table)
+    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4""",
+    f"""CREATE TABLE IF NOT EXISTS {_PREPARED} (
+        task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
+        transaction VARCHAR(300) CHARACTER SET ascii COLLATE ascii_bin,
+        number BIGINT UNSIGNED,
+        definition LONGBLOB NOT NULL,
+        changes LONGBLOB NOT NULL,
+        PRIMARY KEY (task, transaction, number)
+    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4""",
+)
+
+
+class CopyState(Enum):
+    """How far the first copy of a table is."""
+
+    WAITING = "waiting"
+    CREATING = "creating"
+    """As WAITING, but a table that exists at the target is what an earlier attempt has left."""
+    COPYING = "copying"
+    DONE = "done"
+
+
+@dataclass(slots=True)
+class TableCopy:
+    """The first copy of a table."""
+
+    state: CopyState = CopyState.WAITING
+    rest: str | None = None
+    """The SQL condition for the rows that are left; None before the first row."""
+    copied: int = 0
+    """Rows that were copied."""
+
+
+@dataclass(frozen=True, slots=True)
+class PendingChange:
+    """A schema change that has begun. It cannot share a transaction with the position."""
+
+    gtid: str
+    before: str
+    """What the tables looked like before."""
+    statement: str = ""
+    """What is run. Whoever reads the log of the target learns from it that the change was not made there first."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """What a new runner continues with."""
+
+    position: Position | None
+    """None before the first start."""
+    pending: PendingChange | None
+    copies: dict[TableName, TableCopy] = field(default_factory=dict)
+
+
+class ProgressStore:
+    """The rows of one task in the target. Each runner has a number, and only the last one may write."""
+
+    def __init__(self, task: str) -> None:
+        self._task = text_literal(task)
+        self._runner = 0
+
+    def take_over(self, connection: Connection[Any]) -> Progress:
+        """Become the runner of the task. Waits for a transaction of the runner before, which then fails."""
+        # Creating a table that exists may wait for the runner before.
+        own = text_literal(OWN_DATABASE)
+        if (
+            len(query(connection, f"SELECT 1 FROM information_schema.tables WHERE table_schema = {own}"))
+            < len(_TABLES) - 1
+        ):
+            for statement in _TABLES:
+                query(connection, statement)
+        query(connection, f"INSERT IGNORE INTO {_TASKS} (name, runner) VALUES ({self._task}, 0)")
+        query(connection, "BEGIN")
+        ((runner, position, pending),) = query(
+            connection, f"SELECT runner, position, pending FROM {_TASKS} WHERE name = {self._task} FOR UPDATE"
+        )
+        self._runner = int(runner) + 1
+        query(connection, f"UPDATE {_TASKS} SET runner = {self._runner} WHERE name = {self._task}")
+        query(connection, "COMMIT")
+        copies = {
+            TableName(schema.decode(), table.decode()): TableCopy(
+                CopyState(state.decode()), rest and rest.decode(), int(copied)
+            )
+            for schema, table, state, rest, copied in query(
+                connection,
+                f"SELECT source_schema, source_table, state, rest, copied FROM {_COPIES} WHERE task = {self._task}",
+            )
+        }
+        return Progress(
+            position and Position.from_json(position), pending and PendingChange(**json.loads(pending)), copies
+        )
+
+    def read_position(self, connection: Connection[Any]) -> Position | None:
+        """What the last commit has stored; None before the first start."""
+        rows = query(connection, f"SELECT position FROM {_TASKS} WHERE name = {self._task}")
+        return Position.from_json(rows[0][0]) if rows and rows[0][0] else None
+
+    def position_statement(self, position: Position, pending: PendingChange | None) -> bytes:
+        """The statement that stores a position. It must meet one row, or there is a newer runner."""
+        change = "NULL" if pending is None else text_literal(json.dumps(asdict(pending)))
+        return (
+            # The time makes sure that something changes.
+            f"UPDATE {_TASKS} SET position = {text_literal(position.to_json())}, pending = {change},"
+            f" changed = NOW(6) WHERE name = {self._task} AND runner = {self._runner}"
+        ).encode()
+
+    def mark_statement(self) -> bytes:
+        """The statement that tells readers of the target's log, at the beginning of a transaction, where it is from."""
+        return f"UPDATE {_TASKS} SET changed = NOW(6) WHERE name = {self._task}".encode()
+
+    def copy_statement(self, table: TableName, copy: TableCopy | None) -> bytes:
+        """The statement that stores the state of a copy, or forgets it."""
+        key = f"{self._task}, {text_literal(table.schema)}, {text_literal(table.table)}"
+        if copy is None:
+            return f"DELETE FROM {_COPIES} WHERE (task, source_schema, source_table) = ({key})".encode()
+        rest = "NULL" if copy.rest is None else text_literal(copy.rest)
+        return (
+            f"REPLACE INTO {_COPIES} (task, source_schema, source_table, state, rest, copied)"
+            f" VALUES ({key}, '{copy.state.value}', {rest}, {copy.copied})"
+        ).encode()
+
+    def keep_statement(self, transaction: str, number: int, table: bytes, data: bytes) -> bytes:
+        """The statement that stores rows of a prepared transaction."""
+        key = f"{self._task}, {text_literal(transaction)}, {number}"
+        return f"INSERT INTO {_PREPARED} VALUES ({key}, X'{table.hex()}', X'{data.hex()}')".encode()
+
+    def kept_statement(self, transaction: str, number: int) -> str:
+        """The question for what was stored."""
+        return (
+            f"SELECT definition, changes FROM {_PREPARED}"
+            f" WHERE (task, transaction, number) = ({self._task}, {text_literal(transaction)}, {number})"
+        )
+
+    def forget_statement(self, transaction: str) -> bytes:
+        """The statement that deletes the rows of a prepared transaction."""
+        return (
+            f"DELETE FROM {_PREPARED} WHERE (task, transaction) = ({self._task}, {text_literal(transaction)})".encode()
+        )
+
+    def check(self, met: int) -> None:
+        """Check how many rows a position statement met. Raises ReplacedError."""
+        if met != 1:
+            raise ReplacedError("another runner has taken over the task")

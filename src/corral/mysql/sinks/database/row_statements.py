@@ -1,0 +1,299 @@
+"""Changes of rows as SQL statements."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.binlog.tables import Kind
+from corral.mysql.schema.literals import json_expression, literal_writer
+from corral.mysql.schema.tables import is_hash_column
+from corral.mysql.servers import quoted
+from corral.mysql.task_errors import ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from corral.mysql.binlog.rows import Row
+    from corral.mysql.binlog.tables import Column, Table
+    from corral.mysql.schema.tables import TableColumn, TableSchema
+
+__all__ = ["COLLISION", "RowChange", "RowStatement", "RowWriter", "merged"]
+
+COLLISION: Final = 1242
+"""The error of an INSERT that keeps existing rows, if a new row collides with a different one."""
+_RAISE_COLLISION: Final = b"(SELECT 1 UNION ALL SELECT 2)"
+
+
+class RowChange(NamedTuple):
+    """A row before and after a change of the source; None if there was none."""
+
+    writer: RowWriter
+    before: Row | None
+    after: Row | None
+
+
+@dataclass(slots=True)
+class RowStatement:
+    """A statement that changes rows of one table. Rows with the same ``head`` can share a statement."""
+
+    head: bytes
+    rows: list[bytes]
+    separator: bytes | None = None
+    """Between rows. None: the statement takes only one."""
+    tail: bytes = b""
+    counts: bool = True
+    """Whether it must meet exactly as many rows as it has."""
+    changes: list[RowChange] = field(default_factory=list)
+    """What it does, if conflicts are solved row by row."""
+    size: int = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.size = sum(map(len, self.rows))
+
+    @property
+    def text(self) -> bytes:
+        """The SQL text."""
+        return self.head + (self.separator or b"").join(self.rows) + self.tail
+
+
+@dataclass(slots=True)
+class _Field:
+    """A column of the source that is written."""
+
+    index: int
+    name: bytes
+    write: Callable[[Any], bytes]
+    column: TableColumn
+
+
+class RowWriter:
+    """Makes statements for one target table from rows of one source table.
+
+    Args:
+        source: the table as the log describes it.
+        target: the table that is changed. Columns are found by their names.
+        collations: the names and character sets of the source's collations.
+        compares_rows: whether a row is only changed if all its values are those that the source had. Otherwise the key
+            is enough.
+        hidden: columns whose values are not copied.
+        names: the names of columns at the target, if they are others, by those of the source in small letters.
+    """
+
+    def __init__(
+        self,
+        source: Table,
+        target: TableSchema,
+        collations: Mapping[int, tuple[str, str]],
+        *,
+        compares_rows: bool = False,
+        hidden: frozenset[str] = frozenset(),
+        names: Mapping[str, str] | None = None,
+    ) -> None:
+        self._names = names or {}
+        self._name = quoted(*target.name).encode()
+        self.target = target
+        self._compares_rows = compares_rows
+        self._fields: list[_Field] = []
+        self._constants: list[tuple[bytes, bytes]] = []
+        """Names and values of hidden columns."""
+        by_name: dict[str, _Field] = {}
+        for index, column in enumerate(source.columns):
+            assert column.name is not None
+            if is_hash_column(column.name, target):
+                continue
+            name = self.target_name(column.name)
+            other = target.column(name)
+            if other is None:
+                raise ReplicationError(f"{target.name} at the target lacks the column {name}: add it")
+            if column.name in hidden:
+                if name in target.key:
+                    raise ReplicationError(f"{target.name}.{name} cannot be hidden: it identifies the rows")
+                self._constants.append((quoted(name).encode(), _nothing(other)))
+                continue
+            writer = literal_writer(column.kind, _charset(column, other, collations))
+            if column.kind is other.kind is Kind.JSON:
+                writer = json_expression
+            # A generated column is not written, but may identify the row.
+            by_name[name] = _Field(index, quoted(name).encode(), writer, other)
+            if not other.is_generated:
+                self._fields.append(by_name[name])
+        self._inserts: dict[tuple[int, ...], tuple[bytes, list[tuple[int, Callable[[Any], bytes]]]]] = {}
+        """The beginning of a statement, and what writes the values, by the columns that rows do not have."""
+        self._enums = [each.index for each in self._fields if each.column.kind is Kind.ENUM]
+        self._key = [by_name[name] for name in target.key if name in by_name]
+        if len(self._key) < len(target.key):
+            self._key = []
+        first = self._fields[0].name if self._fields else self._constants[0][0]
+        is_same = b" AND ".join(map(_is_inserted, self._key)) or first + b" <> " + first
+        self._keep = b" ON DUPLICATE KEY UPDATE %s = IF(%s, %s, %s)" % (first, is_same, first, _RAISE_COLLISION)
+
+    def target_name(self, column: str) -> str:
+        """What a column of the source is called at the target."""
+        return self._names.get(column.lower(), column)
+
+    @property
+    def has_key(self) -> bool:
+        """Whether the table has a key that identifies rows."""
+        return bool(self._key)
+
+    def value(self, row: Row, name: str) -> Any:
+        """The value of a column; None if the row does not have it."""
+        value = next((row[each.index] for each in self._fields if each.column.name == name), None)
+        return None if value is ABSENT else value
+
+    def values(self, row: Row) -> dict[str, Any]:
+        """The values that are written, by the names of their columns."""
+        return {each.column.name: row[each.index] for each in self._fields if row[each.index] is not ABSENT}
+
+    def key(self, row: Row) -> tuple[Any, ...]:
+        """The values that identify a row."""
+        return tuple(row[each.index] for each in self._key)
+
+    def identity(self, row: Row) -> int:
+        """A number that stands for the row, as long as its key is the same; for the table if it has no key."""
+        return hash((self.target.name, *[row[each.index] for each in self._key]))
+
+    def has_enum_error(self, rows: Sequence[Row | None]) -> bool:
+        """Whether an ENUM has the error value, which only a session without strict mode can store."""
+        return any(row is not None and row[index] == 0 for index in self._enums for row in rows)
+
+    def insert(self, rows: Sequence[Row], *, keeps_existing: bool = False) -> RowStatement:
+        """Insert rows, which all have the same columns.
+
+        With ``keeps_existing`` a row whose key exists is left out. Any other duplicate gives the error COLLISION.
+        """
+        absent = tuple(each.index for each in self._fields if rows[0][each.index] is ABSENT)
+        found = self._inserts.get(absent)
+        if found is None:
+            fields = [each for each in self._fields if each.index not in absent]
+            names = b", ".join([*[each.name for each in fields], *[name for name, _ in self._constants]])
+            head = b"INSERT INTO " + self._name + b" (" + names + b") VALUES "
+            found = self._inserts[absent] = head, [(each.index, each.write) for each in fields]
+        head, writers = found
+        end = b"".join([b", " + value for _, value in self._constants]) + b")"
+        return RowStatement(
+            head,
+            [b"(" + b", ".join([write(row[index]) for index, write in writers]) + end for row in rows],
+            b", ",
+            self._keep if keeps_existing else b"",
+            counts=not keeps_existing,
+        )
+
+    def update(self, before: Row, after: Row) -> RowStatement | None:
+        """Change a row; None if no column that is written has changed."""
+        changes = []
+        is_changed = False
+        for each in self._fields:
+            value, old = after[each.index], before[each.index]
+            if value is ABSENT:
+                continue
+            # Two floats may be equal and differ: 0.0 and -0.0.
+            if value != old or (isinstance(value, float) and repr(value) != repr(old)):
+                is_changed = True
+            elif not each.column.updates_itself:
+                continue
+            changes.append(each.name + b" = " + each.write(value))
+        if not is_changed:
+            return None
+        # Rows that get the same values share a statement. None of them is there twice, because it would not change.
+        return self._for_row(b"UPDATE " + self._name + b" SET " + b", ".join(changes) + b" WHERE ", before)
+
+    def overwrite(self, current: Row, after: Row) -> RowStatement:
+        """Give all columns of a row the values of another one. ``current`` needs only the key."""
+        changes = [
+            each.name + b" = " + each.write(after[each.index])
+            for each in self._fields
+            if after[each.index] is not ABSENT
+        ]
+        head = b"UPDATE " + self._name + b" SET " + b", ".join(changes) + b" WHERE "
+        return RowStatement(head, [self.key_condition(current)])
+
+    def delete(self, row: Row) -> RowStatement:
+        """Delete a row."""
+        return self._for_row(b"DELETE FROM " + self._name + b" WHERE ", row)
+
+    def _for_row(self, head: bytes, row: Row) -> RowStatement:
+        if len(self._key) == 1 and not self._compares_rows:
+            (key,) = self._key
+            return RowStatement(head + key.name + b" IN (", [key.write(self._known(row, key))], b", ", b")")
+        return RowStatement(head, [self._condition(row)], b" OR " if self._key else None)
+
+    def _known(self, row: Row, each: _Field) -> Any:
+        value = row[each.index]
+        if value is ABSENT:
+            raise ReplicationError(
+                f"the log does not contain {each.column.name}, the key of {self.target.name}:"
+                " set binlog_row_image=FULL at the source"
+            )
+        return value
+
+    def delete_by_key(self, row: Row) -> RowStatement:
+        """Delete the row with the same key."""
+        return RowStatement(b"DELETE FROM " + self._name + b" WHERE ", [self.key_condition(row)])
+
+    def key_condition(self, row: Row) -> bytes:
+        """What finds the row with the same key."""
+        parts = [each.name + b" = " + each.write(self._known(row, each)) for each in self._key]
+        return b"(" + b" AND ".join(parts) + b")"
+
+    def _condition(self, row: Row) -> bytes:
+        """What finds exactly this row."""
+        if self._key and not self._compares_rows:
+            return self.key_condition(row)
+        parts = [_same(each, row[each.index]) for each in self._fields if row[each.index] is not ABSENT]
+        if self._key:
+            # The key also as it is: only so its index is used.
+            return b"(" + b" AND ".join([self.key_condition(row), *parts]) + b")"
+        return b" AND ".join(parts) + b" LIMIT 1"
+
+
+def _is_inserted(each: _Field) -> bytes:
+    """The condition that an existing row has the value of the inserted one. Collations may differ from the source's."""
+    if each.column.charset is not None:
+        return b"CAST(%s AS BINARY) = CAST(VALUES(%s) AS BINARY)" % (each.name, each.name)
+    return b"%s = VALUES(%s)" % (each.name, each.name)
+
+
+def _nothing(column: TableColumn) -> bytes:
+    """What a hidden column has at the target."""
+    if column.is_nullable:
+        return b"NULL"
+    if column.kind in (Kind.DATE, Kind.DATETIME, Kind.TIMESTAMP):
+        return b"'0000-00-00'"
+    return {Kind.STRING: b"''", Kind.JSON: b"'null'", Kind.ENUM: b"1"}.get(column.kind, b"0")
+
+
+def _charset(column: Column, target: TableColumn, collations: Mapping[int, tuple[str, str]]) -> str | None:
+    if column.kind is not Kind.STRING:
+        return None
+    # Without a number, the log comes from a server that does not tell, and the two tables are alike.
+    charset = target.charset if column.collation is None else collations[column.collation][1]
+    return None if charset == "binary" else charset
+
+
+def _same(each: _Field, value: Any) -> bytes:
+    """Compare a column by its bytes: with most collations 'a' equals 'A'."""
+    literal = each.write(value)
+    if value is None:
+        return each.name + b" IS NULL"
+    if each.column.kind is Kind.STRING and each.column.charset is not None:
+        return b"CAST(" + each.name + b" AS BINARY) = CAST(" + literal + b" AS BINARY)"
+    if each.column.kind is Kind.JSON:
+        return each.name + b" = CAST(" + literal + b" AS JSON)"
+    if each.column.kind in (Kind.GEOMETRY, Kind.VECTOR):
+        return b"CAST(" + each.name + b" AS BINARY) = " + literal
+    return each.name + b" = " + literal
+
+
+def merged(last: RowStatement, new: RowStatement, limit: int) -> bool:
+    """Add the rows of ``new`` to ``last`` if one statement can do both. Returns whether that was possible."""
+    if last.separator is None or (last.head, last.tail, last.counts) != (new.head, new.tail, new.counts):
+        return False
+    if last.size + new.size > limit:
+        return False
+    last.rows += new.rows
+    last.changes += new.changes
+    last.size += new.size
+    return True

@@ -1,0 +1,333 @@
+"""Schema changes of the source, run at the target."""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import re
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import pymysql
+
+from corral.mysql.schema.changes import Action
+from corral.mysql.schema.definitions import show_create_table
+from corral.mysql.schema.selection import TableName
+from corral.mysql.servers import quoted, text_literal
+from corral.mysql.sinks.database.checkpoints import PendingChange
+from corral.mysql.sinks.database.session_settings import session_settings
+from corral.mysql.task_errors import ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from corral.mysql.binlog.events import Query
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.selection import Selection
+    from corral.mysql.sinks.database.session_settings import SessionSettings
+    from corral.mysql.sinks.database.snapshot import FirstCopy
+    from corral.mysql.sinks.database.table_adjustments import TableAdjustments
+    from corral.mysql.sinks.database.target import Target
+    from corral.mysql.source.database import Source
+
+__all__ = ["SchemaApplier"]
+
+_COPIED_ROWS: Final = re.compile(r"\s+START\s+TRANSACTION\s*$", re.IGNORECASE)
+"""What MySQL adds to the log of CREATE TABLE ... SELECT. The rows follow."""
+_AUTO_INCREMENT: Final = re.compile(rb" AUTO_INCREMENT=\d+")
+_UNREPEATABLE: Final = frozenset(
+    {"UUID", "UUID_SHORT", "UUID_V4", "UUID_V7", "SYS_GUID", "RAND", "RANDOM_BYTES", "SYSDATE", "CONNECTION_ID"}
+    | {"USER", "SESSION_USER", "SYSTEM_USER", "CURRENT_USER", "DATABASE", "SCHEMA", "VERSION"}
+)
+"""Functions that give other values at the target."""
+
+log = logging.getLogger("corral.replicator")
+
+
+class _Change(NamedTuple):
+    statement: Statement
+    settings: SessionSettings
+    gtid: str
+
+
+class SchemaApplier:
+    """Runs schema changes at the target once. If the target cannot repeat one, the table is copied again.
+
+    A schema change commits by itself, so it cannot share a transaction with the position. Therefore the target first
+    stores which change begins, and what the tables look like. If a runner ends in between, the next one sees from the
+    tables whether the change has been made.
+    """
+
+    def __init__(
+        self,
+        source: Source,
+        target: Target,
+        selection: Selection,
+        copy: FirstCopy,
+        adjustments: TableAdjustments,
+        *,
+        is_two_way: bool,
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._selection = selection
+        self._copy = copy
+        self._adjustments = adjustments
+        self._is_two_way = is_two_way
+
+    def apply(self, statement: Statement, event: Query, gtid: str) -> None:
+        """Do what a statement of the log has done. Raises ReplicationError if that is impossible."""
+        self._target.commit()
+        change = _Change(statement, session_settings(event, self._source, self._target), gtid)
+        if statement.database:
+            self._change_database(change, event.session.collation_server)
+            return
+        # After a rename that the runner before has made, the names at the target belong to other tables.
+        if not (self._is_repeated(change) and len(statement.tables) > 1):
+            self._adopt(statement)
+        self._copy.note_schema_change(statement.tables)
+        if statement.action is Action.DROP_TABLE:
+            self._drop_tables(change)
+        elif statement.action is Action.MOVE_PARTITION:
+            self._move_partition(change)
+        elif statement.action is Action.RENAME_TABLE or statement.moves:
+            self._rename_tables(change)
+        elif statement.action is Action.CREATE_TABLE:
+            self._create_table(change)
+        else:
+            self._alter_table(change)
+
+    # Tables
+
+    def _adopt(self, statement: Statement) -> None:
+        """Register the tables that a statement proves to be the source's, if the task has not made them itself."""
+        names = [each.name for each in statement.mentions if not each.is_reference and not each.is_sequence]
+        if statement.action is Action.CREATE_TABLE:
+            names = names[1:]
+        elif statement.action is Action.RENAME_TABLE or statement.moves:
+            names = list(statement.moves)
+        for name in names:
+            # IF EXISTS proves nothing: a table with the same name at the target may come from another database.
+            if self._selection.has(name) and not (statement.is_conditional and self._selection.target(name) != name):
+                self._copy.adopt(name)
+
+    def _text(self, statement: Statement) -> str:
+        self._copy.create_sequences(statement)
+        return _COPIED_ROWS.sub("", statement.with_names(self._selection.target, self._selection.column_names))
+
+    def _create_table(self, change: _Change) -> None:
+        statement = change.statement
+        name, *likes = [each.name for each in statement.mentions if not each.is_reference and not each.is_sequence]
+        if self._copy.has(name) or (statement.is_conditional and self._copy.is_complete(name)):
+            # A table that waits is created as it is when its turn comes.
+            return
+        if not all(map(self._copy.is_complete, likes)):
+            self._copy_again(name, f"it is made like {likes[0]}, which the target does not have")
+            return
+        self._run(self._text(statement), change, [name])
+        self._finish(name, likes[0] if likes else name)
+
+    def _alter_table(self, change: _Change) -> None:
+        name = change.statement.tables[0]
+        reason = _why_unrepeatable(change) if self._copy.is_complete(name) else "the target does not have it"
+        if reason is not None:
+            self._copy_again(name, reason)
+            return
+        self._run(self._text(change.statement), change, [name])
+        self._finish(name, name)
+
+    def _drop_tables(self, change: _Change) -> None:
+        names = [name for name in change.statement.tables if self._copy.is_complete(name)]
+        if names:
+            self._run(f"DROP TABLE IF EXISTS {', '.join(map(self._quoted, names))}", change, names)
+        for name in names:
+            self._copy.forget(name)
+
+    def _move_partition(self, change: _Change) -> None:
+        statement = change.statement
+        table, other = statement.tables
+        is_exchange = statement.has_words("EXCHANGE")
+        needed = [table, other] if is_exchange or statement.removes_table else [table]
+        is_possible = all(map(self._copy.is_complete, needed)) and self._selection.has(other)
+        if is_possible and not (is_exchange and self._is_in_doubt(change, statement.tables)):
+            self._run(self._text(statement), change, statement.tables)
+            if statement.removes_table:
+                self._copy.forget(other)
+            else:
+                self._finish(other, other if is_exchange else table)
+            return
+        for name in statement.tables:
+            self._copy_again(name, f"rows have moved between {table} and {other}, which the target cannot repeat")
+
+    def _rename_tables(self, change: _Change) -> None:
+        statement = change.statement
+        moves = statement.moves
+        is_alter = statement.action is Action.ALTER_TABLE
+        kept = {old: new for old, new in moves.items() if self._copy.is_complete(old) and self._selection.has(new)}
+        is_swap = bool(kept) and set(kept) == set(kept.values())
+        if (is_alter and _why_unrepeatable(change)) or (is_swap and self._is_in_doubt(change, statement.tables)):
+            kept = {}
+        for old in moves.keys() - kept.keys():
+            if self._copy.is_complete(old):
+                log.warning("%s has become %s, so it is dropped at the target", old, moves[old])
+                self._copy.discard(old)
+        if kept:
+            self._run(self._text(statement) if is_alter else self._rename_text(kept), change, statement.tables)
+        for old, new in kept.items():
+            self._adjustments.name_columns(new, self._selection.column_names(old))
+            self._adjustments.adjust(new)
+        # From here on nothing commits before the position does.
+        for old in moves:
+            if self._selection.has(old):
+                self._copy.forget(old)
+        for old, new in moves.items():
+            if old in kept:
+                self._copy.register(new)
+            elif self._needs_copy(new, f"it was {old}, which the target does not have"):
+                self._copy.add(new)
+
+    def _rename_text(self, moves: dict[TableName, TableName]) -> str:
+        """One statement for all tables. The names in between at the source may be in a database that is not copied."""
+        pairs = [(self._selection.target(old), self._selection.target(new)) for old, new in moves.items()]
+        if not {old for old, _ in pairs}.isdisjoint(new for _, new in pairs):
+            steps = [(old, TableName(old.schema, f"corral_renamed_{n}"), new) for n, (old, new) in enumerate(pairs)]
+            pairs = [step[:2] for step in steps] + [step[1:] for step in steps]
+        return "RENAME TABLE " + ", ".join(f"{quoted(*old)} TO {quoted(*new)}" for old, new in pairs)
+
+    def _finish(self, name: TableName, model: TableName) -> None:
+        """A table is complete at the target. Its columns have the names that they have in ``model``."""
+        self._adjustments.name_columns(name, self._selection.column_names(model))
+        self._adjustments.adjust(name)
+        if not self._copy.is_complete(name):
+            self._copy.register(name)
+
+    def _copy_again(self, name: TableName, reason: str) -> None:
+        if not self._needs_copy(name, reason):
+            return
+        if self._copy.is_complete(name):
+            self._copy.discard(name)
+        else:
+            self._copy.add(name)
+
+    def _needs_copy(self, name: TableName, reason: str) -> bool:
+        """Whether a name belongs to a copied table whose copy is not planned yet. Raises ReplicationError."""
+        if not self._selection.has(name) or self._copy.has(name):
+            return False
+        schema = self._source.schema(name)
+        if schema is not None and not schema.is_table:
+            return False
+        if not self._is_two_way:
+            log.warning("%s is copied from the source, because %s", name, reason)
+        elif schema is not None:
+            raise ReplicationError(
+                f"{name} must be copied from the source, because {reason}. A two-way task does not do that: copy the"
+                " table yourself with sql_log_bin=0, and skip the transaction"
+            )
+        return not self._is_two_way
+
+    def _quoted(self, name: TableName) -> str:
+        return quoted(*self._selection.target(name))
+
+    # Databases
+
+    def _change_database(self, change: _Change, collation: int | None) -> None:
+        statement = change.statement
+        name = quoted(self._selection.target_database(statement.database))
+        if statement.action is Action.DROP_DATABASE or statement.replaces:
+            self._drop_database(statement.database)
+        options = statement.options
+        if statement.action is Action.CREATE_DATABASE:
+            if not re.search(r"\b(CHARACTER|CHARSET|COLLATE)\b", options, re.IGNORECASE):
+                options += f"\nCOLLATE {self._source.collations[collation or 45][0]}"
+            self._run(f"CREATE DATABASE IF NOT EXISTS {name}{options}", change, [])
+        elif statement.action is Action.ALTER_DATABASE:
+            self._run(f"ALTER DATABASE {name}{options}", change, [])
+
+    def _drop_database(self, schema: str) -> None:
+        """Drop the tables that came from a database, and the database at the target unless it has others."""
+        self._copy.note_schema_change(self._copy.tables_of(schema))
+        names = [name for name in self._copy.tables_of(schema) if self._copy.is_complete(name)]
+        for name in names:
+            self._target.change_schema(f"DROP TABLE IF EXISTS {self._quoted(name)}")
+        database = self._selection.target_database(schema)
+        others = self._target.query(
+            "SELECT table_name FROM information_schema.tables"
+            f" WHERE table_schema = {text_literal(database)} AND table_type <> 'SEQUENCE'"
+        )
+        # Another database of the source may still need it.
+        sharing = {
+            self._selection.target_database(each) for each in self._source.databases(self._selection) if each != schema
+        }
+        if others:
+            shown = b", ".join(table for (table,) in others[:10]).decode()
+            log.warning("the database %s stays at the target: it has tables from elsewhere: %s", database, shown)
+        elif database not in sharing:
+            self._target.change_schema(f"DROP DATABASE IF EXISTS {quoted(database)}")
+        for name in names:
+            self._copy.forget(name)
+
+    # Exactly once
+
+    def _is_repeated(self, change: _Change) -> bool:
+        """Whether the runner before has ended while it made this change."""
+        return self._target.pending is not None and self._target.pending.gtid == change.gtid
+
+    def _is_in_doubt(self, change: _Change, names: Sequence[TableName]) -> bool:
+        """Whether nothing tells if the runner before has swapped tables that look alike."""
+        return self._is_repeated(change) and self._table_ids(list(map(self._selection.target, names))) is None
+
+    def _run(self, text: str, change: _Change, names: Sequence[TableName]) -> None:
+        """Run a statement on tables, unless the runner before has done it. Without tables it can be run twice."""
+        # The others may change at any time, because they are being copied.
+        tables = [self._selection.target(name) for name in names if not self._copy.has(name)]
+        now = hashlib.sha256(repr(self._fingerprint(tables) if names else None).encode()).hexdigest()
+        pending = self._target.pending
+        if pending is not None and self._is_repeated(change) and pending.before != now:
+            log.info("was done before the last stop: %s", text)
+            return
+        self._target.pending = PendingChange(change.gtid, now)
+        self._target.commit()
+        log.info("schema change: %s", text)
+        try:
+            self._target.change_schema(text, change.settings.values)
+        except ReplicationError:
+            # It was not done. The person who removes the cause may change the tables.
+            self._target.pending = None
+            self._target.commit()
+            raise
+
+    def _fingerprint(self, names: list[TableName]) -> list[Any]:
+        """What the tables of the target look like."""
+        definitions = [show_create_table(self._target.query, name) for name in names]
+        texts = [each and _AUTO_INCREMENT.sub(b"", each.encode(errors="surrogateescape")) for each in definitions]
+        return [*texts, self._table_ids(names)]
+
+    def _table_ids(self, names: list[TableName]) -> Any:
+        """InnoDB's ids of tables, which tell two tables apart that are alike. They need the privilege PROCESS."""
+        is_new = not self._target.server.is_mariadb and self._target.server.number >= (8, 0, 0)
+        table = "innodb_tables" if is_new else "innodb_sys_tables"
+        wanted = ", ".join(text_literal(f"{name.schema}/{name.table}") for name in names)
+        try:
+            return self._target.query(
+                f"SELECT name, table_id FROM information_schema.{table} WHERE name IN ({wanted}) ORDER BY name"
+            )
+        except pymysql.MySQLError:
+            return None
+
+
+def _why_unrepeatable(change: _Change) -> str | None:
+    """Why an ALTER TABLE would give the rows of the target other values; None if it would not."""
+    statement = change.statement
+    words = [token.word for token in statement.tokens]
+    pairs = list(pairwise(words))
+    if ("IMPORT", "TABLESPACE") in pairs or ("IMPORT", "PARTITION") in pairs or ("DISCARD", "TABLESPACE") in pairs:
+        return "its tablespace was replaced"
+    if not change.settings.has_same_time_zone and statement.has_words("MODIFY", "CHANGE"):
+        return "its values were converted in the source's system time zone, which the target does not have"
+    if "ADD" in words and "DEFAULT" in words:
+        default = pairs[words.index("DEFAULT") :]
+        if any(each.is_sequence for each in statement.mentions) or any(
+            word in _UNREPEATABLE and following == "(" for word, following in default
+        ):
+            return "a new column was filled by a function that gives other values at the target"
+    return None

@@ -1,0 +1,135 @@
+"""How a table of the target must differ from that of the source, so that it can hold the same rows."""
+
+from __future__ import annotations
+
+import logging
+import re
+from typing import TYPE_CHECKING, Final
+
+from corral.mysql.schema.definitions import column_tokens, show_create_table
+from corral.mysql.schema.selection import TableName
+from corral.mysql.servers import quoted, text_literal
+from corral.mysql.task_errors import ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+    from corral.mysql.schema.selection import Selection
+    from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.sinks.database.target import Target
+
+__all__ = ["TableAdjustments"]
+
+_WITHOUT_TRANSACTIONS: Final = "MyISAM|Aria|MEMORY|CSV|ARCHIVE"
+_ENGINE: Final = re.compile(rf"^\) .*?\bENGINE=({_WITHOUT_TRANSACTIONS})\b", re.MULTILINE)
+
+log = logging.getLogger("corral.replicator")
+
+
+class TableAdjustments:
+    """Changes tables of the target. Each change can be repeated. There must be no open transaction."""
+
+    def __init__(self, target: Target, selection: Selection, *, is_two_way: bool) -> None:
+        self._target = target
+        self._selection = selection
+        self._is_two_way = is_two_way
+
+    def adjust_all(self, names: Collection[TableName]) -> None:
+        """Adjust tables that exist already: the settings or the version of the replicator may be new."""
+        targets = {self._selection.target(name): name for name in names}
+        candidates = {name for name in names if self._selection.hidden_patterns(name)}
+        for schema in {name.schema for name in targets}:
+            where = f"WHERE table_schema = {text_literal(schema)}"
+            for (table,) in self._target.query(
+                f"SELECT table_name FROM information_schema.tables {where} AND engine <> 'InnoDB' UNION"
+                f" SELECT table_name FROM information_schema.columns {where} AND extra LIKE '%STORED GENERATED%'"
+            ):
+                if (target := TableName(schema, table.decode())) in targets:
+                    candidates.add(targets[target])
+        for name in self._selection.with_column_names().intersection(names):
+            self.name_columns(name, {})
+        for name in sorted(candidates):
+            self.adjust(name)
+
+    def adjust(self, name: TableName) -> None:
+        """Adjust the copy of a table of the source."""
+        table = self._selection.target(name)
+        schema = self._target.schema(table)
+        definition = show_create_table(self._target.query, table)
+        if schema is None or definition is None:
+            return
+        for change, reason in (*self._hidden_keys(name, schema, definition), *self._generated(schema, definition)):
+            self._alter(table, change, reason)
+        engine = _ENGINE.search(definition)
+        if engine is None:
+            return
+        try:
+            self._alter(table, "ENGINE=InnoDB ROW_FORMAT=DEFAULT", f"{engine[1]} cannot commit rows with the position")
+        except ReplicationError as error:
+            if not schema.key:
+                raise ReplicationError(
+                    f"{table} has neither transactions nor a key, so a crash would repeat its rows unnoticed:"
+                    f" convert it to InnoDB at the target, or exclude it ({error})"
+                ) from error
+            log.warning("%s has no transactions, so a crash may stop the task with a conflict: %s", table, error)
+
+    def _alter(self, table: TableName, change: str, reason: str) -> None:
+        log.warning("%s is changed at the target, because %s: %s", table, reason, change)
+        self._target.change_schema(f"ALTER TABLE {quoted(*table)} {change}")
+
+    def _hidden_keys(self, name: TableName, schema: TableSchema, definition: str) -> Iterator[tuple[str, str]]:
+        """Unique keys become plain ones if all rows have the same value in one of their columns."""
+        old_names = {new: old for old, new in self._selection.column_names(name).items()}
+        constant = {
+            column.name
+            for column in schema.columns
+            if not column.is_nullable
+            and self._selection.hidden_columns(name, [old_names.get(column.name, column.name)])
+        }
+        for index, columns in schema.unique_keys:
+            line = re.search(
+                rf"^  UNIQUE (KEY {re.escape(quoted(index))} .*?)(?: USING HASH)?,?$", definition, re.MULTILINE
+            )
+            if line is not None and columns != schema.key and not constant.isdisjoint(columns):
+                yield f"DROP KEY {quoted(index)}, ADD {line[1]}", "a column of a unique key is hidden"
+
+    def _generated(self, schema: TableSchema, definition: str) -> Iterator[tuple[str, str]]:
+        """The log does not tell the time zone of a row change, so the target stores such values as they come."""
+        # With two ways, the target's own writers need the expression.
+        names = [each.name for each in schema.columns if each.depends_on_time_zone and not self._is_two_way]
+        for name in names:
+            tokens = column_tokens(definition)[name.lower()]
+            start = next(token.start for token in tokens if token.word == "GENERATED")
+            end = next(token.end for token in reversed(tokens) if token.word == "STORED")
+            rest = definition[end : _line_end(definition, end)]
+            yield f"MODIFY {definition[tokens[0].start : start]}{rest}", f"{name} depends on the writer's time zone"
+
+    def name_columns(self, name: TableName, now: Mapping[str, str]) -> None:
+        """Make sure that the columns of a table are called as the settings say.
+
+        ``now`` are the names that they may have at the target, as :meth:`Selection.column_names` gives them.
+        """
+        wanted = self._selection.column_names(name)
+        if wanted == now:
+            return
+        table = self._selection.target(name)
+        schema = self._target.schema(table)
+        existing = {column.name.lower() for column in schema.columns} if schema is not None else set()
+        for column in {**now, **wanted}:
+            old, new = now.get(column, column), wanted.get(column, column)
+            if old.lower() in existing and new.lower() not in existing:
+                log.info("%s.%s becomes %s", table, old, new)
+                self._target.change_schema(f"ALTER TABLE {quoted(*table)} {self._column_renaming(table, old, new)}")
+
+    def _column_renaming(self, table: TableName, old: str, new: str) -> str:
+        if self._target.server.is_mariadb or self._target.server.number >= (8, 0, 0):
+            return f"RENAME COLUMN {quoted(old)} TO {quoted(new)}"
+        definition = show_create_table(self._target.query, table) or ""
+        start = column_tokens(definition)[old.lower()][0].end
+        return f"CHANGE {quoted(old)} {quoted(new)} {definition[start : _line_end(definition, start)]}"
+
+
+def _line_end(definition: str, start: int) -> int:
+    """Where the line of a column ends, before its comma."""
+    end = definition.index("\n", start)
+    return end - (definition[end - 1] == ",")

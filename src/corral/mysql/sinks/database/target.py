@@ -1,0 +1,519 @@
+"""The database that changes are applied to."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
+from pymysql.constants import CLIENT
+
+from corral.mysql.binlog.events import Change
+from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.schema.dialects import translated
+from corral.mysql.schema.foreign_keys import read_foreign_keys
+from corral.mysql.schema.selection import Selection, TableName
+from corral.mysql.schema.tables import read_collations, read_schema
+from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_batch
+from corral.mysql.sinks.database.checkpoints import PendingChange, ProgressStore
+from corral.mysql.sinks.database.conflicts import ConflictRule, Conflicts
+from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
+from corral.mysql.sinks.database.writers import Unit, Writers
+from corral.mysql.source.database import TableReader
+from corral.mysql.task_errors import ConflictError, ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+    from corral.mysql.binlog.events import Rows
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.binlog.rows import Row
+    from corral.mysql.binlog.tables import Table
+    from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.servers import Address
+    from corral.mysql.sinks.database.checkpoints import Progress, TableCopy
+
+__all__ = ["Target"]
+
+_STATEMENT_BYTES: Final = 512 * 1024
+"""Rows are gathered in one statement up to this size."""
+_BATCH_BYTES: Final = 1024 * 1024
+"""Statements are sent together up to this size."""
+_UNIT_BYTES: Final = 128 * 1024
+"""Transactions are committed together up to about this size, if several writers work."""
+_COPIED_TOGETHER: Final = 200
+"""Rows of the first copy in one statement, if they are large."""
+_MODE: Final = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES"
+_STRICT: Final = f"{_MODE},STRICT_ALL_TABLES"
+_LOCK_WAIT_S: Final = 20
+_FOR_SCHEMA_CHANGES: Final = {
+    "sql_mode": f"'{_MODE}'",
+    # The source has checked them, and parents may be missing here.
+    "foreign_key_checks": "'OFF'",
+    "explicit_defaults_for_timestamp": "'ON'",
+}
+_PRIVILEGED: Final = ("default_collation_for_utf8mb4", "explicit_defaults_for_timestamp")
+"""Variables that a session may be unable to set. They decide defaults of columns, not values of rows."""
+
+log = logging.getLogger("corral.replicator")
+
+
+class Target:
+    """Applies transactions of the source. Each of them is stored together with its position, or not at all.
+
+    Raises pymysql.Error when the connection or a statement fails; then a new Target continues at the stored position.
+    """
+
+    def __init__(
+        self,
+        address: Address,
+        task: str,
+        collations: Mapping[int, tuple[str, str]],
+        *,
+        is_two_way: bool = False,
+        rule: ConflictRule = ConflictRule.STOP,
+        newest_by: str | None = None,
+        writers: int = 1,
+        selection: Selection | None = None,
+        merges: bool = True,
+    ) -> None:
+        """
+        Args:
+            address: the server.
+            task: whose position is stored.
+            collations: of the source; see :class:`RowWriter`.
+            is_two_way: whether another task copies changes of the target to the source. Then each transaction says at
+                its beginning that it has come from there.
+            rule: what to do with rows that are not as the source had them.
+            newest_by: the column for ConflictRule.NEWEST.
+            selection: which columns are hidden, or have other names.
+            writers: how many transactions are applied at once, as long as no rule for conflicts needs their order.
+            merges: whether several updates or deletes may share a statement, in which the server chooses their order.
+        """
+        self._address = address
+        self._connection = self._connect()
+        self._schema_connection: Any = None
+        """The session of the schema change that is running."""
+        self._merges = merges
+        self._parents: dict[TableName, set[TableName]] = {}
+        self._collations = collations
+        self._store = ProgressStore(task)
+        self._is_two_way = is_two_way
+        self._selection = selection or Selection()
+        self._compares_rows = is_two_way or rule is not ConflictRule.STOP
+        self._conflicts = (
+            None if rule is ConflictRule.STOP else Conflicts(rule, newest_by, self._read_current, self.run_alone)
+        )
+        self._readers: dict[TableSchema, TableReader] = {}
+        self._writers: dict[tuple[Table, TableName], RowWriter] = {}
+        self._schemas: dict[TableName, TableSchema | None] = {}
+        self._queue: list[RowStatement | bytes] = []
+        self._queued_bytes = 0
+        self._settings: dict[bytes, bytes] = {}
+        self._is_open = False
+        self._is_passed = False
+        self._position: Position | None = None
+        self.pending: PendingChange | None = None
+        """The schema change that has begun after the position. It is stored until the position has passed it."""
+        self._writers_at_once = (
+            None if self._compares_rows or writers < 2 else Writers(self._connect_writer, writers, self._store.check)
+        )
+        self._needs_order = False
+        """Whether the queue has changes that must not be made beside others."""
+        self._rows: set[int] = set()
+        """What stands for the rows that the queue changes."""
+        self.server = identify(self._connection)
+
+    def _connect(self) -> Any:
+        connection = connect(self._address, client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS)
+        query(
+            connection,
+            f"SET SESSION time_zone = '+00:00', sql_mode = '{_STRICT}', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
+            " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
+            " sql_quote_show_create = 1",
+        )
+        # The library does not ask for it.
+        connection.max_allowed_packet = int(query(connection, "SELECT @@max_allowed_packet")[0][0])
+        return connection
+
+    def _connect_writer(self) -> Any:
+        connection = self._connect()
+        # Without locks on the gaps between rows, transactions rarely wait for each other. Servers that log statements
+        # need these locks.
+        if query(connection, "SHOW VARIABLES LIKE 'binlog_format'")[0:1] != ((b"binlog_format", b"STATEMENT"),):
+            query(connection, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        return connection
+
+    def close(self) -> None:
+        """End the connection. What is not committed is rolled back."""
+        if self._writers_at_once is not None:
+            self._writers_at_once.close()
+        for connection in filter(None, (self._connection, self._schema_connection)):
+            disconnect(connection)
+
+    @property
+    def sessions(self) -> list[int]:
+        """The numbers of the connections. For any thread."""
+        others = [] if self._writers_at_once is None else self._writers_at_once.sessions
+        return [each.thread_id() for each in (self._connection, self._schema_connection) if each] + others
+
+    def take_over(self) -> Progress:
+        """Become the runner of the task, and learn where the last one has stopped."""
+        progress = self._store.take_over(self._connection)
+        self.pending = progress.pending
+        return progress
+
+    def schema(self, name: TableName) -> TableSchema | None:
+        """A table of the target; None if there is none."""
+        if name not in self._schemas:
+            # Statements that are queued or on the way do not change tables.
+            self._schemas[name] = read_schema(self._connection, name)
+        return self._schemas[name]
+
+    def parents(self, name: TableName) -> set[TableName]:
+        """The tables that the foreign keys of a table of the target refer to."""
+        if name not in self._parents:
+            where = f"table_schema = {text_literal(name.schema)} AND table_name = {text_literal(name.table)}"
+            keys = read_foreign_keys(lambda statement: query(self._connection, statement), where)
+            self._parents[name] = {key.parent for key in keys}
+        return self._parents[name]
+
+    def existing(self, names: Collection[TableName]) -> set[TableName]:
+        """Those of these tables that the target has."""
+        listed = {
+            TableName(schema, table.decode())
+            for schema in {name.schema for name in names}
+            for (table,) in self.query(
+                f"SELECT table_name FROM information_schema.tables WHERE table_schema = {text_literal(schema)}"
+            )
+        }
+        # A server with lower_case_table_names lists other names than it was given.
+        return {name for name in names if name in listed or self.schema(name) is not None}
+
+    def query(self, statement: str | bytes) -> Any:
+        """The rows that a statement gives, as bytes. Not for changes of data."""
+        self._send()
+        self._settle()
+        return query(self._connection, statement)
+
+    # Rows of prepared transactions
+
+    def keep(self, transaction: str, number: int, table: bytes, data: bytes) -> None:
+        """Store an event until its transaction is committed at the source."""
+        self._add(self._store.keep_statement(transaction, number, table, data))
+
+    def kept(self, transaction: str) -> Iterator[tuple[bytes, bytes]]:
+        """The events of a prepared transaction."""
+        number = 0
+        while rows := self.query(self._store.kept_statement(transaction, number)):
+            yield rows[0]
+            number += 1
+
+    def forget(self, transaction: str) -> None:
+        """Delete the events of a prepared transaction."""
+        self._add(self._store.forget_statement(transaction))
+
+    # Rows
+
+    def writer(self, source: Table, name: TableName) -> RowWriter:
+        """What makes statements for rows of a source table."""
+        writer = self._writers.get((source, name))
+        if writer is None:
+            schema = self.schema(name)
+            if schema is None:
+                raise ReplicationError(f"the target has no table {name}: create it, or copy the table again")
+            writer = self._writers[source, name] = RowWriter(
+                source,
+                schema,
+                self._collations,
+                compares_rows=self._compares_rows,
+                hidden=self._selection.hidden_columns(
+                    TableName(source.schema, source.name), [str(column.name) for column in source.columns]
+                ),
+                names=self._selection.column_names(TableName(source.schema, source.name)),
+            )
+        return writer
+
+    def apply(self, event: Rows, name: TableName, *, has_parents: bool = True, is_parent: bool = False) -> None:
+        """Apply changes to a table that has all rows of the source.
+
+        Args:
+            has_parents: whether the target has all rows that the table's foreign keys refer to.
+            is_parent: whether foreign keys refer to the table. Then the order of deleted rows matters.
+        """
+        writer = self.writer(event.table, name)
+        # With cascades in the log, the target must not make its own: they are not always the source's.
+        checks = event.checks_foreign_keys and has_parents and not event.logs_cascades
+        self._set(b"foreign_key_checks", b"1" if checks else b"0")
+        if not checks and not event.logs_cascades:
+            # Then no lock tells that another transaction deletes the parent, and this row with it.
+            self._needs_order = True
+        if event.change is Change.INSERT:
+            self._set_mode(writer.has_enum_error(event.rows))
+            self._add_changes(writer.insert(event.rows), [RowChange(writer, None, row) for row in event.rows])
+        elif event.change is Change.DELETE:
+            for row in event.rows:
+                self._add_changes(writer.delete(row), [RowChange(writer, row, None)], merges=not is_parent)
+        else:
+            self._set_mode(writer.has_enum_error([after for _, after in event.rows]))
+            for before, after in event.rows:
+                statement = writer.update(before, after)
+                if statement is not None:
+                    self._add_changes(statement, [RowChange(writer, before, after)])
+
+    def _add_changes(self, statement: RowStatement, changes: list[RowChange], *, merges: bool = True) -> None:
+        if not (merges and self._merges) and changes[0].before is not None:
+            statement.separator = None
+        if self._conflicts is not None:
+            statement.changes = changes
+        if self._writers_at_once is not None:
+            self._rows.update(writer.identity(row) for writer, *rows in changes for row in rows if row is not None)
+        self._add(statement)
+
+    def apply_partly(self, event: Rows, name: TableName) -> None:
+        """Apply changes to a table that is being copied, and has only some of the rows.
+
+        A changed row is inserted if it is missing: the copy leaves it out, because it may have read it before.
+        """
+        writer = self.writer(event.table, name)
+        self._set_mode(writer.has_enum_error([after for _, after in event.images]))
+        cascades = event.checks_foreign_keys and not event.logs_cascades
+        for before, after in event.images:
+            # Parents are copied first, but a table may refer to itself. Only deleting has effects on other rows.
+            self._set(b"foreign_key_checks", b"1" if after is None and cascades else b"0")
+            if before is not None:
+                if after is not None and ABSENT in after:
+                    raise ReplicationError(f"the first copy of {name} needs binlog_row_image=FULL at the source")
+                statement = writer.delete(before) if after is None else writer.update(before, after)
+                if statement is not None:
+                    statement.counts, statement.separator = False, None
+                    self._add(statement)
+            if after is not None:
+                self._add(writer.insert([after], keeps_existing=True))
+
+    def insert_copied(self, source: Table, name: TableName, rows: list[tuple[Any, ...]]) -> None:
+        """Insert rows that the first copy has read."""
+        writer = self.writer(source, name)
+        self._set(b"foreign_key_checks", b"0")
+        self._set_mode(writer.has_enum_error(rows))
+        for start in range(0, len(rows), _COPIED_TOGETHER):
+            self._add(writer.insert(rows[start : start + _COPIED_TOGETHER], keeps_existing=True))
+
+    def delete_all(self, name: TableName) -> None:
+        """Empty a table within the transaction, and leave its children as they are."""
+        self._set(b"foreign_key_checks", b"0")
+        self._needs_order = True
+        self._add(f"DELETE FROM {quoted(*name)}".encode())
+
+    def _set_mode(self, has_enum_error: bool) -> None:
+        """The strict mode finds columns that are too small."""
+        self._set(b"sql_mode", f"'{_MODE if has_enum_error else _STRICT}'".encode())
+
+    def _set(self, name: bytes, value: bytes) -> None:
+        if self._settings.get(name) != value:
+            self._settings[name] = value
+            self._add(b"SET SESSION " + name + b" = " + value)
+
+    def _add(self, statement: RowStatement | bytes) -> None:
+        """Queue a statement."""
+        last = self._queue[-1] if self._queue else None
+        if isinstance(statement, bytes):
+            self._queued_bytes += len(statement)
+            self._queue.append(statement)
+        else:
+            self._queued_bytes += statement.size + len(statement.head)
+            if not isinstance(last, RowStatement) or not merged(last, statement, _STATEMENT_BYTES):
+                self._queue.append(statement)
+        if self._queued_bytes > _BATCH_BYTES:
+            self._send()
+
+    def _send(self) -> None:
+        """Run the queued statements."""
+        if not self._queue:
+            return
+        self._settle()
+        self._rows.clear()
+        queue, self._queue, self._queued_bytes = self._queue, [], 0
+        if self._conflicts is not None:
+            queue.insert(0, b"SAVEPOINT batch")
+        if not self._is_open:
+            queue[:0] = [*BEGIN, self._store.mark_statement()] if self._is_two_way else BEGIN
+            self._is_open = True
+        try:
+            run_batch(self._connection, queue)
+        except ConflictError:
+            if self._conflicts is None:
+                raise
+            query(self._connection, "ROLLBACK TO SAVEPOINT batch")
+            self._run_one_by_one(queue[queue.index(b"SAVEPOINT batch") + 1 :], self._conflicts)
+
+    def _run_one_by_one(self, queue: list[RowStatement | bytes], conflicts: Conflicts) -> None:
+        """Run statements again, of which one has met other rows than it should."""
+        for statement in queue:
+            if isinstance(statement, bytes):
+                query(self._connection, statement)
+            elif statement.changes:
+                for change in statement.changes:
+                    conflicts.apply(change)
+            else:
+                self.run_alone(statement)
+
+    def run_alone(self, statement: RowStatement) -> int:
+        """Run a statement at once. Returns how many rows it has met."""
+        return run_alone(self._connection, statement)
+
+    def _read_current(self, writer: RowWriter, row: Row) -> dict[str, Any] | None:
+        """The row with the same key. Nobody else can change it until the commit."""
+        # Bytes that are no text stay as they are.
+        rows = self.read_locked(writer, writer.key_condition(row).decode(errors="surrogateescape"))
+        return self._readers[writer.target].named(rows[0]) if rows else None
+
+    def read_locked(self, writer: RowWriter, condition: str) -> list[tuple[Any, ...]]:
+        """The rows of a table that fulfil a condition. Nobody else can change them until the commit."""
+        reader = self._readers.get(writer.target)
+        if reader is None:
+            reader = self._readers[writer.target] = TableReader(
+                self._connection, writer.target, read_collations(self._connection)
+            )
+        return reader.read_where(f"({condition}) FOR UPDATE")
+
+    @property
+    def conflicts(self) -> int:
+        """How many conflicts were solved."""
+        return 0 if self._conflicts is None else self._conflicts.count
+
+    # Transactions
+
+    @property
+    def position(self) -> Position:
+        """The end of the last transaction that was applied. ``commit`` stores it."""
+        assert self._position is not None
+        return self._position
+
+    @position.setter
+    def position(self, position: Position) -> None:
+        if self.pending is not None and self._position is not None and position.gtids != self._position.gtids:
+            self.pending = None
+            self._is_passed = True
+        self._position = position
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether rows or tables were changed since the last commit."""
+        return self._is_open or bool(self._queue) or self._is_passed
+
+    def store_copy(self, table: TableName, copy: TableCopy | None) -> None:
+        """Store the state of a first copy with the transaction."""
+        self._add(self._store.copy_statement(table, copy))
+
+    def _settle(self) -> None:
+        """Wait for the transactions that others write."""
+        if self._writers_at_once is not None:
+            self._writers_at_once.wait()
+
+    @property
+    def is_full(self) -> bool:
+        """Whether enough changes are queued to give them to a writer."""
+        return self._writers_at_once is not None and self._queued_bytes > _UNIT_BYTES
+
+    def commit_soon(self) -> None:
+        """As :meth:`commit`, but return while it is done. Errors come with the next call."""
+        if self._writers_at_once is None or self._is_open or self._needs_order or not self._queue:
+            self.commit()
+            return
+        position = self._store.position_statement(self.position, self.pending)
+        queue, self._queue, self._queued_bytes = self._queue, [], 0
+        rows, self._rows = self._rows, set()
+        # Each writer has a session of its own.
+        self._settings.clear()
+        self._is_passed = False
+        self._writers_at_once.add(Unit(queue, position, rows))
+
+    def commit(self) -> None:
+        """Make everything permanent, together with the position."""
+        self._settle()
+        self._add(self._store.position_statement(self.position, self.pending))
+        self._send()
+        self._store.check(self._connection.affected_rows())
+        run_batch(self._connection, COMMIT)
+        if self._writers_at_once is not None:
+            # The next transaction may be for a writer, whose session has other settings.
+            self._settings.clear()
+        self._needs_order = False
+        self._is_open = False
+        self._is_passed = False
+
+    def stored_position(self) -> Position | None:
+        """What the runner of the task has stored last."""
+        return self._store.read_position(self._connection)
+
+    def begin_rows(self) -> None:
+        """Begin to change rows that belong to no position. Their parents may still be missing."""
+        self._settings.clear()
+        self._set(b"foreign_key_checks", b"0")
+        self._send()
+
+    def commit_rows(self) -> None:
+        """Make changes permanent that belong to no position."""
+        query(self._connection, "COMMIT")
+        self._is_open = False
+
+    def roll_back(self) -> None:
+        """Undo what was not committed."""
+        query(self._connection, "ROLLBACK")
+        self._is_open = False
+
+    # Schema changes
+
+    def change_schema(self, statement: str, settings: Mapping[str, str] | None = None) -> None:
+        """Run a schema change, which commits by itself. Raises ReplicationError with the reason of the server.
+
+        It has a session of its own, so that its ``settings`` cannot affect rows or the next change.
+        """
+        assert not self._is_open
+        statement = translated(statement, self.server)
+        if self._is_two_way:
+            self.pending = replace(self.pending or PendingChange("", ""), statement=statement)
+            self.commit()
+        self._settle()
+        connection = self._schema_connection = self._connect()
+        try:
+            # After close(), this raises: a stopped run must not begin a change.
+            self._connection.ping(reconnect=False)
+            _set_variables(connection, {**_FOR_SCHEMA_CHANGES, **(settings or {})})
+            query(connection, statement.encode(errors="surrogateescape"))
+        except pymysql.DatabaseError as error:
+            if error.args[0] in _LOST:
+                raise
+            raise ReplicationError(f"the target refuses a schema change: {error.args[1]}: {statement}") from error
+        finally:
+            self._schema_connection = None
+            disconnect(connection)
+            self.forget_schemas()
+
+    def forget_schemas(self) -> None:
+        """Note that tables of the target have changed."""
+        for cache in (self._schemas, self._writers, self._parents):
+            cache.clear()
+
+
+def _set_variables(connection: Any, settings: Mapping[str, str]) -> None:
+    """Set those of a session's variables that the server has."""
+    names = ", ".join(f"'{name}'" for name in settings)
+    current = dict(query(connection, f"SHOW SESSION VARIABLES WHERE variable_name IN ({names})"))
+    for name, value in settings.items():
+        now = current.get(name.encode())
+        if now is None or f"'{now.decode()}'" == value:
+            continue
+        try:
+            query(connection, f"SET SESSION {name} = {value}")
+        except pymysql.OperationalError as error:
+            if name not in _PRIVILEGED or error.args[0] in _LOST:
+                raise
+            log.warning("a schema change runs without %s = %s: %s", name, value, error.args[1])
+
+
+_LOST: Final = (2006, 2013, 1053, 1205, 1213, 1317, 1927, 3024)
+"""The connection is lost, the server stops, or others hold a lock: worth another attempt."""

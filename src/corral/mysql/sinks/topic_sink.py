@@ -1,0 +1,326 @@
+"""Records in topics, exactly once for consumers that read only what is committed."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    IsolationLevel,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+
+from corral.mysql.binlog.positions import Position
+from corral.mysql.errors import UnreachableError
+from corral.mysql.pipeline.to_records import RecordProgress, copies_from_json, copies_to_json
+from corral.mysql.sinks.change_records import Record
+from corral.mysql.sinks.topic_clients import ClientSettings, topic_name
+from corral.mysql.task_errors import ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.settings import Topics
+
+__all__ = ["TopicSink"]
+
+_LIMIT_S: Final = 30.0
+_ABORT_S: Final = 5.0
+_FULL_S: Final = 1.0
+"""A transaction of the broker takes further transactions of the source for this long."""
+_VERSION: Final = 1
+"""Of what a task stores in the topic of the positions. It is in a record of its own, which older versions pass over."""
+_PARTITIONER, _UNVERSIONED_PARTITIONER = "murmur2_random", "consistent_random"
+"""Java's, which Debezium uses, and librdkafka's. A task keeps its first one, or its keys would move."""
+_TIMEOUTS_MS: Final = (900_000, 60_000)
+"""For transactions: the most that brokers allow by default, and the clients' default for brokers that allow less."""
+_PRODUCER: Final = {"linger.ms": 5, "message.max.bytes": 1_000_000_000, "message.timeout.ms": 60_000}
+"""The brokers decide how large a record may be."""
+
+
+class TopicSink:
+    """Writes records to the topics ``PREFIX.DATABASE.TABLE``.
+
+    Records and position are in one transaction of the broker. The position is the last record of the task in the topic
+    ``PREFIX.positions``. Its transactional id is that of the task, so a new runner ends the transactions of the one
+    before.
+    """
+
+    def __init__(self, task: str, topics: Topics) -> None:
+        """Become the producer of the task. All methods raise UnreachableError and ReplicationError."""
+        self._prefix = topics.prefix
+        self._name = task
+        self._positions = f"{topics.prefix}.positions"
+        self._metadata_key = json.dumps({"task": task}).encode()
+        self._settings = ClientSettings(topics)
+        self._kept: dict[str, list[bytes]] = {}
+        """The rows of prepared transactions. They are in the topic of the positions, too."""
+        self._metadata: dict[str, Any] = {}
+        self._tables: dict[str, TableName] = {}
+        """The table of each topic."""
+        self._owner = threading.get_ident()
+        self.is_open = False
+        self._opened = 0.0
+        self._timeout_ms = 0
+        self._error: tuple[KafkaError, str] | None = None
+        """The first record that was not delivered: why, and its topic."""
+        with self._explained():
+            self._partitioner = _PARTITIONER
+            self._take_over()
+            is_new = self.progress.position is None
+            wanted = _PARTITIONER if is_new else self._metadata.get("partitioner", _UNVERSIONED_PARTITIONER)
+            if wanted != self._partitioner:
+                self._partitioner = wanted
+                self._take_over()
+
+    def _take_over(self) -> None:
+        """Fence the runner before, and read what it has committed."""
+        for timeout_ms in _TIMEOUTS_MS:
+            settings = (
+                _PRODUCER
+                | {"transaction.timeout.ms": timeout_ms, "partitioner": self._partitioner}
+                | self._settings.values
+                | {"transactional.id": f"corral-replicator-{self._name}"}
+            )
+            self._timeout_ms = int(settings["transaction.timeout.ms"])
+            if "message.timeout.ms" not in self._settings.values:
+                settings["message.timeout.ms"] = min(self._timeout_ms, _PRODUCER["message.timeout.ms"])
+            self._producer = Producer(settings)
+            try:
+                self._producer.init_transactions(_LIMIT_S)
+                break
+            except KafkaException as error:
+                self._poll_errors()
+                if error.args[0].code() != KafkaError.INVALID_TRANSACTION_TIMEOUT or timeout_ms == _TIMEOUTS_MS[-1]:
+                    raise
+        self.progress = self._reached = self._read_progress(self._end_of_positions())
+
+    def _poll_errors(self) -> None:
+        """Run the callbacks that tell why a call has failed. A fatal error is raised once more there."""
+        with suppress(KafkaException):
+            self._producer.poll(0)
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        """Turn errors of the client library into those of the replicator."""
+        try:
+            yield
+        except KafkaException as raised:
+            error, topic = self._error or (raised.args[0], "")
+            text = self._settings.explain(KafkaException(error))
+            place = f"{self._tables[topic]} in the topic {topic}" if topic in self._tables else topic or "the brokers"
+            if error.code() == KafkaError._INVALID_ARG:
+                raise ReplicationError(f"topics.properties: {text}") from raised
+            if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
+                # The task continues by itself when the limit is higher.
+                text += ": raise max.message.bytes of the topic, or hide the large column"
+            elif self.is_open and (time.monotonic() - self._opened) * 1000 > self._timeout_ms:
+                text += (
+                    f": a transaction has taken more than {self._timeout_ms} ms: raise transaction.timeout.ms in"
+                    " topics.properties, and transaction.max.timeout.ms of the brokers"
+                )
+            raise UnreachableError(f"{place}: {text}") from raised
+
+    @property
+    def is_full(self) -> bool:
+        """See :class:`RecordSink`. The broker aborts a transaction that takes too long."""
+        return self.is_open and time.monotonic() - self._opened > _FULL_S
+
+    @property
+    def ends_with(self) -> None:
+        """See :class:`RecordSink`."""
+        return
+
+    def close(self) -> None:
+        """Abort an open transaction, so that consumers need not wait for the next runner."""
+        # The thread of the run may remove the producer at any moment.
+        producer = getattr(self, "_producer", None)
+        if self.is_open and producer is not None:
+            with suppress(KafkaException):
+                producer.abort_transaction(_ABORT_S)
+        if threading.get_ident() == self._owner and producer is not None:
+            # Otherwise its threads and connections stay until the garbage collector comes.
+            del self._producer
+
+    def _end_of_positions(self) -> int:
+        """The high watermark of the topic of the positions. Creates the topic if it is missing."""
+        # The responses only come while this object exists.
+        admin = AdminClient(self._settings.values)
+        if self._positions not in admin.list_topics(timeout=_LIMIT_S).topics:
+            topic = NewTopic(self._positions, num_partitions=1, config={"cleanup.policy": "compact"})
+            try:
+                admin.create_topics([topic], request_timeout=_LIMIT_S)[self._positions].result()
+            except KafkaException as error:
+                if error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
+                    raise
+            else:
+                return 0
+        (future,) = admin.list_offsets(
+            {TopicPartition(self._positions, 0): OffsetSpec.latest()},
+            isolation_level=IsolationLevel.READ_UNCOMMITTED,
+            request_timeout=_LIMIT_S,
+        ).values()
+        return int(future.result().offset)
+
+    def _read_progress(self, end: int) -> RecordProgress:
+        """What the last runner has committed before the offset ``end``.
+
+        The end-of-partition event is not enough: it comes at the first open transaction, also at one of another task.
+        """
+        found = RecordProgress()
+        self._kept, self._metadata = {}, {}
+        if end == 0:
+            return found
+        consumer = Consumer(
+            {key: value for key, value in self._settings.values.items() if key != "partitioner"}
+            | {
+                "group.id": f"corral-replicator-{self._name}",
+                "isolation.level": "read_committed",
+                "enable.auto.commit": False,
+                "enable.partition.eof": True,
+                "auto.offset.reset": "error",
+            }
+        )
+        try:
+            consumer.assign([TopicPartition(self._positions, 0, OFFSET_BEGINNING)])
+            reached, limit = 0, time.monotonic() + _LIMIT_S
+            while reached < end:
+                if time.monotonic() > limit:
+                    raise UnreachableError(
+                        f"the topic {self._positions} can be read only up to offset {reached} of {end}: another task"
+                        " with this prefix may have left a transaction open; start that task, or wait for its timeout"
+                    )
+                message = consumer.poll(1.0)
+                if message is None:
+                    continue
+                error = message.error()
+                if error is None:
+                    found = self._read_record(message.key() or b"", message.value(), found)
+                    reached, limit = (message.offset() or 0) + 1, time.monotonic() + _LIMIT_S
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    reached = message.offset() or 0
+                # The group is never joined, so the task needs no ACL for it.
+                elif not error.retriable() and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
+                    raise KafkaException(error)
+        finally:
+            consumer.close()
+        if self._metadata.get("version", _VERSION) > _VERSION:
+            raise ReplicationError(f"a newer version of Corral has written {self._positions}: upgrade this worker")
+        return replace(found, patterns=self._metadata.get("patterns"))
+
+    def _read_record(self, key: bytes, value: bytes | None, found: RecordProgress) -> RecordProgress:
+        if key == self._name.encode():
+            return RecordProgress() if value is None else _progress(value)
+        if key == self._metadata_key:
+            self._metadata = json.loads(value or b"{}")
+        else:
+            self._read_kept(key, value)
+        return found
+
+    # Rows of prepared transactions
+
+    def _read_kept(self, key: bytes, value: bytes | None) -> None:
+        if not key.startswith(b"["):
+            return
+        task, transaction, number = json.loads(key)
+        if task != self._name:
+            return
+        rows = self._kept.setdefault(transaction, [])
+        # Compaction may have removed deleted ones, but not a part of those that are needed.
+        del rows[number:]
+        if value is not None:
+            rows.append(value)
+        if not rows:
+            del self._kept[transaction]
+
+    def keep(self, transaction: str, number: int, table: bytes, data: bytes) -> None:
+        """Store an event until its transaction is committed at the source."""
+        value = len(table).to_bytes(4, "big") + table + data
+        self._kept.setdefault(transaction, []).append(value)
+        self._produce(self._positions, [Record(self._kept_key(transaction, number), value)])
+
+    def kept(self, transaction: str) -> Iterator[tuple[bytes, bytes]]:
+        """The events of a prepared transaction."""
+        for value in self._kept.get(transaction, ()):
+            size = int.from_bytes(value[:4], "big")
+            yield value[4 : 4 + size], value[4 + size :]
+
+    def forget(self, transaction: str) -> None:
+        """Delete the events of a prepared transaction."""
+        for number in reversed(range(len(self._kept.pop(transaction, ())))):
+            self._produce(self._positions, [Record(self._kept_key(transaction, number), None)])
+
+    def _kept_key(self, transaction: str, number: int) -> bytes:
+        return json.dumps([self._name, transaction, number]).encode()
+
+    # Records
+
+    def write(self, table: TableName, records: Iterable[Record], gtid: str | None) -> None:
+        """See :class:`RecordSink`."""
+        topic = topic_name(self._prefix, table)
+        if self._tables.setdefault(topic, table) != table:
+            raise ReplicationError(f"{self._tables[topic]} and {table} would share the topic {topic}: rename one")
+        self._produce(topic, records)
+
+    def _produce(self, topic: str, records: Iterable[Record]) -> None:
+        with self._explained():
+            for key, value, headers in records:
+                if not self.is_open:
+                    self._producer.begin_transaction()
+                    self.is_open, self._opened = True, time.monotonic()
+                while True:
+                    try:
+                        self._producer.produce(
+                            topic, value, key, headers=list(headers) or None, on_delivery=self._delivered
+                        )
+                        break
+                    except BufferError:
+                        self._producer.poll(0.1)
+                    except KafkaException as error:
+                        self._poll_errors()
+                        self._error = self._error or (error.args[0], topic)
+                        raise
+            self._producer.poll(0)
+
+    def _delivered(self, error: KafkaError | None, message: Any) -> None:
+        # After one failure, the client purges the other records.
+        if error is not None and (self._error is None or self._error[0].code() == KafkaError._PURGE_QUEUE):
+            self._error = error, message.topic()
+
+    def reach(self, progress: RecordProgress, gtid: str | None) -> None:
+        """See :class:`RecordSink`."""
+        self._reached = progress
+
+    def commit(self) -> None:
+        """See :class:`RecordSink`."""
+        position = self._reached.position
+        assert position is not None
+        progress = json.loads(position.to_json()) | {"copies": copies_to_json(self._reached.copies)}
+        metadata = {"version": _VERSION, "partitioner": self._partitioner, "patterns": self._reached.patterns}
+        if metadata != self._metadata:
+            self._metadata = metadata
+            self._produce(self._positions, [Record(self._metadata_key, json.dumps(metadata).encode())])
+        self._produce(self._positions, [Record(self._name.encode(), json.dumps(progress).encode())])
+        with self._explained():
+            self._producer.flush()
+            if self._error is not None:
+                raise KafkaException(self._error[0])
+            self._producer.commit_transaction(_LIMIT_S)
+        self.is_open = False
+
+
+def _progress(data: bytes) -> RecordProgress:
+    content = json.loads(data)
+    copies = copies_from_json(content.pop("copies", {}))
+    return RecordProgress(Position.from_json(json.dumps(content)), copies)

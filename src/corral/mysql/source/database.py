@@ -1,0 +1,401 @@
+"""Questions to the database that changes come from."""
+
+from __future__ import annotations
+
+import re
+import time
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
+
+from corral.mysql.binlog.gtids import GtidSet
+from corral.mysql.binlog.positions import Position
+from corral.mysql.binlog.tables import BINARY, Column, Kind, Table
+from corral.mysql.result_rows import read_rows
+from corral.mysql.schema.charsets import Charsets
+from corral.mysql.schema.definitions import exact_definition, read_members, show_create_table
+from corral.mysql.schema.foreign_keys import ForeignKeys, parents_first
+from corral.mysql.schema.literals import literal_writer
+from corral.mysql.schema.selection import OWN_DATABASE, TableName
+from corral.mysql.schema.tables import read_collations, read_schema, read_variable
+from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.task_errors import PurgedError, ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from pymysql.connections import Connection
+
+    from corral.mysql.schema.selection import Selection
+    from corral.mysql.schema.tables import TableColumn, TableSchema
+    from corral.mysql.servers import Address
+
+__all__ = ["Source", "TableReader"]
+
+
+def _decoded(value: bytes) -> str:
+    return value.decode()
+
+
+_PARSERS: Final[dict[Kind, Callable[[bytes], Any]]] = {
+    **dict.fromkeys((Kind.INTEGER, Kind.BITS, Kind.YEAR, Kind.ENUM, Kind.SET), int),
+    **dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), float),
+    **dict.fromkeys((Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP, Kind.JSON), _decoded),
+    **dict.fromkeys((Kind.STRING, Kind.GEOMETRY, Kind.VECTOR), bytes),
+    Kind.DECIMAL: lambda value: Decimal(value.decode()),
+}
+
+
+_SIZE: Final = re.compile(r"^\w+\((\d+)\)")
+_UNKNOWN: Final = (1049, 1146)
+"""The errors for a database and a table that do not exist."""
+_SETTLING_S: Final = 0.1
+
+
+class Source:
+    """A connection for questions. Raises pymysql.Error."""
+
+    def __init__(self, address: Address) -> None:
+        self._address = address
+        self._connection = self._connect()
+        self.server = identify(self._connection)
+        self.collations = read_collations(self._connection)
+        """The name and the character set of each collation, by its number in the log."""
+        self.charsets = Charsets(self.query)
+        self.folds_names = self.variable("lower_case_table_names") == "1"
+        """Whether the server turns names of databases and tables into small letters."""
+        self._foreign_keys: ForeignKeys | None = None
+        self._schemas: dict[TableName, TableSchema | None] = {}
+
+    def _connect(self) -> Connection[Any]:
+        connection = connect(self._address)
+        # Strings come in the character sets of their columns. The server's defaults must not change any result.
+        query(
+            connection,
+            "SET SESSION time_zone = '+00:00', character_set_results = NULL, sql_mode = 'ALLOW_INVALID_DATES',"
+            f" sql_quote_show_create = 1, sql_auto_is_null = 0, sql_select_limit = {2**64 - 1}",
+        )
+        return connection
+
+    @property
+    def sessions(self) -> list[int]:
+        """The numbers of the connections."""
+        connection: Any = self._connection
+        return [connection.thread_id()]
+
+    def close(self) -> None:
+        """End the connection."""
+        disconnect(self._connection)
+
+    def decode(self, data: bytes, collation: int | None) -> str:
+        """The text of a string in the log."""
+        return self.charsets.decode(data, self.collations.get(collation or 0, ("", "utf8mb4"))[1])
+
+    def variable(self, name: str) -> str | None:
+        """A global setting; None if the server does not have it."""
+        return read_variable(self._connection, name)
+
+    def binlog_status(self) -> Any:
+        """The rows of SHOW MASTER STATUS: file, offset, binlog_do_db, binlog_ignore_db, and MySQL's GTIDs."""
+        try:
+            return query(self._connection, "SHOW MASTER STATUS")
+        except pymysql.ProgrammingError:
+            # MySQL from 8.4 on.
+            return query(self._connection, "SHOW BINARY LOG STATUS")
+
+    def position(self) -> Position:
+        """The end of the log at this moment."""
+        status = self.binlog_status()
+        if not status:
+            raise ReplicationError("the source writes no binary log: start it with log_bin")
+        file, offset = status[0][0].decode(), int(status[0][1])
+        if self.server.is_mariadb:
+            ((gtids,),) = query(self._connection, f"SELECT BINLOG_GTID_POS({text_literal(file)}, {offset})")
+        else:
+            gtids = status[0][4]
+        return Position(file, offset, str(gtids.decode()).replace("\n", ""), self.server.identity)
+
+    def settled_position(self) -> Position:
+        """The end of the log, while no other task changes a table here. See ``echoes``."""
+        tasks = quoted(OWN_DATABASE, "tasks")
+        while True:
+            query(self._connection, "BEGIN")
+            try:
+                # The locks hold back the announcement of a change, and the note that it is done.
+                pending = query(self._connection, f"SELECT pending FROM {tasks} LOCK IN SHARE MODE")
+                if not any(text for (text,) in pending):
+                    return self.position()
+            except pymysql.MySQLError as error:
+                if error.args[0] not in _UNKNOWN:
+                    raise
+                return self.position()
+            finally:
+                query(self._connection, "COMMIT")
+            time.sleep(_SETTLING_S)
+
+    def check_log(self, position: Position) -> None:
+        """Check that a MySQL source still has what comes after a position, and has had what comes before.
+
+        MariaDB checks it itself when it is asked for its log. Raises PurgedError, ReplicationError.
+        """
+        if self.server.is_mariadb:
+            return
+        copied = text_literal(position.gtids)
+        ((purged, unknown),) = query(
+            self._connection,
+            f"SELECT GTID_SUBTRACT(@@GLOBAL.gtid_purged, {copied}), GTID_SUBTRACT({copied}, @@GLOBAL.gtid_executed)",
+        )
+        if purged:
+            raise PurgedError(f"the source has deleted these transactions before they were copied: {purged.decode()}")
+        if unknown:
+            raise ReplicationError(f"the source lacks transactions that were copied already: {unknown.decode()}")
+
+    def log_kept_s(self) -> float:
+        """After how many seconds the server deletes its log; 0: never."""
+        settings = dict(query(self._connection, "SHOW GLOBAL VARIABLES LIKE '%expire_logs%'"))
+        seconds = float(settings.get(b"binlog_expire_logs_seconds", 0))
+        return seconds or float(settings.get(b"expire_logs_days", 0)) * 86400
+
+    def tables(self, selection: Selection) -> list[TableName]:
+        """The tables that are copied. A table comes after those that it refers to."""
+        schemas = ", ".join(map(text_literal, self.databases(selection)))
+        if not schemas:
+            return []
+        names = [
+            TableName(schema.decode(), table.decode())
+            for schema, table in query(
+                self._connection,
+                "SELECT table_schema, table_name FROM information_schema.tables"
+                f" WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND table_schema IN ({schemas})"
+                " ORDER BY table_schema, table_name",
+            )
+        ]
+        return parents_first([name for name in names if selection.has(name)], self.foreign_keys(selection).keys)
+
+    def foreign_keys(self, selection: Selection) -> ForeignKeys:
+        """The foreign keys that lead to copied tables. They are read once after :meth:`forget_schemas`."""
+        if self._foreign_keys is None:
+            self._foreign_keys = ForeignKeys(
+                self.query, lambda name: show_create_table(self.query, name), self.databases(selection)
+            )
+        return self._foreign_keys
+
+    def forget_schemas(self) -> None:
+        """Note that the log has a schema change."""
+        self._foreign_keys = None
+        self._schemas.clear()
+
+    def databases(self, selection: Selection) -> dict[str, str]:
+        """The databases that are copied, with the collations of their new tables."""
+        rows = query(
+            self._connection, "SELECT schema_name, default_collation_name FROM information_schema.schemata ORDER BY 1"
+        )
+        return {name.decode(): collation.decode() for name, collation in rows if selection.has_database(name.decode())}
+
+    def schema(self, name: TableName) -> TableSchema | None:
+        """A table; None if there is none."""
+        return read_schema(self._connection, name)
+
+    def cached_schema(self, name: TableName) -> TableSchema | None:
+        """As :meth:`schema`, but read once after :meth:`forget_schemas`."""
+        if name not in self._schemas:
+            self._schemas[name] = self.schema(name)
+        return self._schemas[name]
+
+    def is_sequence(self, name: TableName) -> bool:
+        """Whether the log has rows with this name that belong to no table, but to a sequence of MariaDB."""
+        schema = self.cached_schema(name) if self.server.is_mariadb else None
+        return schema is not None and schema.is_sequence
+
+    def definition(self, schema: TableSchema) -> str | None:
+        """The statement that creates a table; None if it is gone."""
+        text = show_create_table(self.query, schema.name)
+        return text and exact_definition(self._connection, schema, text)
+
+    def members(self, name: TableName, column: TableColumn) -> tuple[bytes, ...]:
+        """See :func:`read_members`."""
+        return read_members(self._connection, name, column)
+
+    def shows_all_before(self, position: Position) -> bool:
+        """Whether all transactions up to a position can be read now.
+
+        A transaction is in the log for a moment before others can see it.
+        """
+        if self.server.is_mariadb:
+            query(self._connection, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
+            status = dict(query(self._connection, "SHOW STATUS LIKE 'binlog_snapshot_%'"))
+            query(self._connection, "COMMIT")
+            seen = Position(status[b"Binlog_snapshot_file"].decode(), int(status[b"Binlog_snapshot_position"]), "")
+            return seen.place >= position.place
+        ((executed,),) = query(self._connection, "SELECT @@GLOBAL.gtid_executed")
+        return GtidSet(position.gtids) <= GtidSet(executed.decode())
+
+    def query(self, statement: str) -> Any:
+        """The rows that a statement gives, as bytes."""
+        return query(self._connection, statement)
+
+    def reader(self, schema: TableSchema, *, with_generated: bool = False) -> TableReader:
+        """What reads the rows of a table."""
+        return TableReader(self._connection, schema, self.collations, with_generated=with_generated)
+
+    def read_whole(
+        self, schema: TableSchema, *, with_generated: bool = False
+    ) -> tuple[Position, TableReader, Iterator[list[tuple[Any, ...]]]]:
+        """All rows of a table as they are at a position. Nobody can change the table for a moment."""
+        connection = self._connect()
+        try:
+            query(self._connection, f"LOCK TABLES {quoted(*schema.name)} READ")
+            try:
+                query(connection, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+                query(connection, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
+                position = self.position()
+            finally:
+                query(self._connection, "UNLOCK TABLES")
+        except BaseException:
+            disconnect(connection)
+            raise
+        reader = TableReader(connection, schema, self.collations, with_generated=with_generated)
+        return position, reader, reader.read_all()
+
+
+class TableReader:
+    """Reads rows by SELECT, with the values that the log has for them."""
+
+    def __init__(
+        self,
+        connection: Connection[Any],
+        schema: TableSchema,
+        collations: dict[int, tuple[str, str]],
+        *,
+        with_generated: bool = False,
+    ) -> None:
+        """``with_generated``: for records: all columns that the server computes, and the members of ENUM and SET."""
+        self._connection = connection
+        self._name = quoted(*schema.name)
+        self._columns = [
+            column
+            for column in schema.columns
+            if with_generated or not column.is_generated or column.depends_on_time_zone or column.name in schema.key
+        ]
+        self._parsers = [_PARSERS[column.kind] for column in self._columns]
+        self._expressions = ", ".join(_expression(column) for column in self._columns)
+        self._key = [[column.name for column in self._columns].index(name) for name in schema.key]
+        numbers = {charset: number for number, (_, charset) in collations.items()}
+        self.table = Table(
+            *schema.name,
+            tuple(
+                Column(
+                    type=0,
+                    metadata=_metadata(column),
+                    kind=column.kind,
+                    members=read_members(connection, schema.name, column)
+                    if with_generated and _has_members(column)
+                    else None,
+                    name=column.name,
+                    is_nullable=column.is_nullable,
+                    unsigned=column.is_unsigned,
+                    collation=BINARY
+                    if column.charset is None
+                    else numbers["utf8mb4" if _has_members(column) else column.charset],
+                )
+                for column in self._columns
+            ),
+            primary_key=tuple(self._key) or None,
+        )
+        """The table that the rows have, as in an event."""
+
+    def read(self, rest: str | None, limit: int) -> list[tuple[Any, ...]]:
+        """The next rows in the order of the key, of those that fulfil the condition ``rest``."""
+        order = ", ".join(quoted(self._columns[index].name) for index in self._key)
+        where = f" WHERE {rest}" if rest else ""
+        rows = read_rows(
+            self._connection, f"SELECT {self._expressions} FROM {self._name}{where} ORDER BY {order} LIMIT {limit}"
+        )
+        return self._parsed(rows)
+
+    def read_where(self, condition: str) -> list[tuple[Any, ...]]:
+        """The rows that fulfil a condition."""
+        return self._parsed(query(self._connection, f"SELECT {self._expressions} FROM {self._name} WHERE {condition}"))
+
+    def read_key(self, rest: str | None, skipped: int) -> tuple[Any, ...] | None:
+        """The row after ``skipped`` others, in the order of the key, of those that fulfil ``rest``."""
+        order = ", ".join(quoted(self._columns[index].name) for index in self._key)
+        where = f" WHERE {rest}" if rest else ""
+        rows = query(
+            self._connection,
+            f"SELECT {self._expressions} FROM {self._name}{where} ORDER BY {order} LIMIT {skipped}, 1",
+        )
+        return self._parsed(rows)[0] if rows else None
+
+    def named(self, row: tuple[Any, ...]) -> dict[str, Any]:
+        """The values of a row by the names of their columns."""
+        return {column.name: value for column, value in zip(self._columns, row, strict=True)}
+
+    def is_row(self, row: tuple[Any, ...]) -> str:
+        """The condition that only this row fulfils."""
+        return " AND ".join(
+            f"{quoted(self._columns[index].name)} = {_key_literal(self._columns[index], row[index])}"
+            for index in self._key
+        )
+
+    def rest_after(self, row: tuple[Any, ...]) -> str:
+        """The condition for all rows after this one."""
+        alternatives = []
+        equal = ""
+        for index in self._key:
+            column = self._columns[index]
+            name, value = quoted(column.name), _key_literal(column, row[index])
+            alternatives.append(f"({equal}{name} > {value})")
+            equal += f"{name} = {value} AND "
+        return " OR ".join(alternatives)
+
+    def read_all(self) -> Iterator[list[tuple[Any, ...]]]:
+        """All rows, some at a time. Closes the connection."""
+        try:
+            with self._connection.cursor(pymysql.cursors.SSCursor) as cursor:
+                cursor.execute(f"SELECT {self._expressions} FROM {self._name}")
+                while rows := cursor.fetchmany(1000):
+                    yield self._parsed(rows)
+        finally:
+            disconnect(self._connection)
+
+    def _parsed(self, rows: Any) -> list[tuple[Any, ...]]:
+        columns = [
+            [None if value is None else parse(value) for value in column]
+            for parse, column in zip(self._parsers, zip(*rows, strict=True), strict=False)
+        ]
+        return list(zip(*columns, strict=True))
+
+
+def _metadata(column: TableColumn) -> bytes:
+    """What the log says about the size of a column."""
+    match = _SIZE.search(column.full_type)
+    size = int(match[1]) if match is not None else 0
+    if column.kind is Kind.BITS:
+        return bytes((size % 8, size // 8))
+    return bytes([size]) if column.kind in (Kind.DATETIME, Kind.TIMESTAMP, Kind.TIME) else b""
+
+
+def _has_members(column: TableColumn) -> bool:
+    return column.kind in (Kind.ENUM, Kind.SET)
+
+
+def _expression(column: TableColumn) -> str:
+    """What gives the value of a column as the log has it."""
+    name = quoted(column.name)
+    if column.kind is Kind.FLOAT:
+        # Alone it comes with six digits.
+        return f"{name} + 0e0"
+    if column.kind in (Kind.ENUM, Kind.SET, Kind.BITS):
+        return f"CAST({name} AS UNSIGNED)"
+    if column.binary_size is not None:
+        return f"CAST({name} AS BINARY({column.binary_size}))"
+    return name
+
+
+def _key_literal(column: TableColumn, value: Any) -> str:
+    if column.kind is Kind.STRING:
+        charset = (column.charset or "binary").replace("utf8mb3", "utf8")
+        return f"_{charset} X'{value.hex()}'"
+    return literal_writer(column.kind, None)(value).decode()

@@ -1,0 +1,1 @@
+"""Compares source and target while both change, and repairs the target."""

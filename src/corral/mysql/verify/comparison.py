@@ -1,0 +1,253 @@
+"""Whether two databases have the same rows, while they change."""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import dataclass, field, replace
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.mysql.binlog.tables import Kind
+from corral.mysql.schema.statement_tokens import with_other_names
+from corral.mysql.servers import quoted
+from corral.mysql.source.database import Source
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.settings import TaskSettings
+
+__all__ = ["TableResult", "compare"]
+
+_ROWS: Final = 5000
+"""Rows that are compared at once by their checksum."""
+_SHOWN: Final = 1000
+"""Differences of a table that are looked at, at most."""
+_EXACT: Final = {
+    **dict.fromkeys((Kind.STRING, Kind.GEOMETRY, Kind.VECTOR), "HEX({})"),
+    **dict.fromkeys((Kind.BITS, Kind.ENUM, Kind.SET), "CAST({} AS UNSIGNED)"),
+    Kind.FLOAT: "{} + 0e0",
+}
+"""Expressions whose text tells all values of a kind apart. Alone, a FLOAT comes with six digits."""
+
+
+@dataclass(slots=True)
+class TableResult:
+    """A table of the source and its copy."""
+
+    name: TableName
+    rows: int = 0
+    missing: list[str] = field(default_factory=list)
+    """Conditions for rows that the target lacks."""
+    added: list[str] = field(default_factory=list)
+    """... that only the target has."""
+    changed: list[str] = field(default_factory=list)
+    """... that have other values there."""
+    has_more: bool = False
+    """Whether there were so many differences that the rest was not compared."""
+    problem: str | None = None
+    """What is wrong with the table as a whole."""
+
+    @property
+    def is_same(self) -> bool:
+        """Whether nothing differs."""
+        return not (self.missing or self.added or self.changed or self.problem)
+
+
+def compare(
+    settings: TaskSettings, patience_s: float, report: Callable[[TableName, int], None]
+) -> Iterator[TableResult]:
+    """Compare all tables of a task.
+
+    Args:
+        settings: the task.
+        patience_s: a row that differs is looked at again for this time, because its change may be on the way.
+        report: is called with the number of rows of a table that have been compared.
+    """
+    source, target = Source(settings.source), Source(settings.target)
+    try:
+        for name in source.tables(settings.selection):
+            yield _Comparison(source, target, settings, name, report).run(patience_s)
+    finally:
+        source.close()
+        target.close()
+
+
+class _Side:
+    """One of the two tables. Conditions always have the column names of the source."""
+
+    def __init__(self, server: Source, schema: TableSchema, names: Mapping[str, str], documents: set[str]) -> None:
+        """One of the two tables.
+
+        Args:
+            server: where it is.
+            schema: the columns that are compared.
+            names: those of columns that are called differently here, by those of the source.
+            documents: the columns that are JSON here or on the other side.
+        """
+        self._server = server
+        self._schema = schema
+        self._names = names
+        self._old_names = {new.lower(): old for old, new in names.items()}
+        self.reader = server.reader(schema)
+        self._documents = documents
+
+    def read(self, condition: str) -> list[tuple[Any, ...]]:
+        """Rows with JSON by its value, because MariaDB keeps it as the text that was written."""
+        rows = self.reader.read_where(with_other_names(condition, self._names))
+        if not self._documents:
+            return rows
+        return [
+            tuple(
+                json.loads(value, parse_float=Decimal)
+                if value is not None and column.name in self._documents
+                else value
+                for column, value in zip(self.reader.table.columns, row, strict=True)
+            )
+            for row in rows
+        ]
+
+    def is_row(self, row: tuple[Any, ...]) -> str:
+        """The condition that only this row fulfils."""
+        return with_other_names(self.reader.is_row(row), self._old_names)
+
+    def sum(self, condition: str) -> tuple[int, int]:
+        """The number of rows, and a checksum that does not depend on their order."""
+        columns = []
+        for column in self._schema.columns:
+            name = quoted(column.name)
+            text = _EXACT.get(column.kind, "{}").format(name)
+            columns.append(f"IFNULL({text}, 'NULL')")
+        digest = f"CONV(LEFT(SHA2(CONCAT_WS(',', {', '.join(columns)}), 256), 16), 16, 10)"
+        rows = self._server.query(
+            # Not BIT_XOR: without a key, rows can be there twice.
+            f"SELECT COUNT(*), IFNULL(SUM(CAST({digest} AS UNSIGNED)), 0) FROM {quoted(*self._schema.name)}"
+            f" WHERE {with_other_names(condition, self._names)}"
+        )
+        return int(rows[0][0]), int(rows[0][1])
+
+
+class _Comparison:
+    """Compares one table."""
+
+    def __init__(
+        self,
+        source: Source,
+        target: Source,
+        settings: TaskSettings,
+        name: TableName,
+        report: Callable[[TableName, int], None],
+    ) -> None:
+        self._servers = (source, target)
+        self._result = TableResult(name)
+        self._report = report
+        self._selection = settings.selection
+
+    def run(self, patience_s: float) -> TableResult:
+        result = self._result
+        first = self._servers[0].schema(result.name)
+        second = self._servers[1].schema(self._selection.target(result.name))
+        if first is None or second is None:
+            result.problem = "it is not there any more" if first is None else "the target does not have it"
+            return result
+        names = self._selection.column_names(result.name)
+        wanted = [names.get(column.name.lower(), column.name) for column in first.columns]
+        existing = [column.name for column in second.columns]
+        if wanted != existing:
+            result.problem = f"the columns are {', '.join(wanted)}; at the target {', '.join(existing)}"
+            return result
+        hidden = self._selection.hidden_columns(result.name, [column.name for column in first.columns])
+        shown = [index for index, column in enumerate(first.columns) if column.name not in hidden]
+        first, second = (
+            replace(schema, columns=tuple(schema.columns[index] for index in shown)) for schema in (first, second)
+        )
+        for ours, theirs in zip(first.columns, second.columns, strict=True):
+            # Rows are compared by the numbers of their members.
+            if ours.kind in (Kind.ENUM, Kind.SET) and ours.kind is theirs.kind:
+                members = self._servers[0].members(first.name, ours)
+                if members != self._servers[1].members(second.name, theirs)[: len(members)]:
+                    result.problem = f"the column {ours.name} has other members at the target"
+                    return result
+        # Both sides must give the same columns, also if the target stores what the source generates.
+        pairs = list(zip(first.columns, second.columns, strict=True))
+        second = replace(
+            second,
+            columns=tuple(
+                replace(theirs, is_generated=ours.is_generated, depends_on_time_zone=ours.depends_on_time_zone)
+                for ours, theirs in pairs
+            ),
+        )
+        documents = [
+            pair
+            for pair in zip(first.columns, second.columns, strict=True)
+            if Kind.JSON in (pair[0].kind, pair[1].kind)
+        ]
+        sides = (
+            _Side(self._servers[0], first, {}, {column.name for column, _ in documents}),
+            _Side(self._servers[1], second, names, {column.name for _, column in documents}),
+        )
+        if first.key:
+            self._look_again(sides, self._find(sides), patience_s)
+        elif documents:
+            result.problem = "it has no key by which rows with JSON could be compared"
+        else:
+            self._compare_whole(sides, patience_s)
+        return result
+
+    def _compare_whole(self, sides: tuple[_Side, _Side], patience_s: float) -> None:
+        """Compare a table without a key, of which no single row can be looked at again."""
+        limit = time.monotonic() + patience_s
+        while True:
+            sums = [side.sum("TRUE") for side in sides]
+            self._result.rows = sums[0][0]
+            if sums[0] == sums[1]:
+                return
+            if time.monotonic() >= limit:
+                break
+            time.sleep(0.5)
+        self._result.problem = (
+            f"{sums[0][0]} rows, and {sums[1][0]} at the target, are not the same, or change all the time."
+            " It has no key by which they could be named"
+        )
+
+    def _find(self, sides: tuple[_Side, _Side]) -> dict[str, None]:
+        """The keys of rows that may differ."""
+        suspects: dict[str, None] = {}
+        rest: str | None = None
+        reader = sides[0].reader
+        while len(suspects) < _SHOWN:
+            last = reader.read_key(rest, _ROWS - 1)
+            end = None if last is None else reader.rest_after(last)
+            parts = [f"({rest})" if rest else "", f"NOT ({end})" if end else ""]
+            where = " AND ".join(filter(None, parts)) or "TRUE"
+            sums = [side.sum(where) for side in sides]
+            self._result.rows += sums[0][0]
+            self._report(self._result.name, self._result.rows)
+            if sums[0] != sums[1]:
+                rows = [{side.is_row(row): row for row in side.read(where)} for side in sides]
+                keys = {**rows[0], **rows[1]}
+                suspects |= {key: None for key in keys if rows[0].get(key) != rows[1].get(key)}
+            if end is None:
+                return suspects
+            rest = end
+        self._result.has_more = True
+        return suspects
+
+    def _look_again(self, sides: tuple[_Side, _Side], suspects: dict[str, None], patience_s: float) -> None:
+        """Sort out rows whose changes were on the way."""
+        limit = time.monotonic() + patience_s
+        found: dict[str, list[Any]] = {}
+        while suspects:
+            found = {key: [side.read(key) for side in sides] for key in suspects}
+            suspects = {key: None for key, (first, second) in found.items() if first != second}
+            if time.monotonic() >= limit:
+                break
+            if suspects:
+                time.sleep(0.5)
+        for key in suspects:
+            first, second = found[key]
+            kind = self._result.missing if not second else self._result.added if not first else self._result.changed
+            kind.append(key)

@@ -1,0 +1,116 @@
+"""Gives rows of the target the values of the source, while both change."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
+
+from corral.mysql.binlog.gtids import parse_position
+from corral.mysql.schema.statement_tokens import with_other_names
+from corral.mysql.sinks.database.target import Target
+from corral.mysql.source.database import Source
+from corral.mysql.task_errors import ReplicationError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.source.database import TableReader
+    from corral.mysql.verify.comparison import TableResult
+
+__all__ = ["Repair"]
+
+_ATTEMPTS: Final = 5
+_LOOK_S: Final = 0.2
+_DEADLOCK, _LOCK_WAIT = 1213, 1205
+
+
+class Repair:
+    """Corrects what a comparison has found. Close it at the end.
+
+    A row is only written after the task has applied all that the source had done when the row was read. So a change
+    that is on the way is not applied twice.
+    """
+
+    def __init__(self, settings: TaskSettings, patience_s: float) -> None:
+        """Raises pymysql.Error. ``patience_s`` is how long the task may take to catch up."""
+        self._settings = settings
+        self._patience_s = patience_s
+        self._source = Source(settings.source)
+        try:
+            self._target = Target(
+                settings.target,
+                settings.name,
+                self._source.collations,
+                is_two_way=settings.two_way,
+                selection=settings.selection,
+            )
+        except BaseException:
+            self._source.close()
+            raise
+
+    def close(self) -> None:
+        """End the connections."""
+        self._source.close()
+        self._target.close()
+
+    def correct(self, result: TableResult) -> int:
+        """Correct the rows of a table. Returns how many were written; others were changed in the meantime.
+
+        Raises ReplicationError if the task is not running.
+        """
+        schema = self._source.schema(result.name)
+        if schema is None:
+            return 0
+        reader = self._source.reader(schema)
+        conditions = [*result.added, *result.changed, *result.missing]
+        wanted = {condition: reader.read_where(condition) for condition in conditions}
+        self._wait_for_task()
+        return sum(self._correct_row(result, reader, condition, rows) for condition, rows in wanted.items())
+
+    def _wait_for_task(self) -> None:
+        """Wait until the task has applied what the source has done up to now."""
+        is_mariadb = self._source.server.is_mariadb
+        wanted = parse_position(self._source.position().gtids, is_mariadb=is_mariadb)
+        limit = time.monotonic() + self._patience_s
+        while True:
+            position = self._target.stored_position()
+            if position is not None and wanted <= parse_position(position.gtids, is_mariadb=is_mariadb):
+                return
+            if time.monotonic() >= limit:
+                raise ReplicationError(
+                    f"the task {self._settings.name} has not applied all changes: start it, or solve what stops it"
+                )
+            time.sleep(_LOOK_S)
+
+    def _correct_row(self, result: TableResult, reader: TableReader, condition: str, wanted: Iterable[Any]) -> bool:
+        for attempt in range(_ATTEMPTS):
+            try:
+                return self._write(result, reader, condition, wanted)
+            except pymysql.OperationalError as error:
+                # The task works on the same rows.
+                self._target.roll_back()
+                if error.args[0] not in (_DEADLOCK, _LOCK_WAIT) or attempt == _ATTEMPTS - 1:
+                    raise
+        return False
+
+    def _write(self, result: TableResult, reader: TableReader, condition: str, wanted: Iterable[Any]) -> bool:
+        target = self._target
+        name = self._settings.selection.target(result.name)
+        writer = target.writer(reader.table, name)
+        target.begin_rows()
+        names = self._settings.selection.column_names(result.name)
+        current = target.read_locked(writer, with_other_names(condition, names))
+        # From here on the task cannot change the row. What the source does to it later comes after this.
+        if current == wanted or reader.read_where(condition) != wanted:
+            target.roll_back()
+            return False
+        for row in wanted:
+            target.run_alone(writer.overwrite(row, row) if current else writer.insert([row]))
+        if not wanted:
+            for row in current:
+                target.run_alone(writer.delete_by_key(row))
+        target.commit_rows()
+        return True

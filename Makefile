@@ -32,6 +32,7 @@ check: $(READY)
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+	tools/javascript/check.sh
 
 sanitize: $(READY)
 	tools/sanitize.sh --numprocesses $(WORKERS) $(ARGS)

@@ -27,7 +27,10 @@ install_packages() {
   require_command cc gcc
   require_command kcat kcat
   require_command ip iproute2
-  require_command chromium chromium
+  require_command npm npm
+  require_command curl curl
+  require_command openssl openssl
+  require_command systemd-analyze systemd
   require_command ssh openssh-client
   require_command /usr/sbin/sshd openssh-server
   [[ -e /usr/include/stdio.h ]] || packages+=(libc6-dev)

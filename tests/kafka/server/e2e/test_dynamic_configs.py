@@ -15,7 +15,13 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import configs
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
-from corral.kafka.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
+from corral.kafka.protocol.messages.topics import (
+    AlterPartitionReassignmentsRequest,
+    CreatableTopic,
+    CreateTopicsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
 from corral.kafka.server.config import ConfigError
 from corral.kafka.server.config.key_support import NO_EFFECT
 from corral.kafka.server.config.known_keys import known_keys
@@ -235,6 +241,12 @@ def test_advertised_listeners_and_cordoned_directories_in_a_cluster(tmp_path: Pa
                     lambda: first.member.entity_configs["brokers/2"] == second.member.entity_configs["brokers/2"]
                 )
                 assert await replicas_of_new("all") == {1}
+                move = ReassignableTopic(
+                    name="all", partitions=[ReassignablePartition(partition_index=0, replicas=[2])]
+                )
+                async with await KafkaConnection.connect(first.port) as admin:
+                    response = await admin.ask(AlterPartitionReassignmentsRequest(topics=[move]), 0)
+                assert "are cordoned" in response.responses[0].partitions[0].error_message
 
             await cluster.stop(2)
             second = await cluster.start(2, **own)

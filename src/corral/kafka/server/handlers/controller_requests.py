@@ -9,6 +9,7 @@ from corral.kafka.controller.cluster import Cluster, TopicPartition
 from corral.kafka.controller.controller import NotControllerError
 from corral.kafka.controller.isr_changes import complete_response, propose_isr_changes
 from corral.kafka.controller.log_ends import find_log_ends
+from corral.kafka.controller.placement import ALL_CORDONED
 from corral.kafka.metadata.producer_ids import BLOCK_SIZE, take_block
 from corral.kafka.metadata.znodes import ZnodeDataError
 from corral.kafka.protocol.errors import ErrorCode
@@ -188,6 +189,9 @@ async def alter_reassignments(broker: Broker, request: Request) -> None:
                 ):
                     code = ErrorCode.INVALID_REPLICATION_FACTOR
                     text: str | None = "The replication factor would change."
+                elif known is not None and (cordoned := _cordoned(broker, target, known.assignment.replicas)):
+                    code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
+                    text = f"The reassignment adds broker {cordoned[0]}, but all its log directories are cordoned."
                 else:
                     code, text = cluster.reassign(topic.name, each.partition_index, target)
                 response.partitions.append(
@@ -211,6 +215,12 @@ async def alter_reassignments(broker: Broker, request: Request) -> None:
             responses=responses,
         )
     )
+
+
+def _cordoned(broker: Broker, target: tuple[int, ...] | None, current: tuple[int, ...]) -> list[int]:
+    """The new replicas on brokers that take none (KIP-1066). A cordoned broker may keep those that it has."""
+    configs = broker.member.entity_configs
+    return [each for each in target or () if each not in current and ALL_CORDONED in configs[f"brokers/{each}"]]
 
 
 async def list_reassignments(broker: Broker, request: Request) -> None:

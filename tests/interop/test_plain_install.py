@@ -22,6 +22,7 @@ from tests.support.console.visitor import Visitor
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK, free_port
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(900)
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text("utf-8"))["project"]
@@ -80,13 +81,6 @@ class Installation:
             process.kill()
             process.wait()
             print(log.read_text())
-
-
-def wait_until(condition) -> None:
-    deadline = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 def build_wheel(directory: Path) -> Path:

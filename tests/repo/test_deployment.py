@@ -22,9 +22,9 @@ import yaml
 
 from corral.ops.processes.broker_arguments import broker_options
 from corral.zookeeper.server.config import read
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import free_port
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

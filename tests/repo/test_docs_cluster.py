@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.paths import REPOSITORY
-from tests.support.zookeeper.raw import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from corral.testing import BrokerAddress

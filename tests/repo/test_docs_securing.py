@@ -19,8 +19,8 @@ from typing import Final
 import pytest
 
 from tests.support.paths import REPOSITORY
+from tests.support.quorum.ensembles import free_ports
 from tests.support.zookeeper import stranger
-from tests.zookeeper.quorum.e2e.test_elector import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

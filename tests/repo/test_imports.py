@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
 import tomllib
@@ -72,3 +73,13 @@ def test_the_list_of_commands_imports_none_of_them() -> None:
     done = subprocess.run([sys.executable, "-c", program], cwd=REPOSITORY, capture_output=True, text=True, check=True)
     assert "replicator" in done.stdout
     assert done.stdout.splitlines()[-1] == "corral.cli.main"
+
+
+def test_no_test_module_is_imported() -> None:
+    """What several tests need belongs in tests/support."""
+    importing = [
+        path.relative_to(REPOSITORY)
+        for path in (REPOSITORY / "tests").rglob("*.py")
+        if re.search(r"^\s*from tests\S*(\.| import )test_", path.read_text("utf-8"), re.MULTILINE)
+    ]
+    assert importing == []

@@ -28,7 +28,6 @@ from corral.simulation.zookeeper.model import Model
 from corral.simulation.zookeeper.zab import Zab
 
 SESSION = 0x1000
-PROVEN_HERE = {Invariant.LOCAL_PRIMARY_ORDER, Invariant.GLOBAL_PRIMARY_ORDER, Invariant.REAL_TIME}
 
 
 class Broken(list[Invariant]):

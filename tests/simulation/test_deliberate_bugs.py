@@ -7,7 +7,7 @@ import pytest
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.run import simulate
 from tests.simulation.deliberate_bugs import BUGS, Bug
-from tests.simulation.test_checkers import PROVEN_HERE
+from tests.support.zookeeper.proven_invariants import PROVEN_HERE
 
 
 @pytest.mark.slow

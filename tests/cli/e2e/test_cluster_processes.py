@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from confluent_kafka import KafkaError, Producer
 
 from corral.cli.main import corral as command
-from tests.support.zookeeper.raw import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -18,7 +18,7 @@ import corral
 from corral.cli.main import corral as command
 from corral.testing import Server
 from corral.zookeeper.server.config import load
-from tests.support.zookeeper.raw import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 import corral
 from corral.cli.main import corral as program
 from corral.zookeeper.storage.files import list_snapshots
-from tests.zookeeper.quorum.e2e.test_security import ConfiguredMembers
+from tests.support.quorum.secured_members import ConfiguredMembers
 
 if TYPE_CHECKING:
     from pathlib import Path

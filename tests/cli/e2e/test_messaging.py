@@ -16,7 +16,7 @@ from corral.cli.messaging.client_properties import read_client_properties
 from corral.cli.messaging.group import group
 from corral.cli.messaging.topic import topic
 from corral.testing import Broker
-from tests.support.zookeeper.raw import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

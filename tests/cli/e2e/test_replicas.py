@@ -16,7 +16,7 @@ from corral.cli.messaging.direct import direct_client
 from corral.cli.messaging.replicas import read_state
 from corral.cli.messaging.throttle import throttled
 from corral.testing import Cluster
-from tests.support.zookeeper.raw import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

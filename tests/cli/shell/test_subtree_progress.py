@@ -15,7 +15,7 @@ from corral.cli.shell.registry import COMMANDS
 from corral.cli.shell.shell import Connecting, Shell
 from corral.cli.shell.subtree.places import counted
 from corral.client import connect
-from tests.cli.shell.e2e.test_subtree_commands import plant
+from tests.support.cli.subtrees import plant
 
 if TYPE_CHECKING:
     from corral.testing import Address

@@ -17,17 +17,12 @@ from tests.support.certificates import write_pem, write_trust
 from tests.support.console.beside import server_with_console
 from tests.support.console.browser import running_console
 from tests.support.console.visitor import Visitor
+from tests.support.interop.peers import free_port
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 READ, CLOSED = [Acl("world", "anyone", "cdrwa")], [Acl("world", "anyone", "cdwa")]
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port: int = probe.getsockname()[1]
-        return port
 
 
 def history_of(visitor: Visitor, path: str) -> list[tuple[str, str | None]]:

@@ -14,8 +14,9 @@ import pytest
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import cluster, configs, topics, transactions
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
-from corral.kafka.protocol.schema import Message, Struct
+from corral.kafka.protocol.schema import Message
 from corral.testing import Server
+from tests.support.interop.comparable_responses import comparable
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import LOOPBACK
 from tests.support.kafka.running_broker import KafkaConnection
@@ -23,8 +24,6 @@ from tests.support.kafka.running_broker import KafkaConnection
 pytestmark = pytest.mark.timeout(300)
 
 STEPS: Final = 250
-VARIABLE: Final = frozenset({"topic_id", "transaction_start_time_ms", "cluster_id", "port"})
-"""Fields that differ between any two clusters."""
 UNSETTLED: Final = re.compile(
     rf"error_code': ({int(ErrorCode.CONCURRENT_TRANSACTIONS)}|{int(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)})\b"
     "|Prepare|for deletion"
@@ -173,14 +172,6 @@ class Requests:
         if isinstance(request, transactions.InitProducerIdRequest) and not answer["error_code"]:
             self.producers[request.transactional_id or ""] = answer["producer_id"], answer["producer_epoch"]
             self.open.discard(request.transactional_id or "")
-
-
-def comparable(value: object) -> Any:
-    if isinstance(value, Struct):
-        return {name: comparable(getattr(value, name)) for name in value._fields if name not in VARIABLE}
-    if isinstance(value, list):
-        return sorted(map(comparable, value), key=repr)
-    return value
 
 
 async def settled(client: KafkaConnection, request: Message, version: int) -> Any:

@@ -13,7 +13,7 @@ from corral.cli.main import corral
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, LIMIT_S
 from tests.support.interop.kafka_cluster import KafkaCluster
-from tests.support.interop.kazoo_clients import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

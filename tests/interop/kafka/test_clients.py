@@ -12,9 +12,9 @@ import pytest
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker, compile_java
 from tests.support.interop.kafka_clients import CLIENTS, Client, GroupMember, KafkaPythonClient, Record
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
 from tests.support.interop.programs import declared_checks, run_checks_at
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
-from tests.interop.zookeeper.test_ensemble_ssh import REMOTE_COMMAND, SshServer
 from tests.support.interop.peers import LOOPBACK, free_port
+from tests.support.interop.ssh_server import REMOTE_COMMAND, SshServer
 
 if TYPE_CHECKING:
     from pathlib import Path

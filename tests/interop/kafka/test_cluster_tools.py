@@ -13,8 +13,8 @@ from corral.testing import Server
 from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, LOGGING, compile_java
 from tests.support.interop.kafka_cluster import KafkaCluster
 from tests.support.interop.kafka_load import everything
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import KAFKA_JARS, QUIET_JVM, class_path
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Sequence

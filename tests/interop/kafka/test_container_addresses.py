@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.networks import Namespaces
 from tests.support.interop.peers import START_LIMIT_S, ApacheServer, CorralServer
 from tests.support.interop.real_ensemble import SETTINGS, RealEnsemble
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(300)
 

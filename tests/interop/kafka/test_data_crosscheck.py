@@ -15,9 +15,9 @@ from corral.kafka.protocol.messages import data
 from corral.kafka.protocol.schema import Message, Struct
 from corral.kafka.records.batch import CRC_START, TRANSACTIONAL, BatchHeader, Codec, Record, build_batch, checksum
 from corral.testing import Server
-from tests.kafka.server.e2e.test_batch_work import look_up, outcomes, request_of
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import LOOPBACK
+from tests.support.kafka.batch_requests import look_up, outcomes, request_of
 from tests.support.kafka.odd_batches import CASES, NOW_MS, packed, record
 from tests.support.kafka.running_broker import KafkaConnection, fetch_request
 

@@ -23,9 +23,9 @@ from corral.sasl.plain import PlainClient
 from corral.sasl.scram import ScramClient
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.kafka.running_broker import KafkaConnection
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -18,8 +18,9 @@ import pytest
 from kazoo.exceptions import NoNodeError
 
 from corral.testing import Ensemble
-from tests.support.interop.kazoo_clients import ClientFactory, wait_until
+from tests.support.interop.kazoo_clients import ClientFactory
 from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

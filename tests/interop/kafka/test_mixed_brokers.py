@@ -11,7 +11,7 @@ from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S
 from tests.support.interop.kafka_cluster import KafkaCluster
 from tests.support.interop.kafka_load import Copying, Writing, everything
-from tests.support.interop.kazoo_clients import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from corral.testing import Broker, Server
-from tests.move.e2e.test_following import following, wait_until
-from tests.move.e2e.test_move import LIMIT_S, create, read, run, status, write
 from tests.support.interop.kafka_brokers import APACHE, KafkaBroker
+from tests.support.move.commands import LIMIT_S, create, read, run, status, write
+from tests.support.move.following import following
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,9 +13,9 @@ from confluent_kafka.admin import AdminClient
 from corral.kafka.tiers.marker import MARKER
 from corral.kafka.tiers.stores import open_store
 from corral.testing import Broker
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.object_store import empty_bucket
 from tests.support.interop.peers import KAFKA_JARS, class_path
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

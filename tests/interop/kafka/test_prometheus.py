@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import PEERS, free_port
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

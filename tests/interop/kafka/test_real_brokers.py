@@ -22,9 +22,9 @@ from tests.support.interop.disks import SmallDisk, skip_without_small_disks
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S
 from tests.support.interop.kafka_cluster import KafkaCluster
 from tests.support.interop.kafka_load import Writing
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.networks import HERE, namespaces
 from tests.support.interop.peers import CorralServer
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -33,7 +33,7 @@ from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, P
 from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from corral.system.clock import Clock
 from corral.testing import Server
-from tests.interop.kafka.test_admin_crosscheck import comparable
+from tests.support.interop.comparable_responses import comparable
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path
 from tests.support.kafka.running_broker import KafkaConnection, fetch_request, produce_request

@@ -22,8 +22,8 @@ import pytest
 from corral.testing import Server
 from tests.support.certificates import PASSWORD, authority, write_trust
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -6,7 +6,6 @@ import json
 import random
 import subprocess
 import sys
-import time
 from decimal import Decimal
 
 from click.testing import CliRunner
@@ -17,7 +16,8 @@ from corral.mysql.settings import TaskSettings, Topics
 from corral.testing import Broker
 from corral.timeline.catalog import Catalog
 from tests.support.interop.databases import Database
-from tests.support.interop.replicated import LIMIT_S, Task
+from tests.support.interop.replicated import Task
+from tests.support.waiting import wait_until
 
 SPECIFICATION = """
 name = "orders"
@@ -33,13 +33,6 @@ QUERY = (
     "SELECT TIME_FORMAT(__time, 'yyyy-MM-dd') AS d, region, SUM(orders) AS n, SUM(amount) AS total "
     "FROM orders GROUP BY 1, 2 HAVING SUM(orders) <> 0 OR ABS(SUM(amount)) > 0.001"
 )
-
-
-def wait_until(condition):
-    limit = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < limit
-        time.sleep(0.2)
 
 
 def test_the_timeline_has_the_sums_of_the_table(tmp_path):

@@ -14,8 +14,8 @@ from corral.sync import connect
 from corral.testing import Server
 from tests.support.certificates import PASSWORD, authority, client_context
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import LOOPBACK
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

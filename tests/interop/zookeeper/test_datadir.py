@@ -20,10 +20,10 @@ from tests.support.interop.kazoo_clients import (
     create_container,
     create_with_ttl,
     open_session,
-    wait_until,
 )
 from tests.support.interop.peers import SERVERS, Server, apaches_tool, free_port
 from tests.support.interop.trees import SUPER_DIGEST, SUPER_USER, fill, make_random_changes, read_tree, read_tree_of
+from tests.support.waiting import wait_until
 from tests.support.zookeeper.trees import Grower, log_entry
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ import pytest
 
 import corral
 from corral.client import WatchEvent
-from tests.interop.zookeeper.test_admin_words import keys, lines, shape, shapes
-from tests.interop.zookeeper.test_mixed_ensembles import Mixed, mixed
+from tests.support.interop.four_letter_words import keys, lines, shape, shapes
+from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import four_letter_word
 
 ROLES: Final = ("leader", "follower", "observer")

@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 import corral
-from tests.interop.zookeeper.test_mixed_ensembles import Mixed, mixed
+from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import four_letter_word
 
 SINGLE = re.compile(r"zk_\w+_(ack_latency|learner_handler_qp_\w+|(read|write)_per_namespace)")

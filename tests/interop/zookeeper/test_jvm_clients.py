@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.interop.peers import APACHE_JARS, CURATOR_JARS, HERE, QUIET_JVM, class_path
+from tests.support.interop.java_programs import JAVA, compiled
+from tests.support.interop.peers import APACHE_JARS, CURATOR_JARS
 from tests.support.interop.programs import declared_checks, run_checks
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from tests.support.interop.peers import Server
-
-JAVA: Final = HERE / "java"
 
 
 # The first test of a program also compiles it and waits for all its checks.
@@ -30,14 +26,6 @@ def server_config() -> dict[str, str | int]:
 @pytest.fixture(scope="module")
 def server_properties() -> dict[str, str | int]:
     return {"znode.container.checkIntervalMs": 200, "znode.container.maxPerMinute": 600000}
-
-
-def compiled(name: str, jars: Path, classes: Path) -> list[str]:
-    """Compiles one of the programs; returns the command that runs it."""
-    sources = [str(JAVA / f"{source}.java") for source in ("Checks", name)]
-    lint = "-Xlint:all,-classfile"
-    subprocess.run(["javac", "-d", str(classes), "-cp", class_path(jars), lint, *sources], check=True)
-    return ["java", *QUIET_JVM, "-cp", class_path(jars, classes, JAVA), name]
 
 
 @pytest.fixture(scope="module")

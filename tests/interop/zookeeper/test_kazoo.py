@@ -25,13 +25,8 @@ from kazoo.exceptions import (
 from kazoo.protocol.states import EventType
 from kazoo.security import ACL, CREATOR_ALL_ACL, OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, Id, Permissions, make_digest_acl
 
-from tests.support.interop.kazoo_clients import (
-    ClientFactory,
-    Events,
-    create_container,
-    create_with_ttl,
-    wait_until,
-)
+from tests.support.interop.kazoo_clients import ClientFactory, Events, create_container, create_with_ttl
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from kazoo.recipe.cache import TreeCache
 
-from tests.support.interop.kazoo_clients import WAIT_LIMIT_S, ClientFactory, wait_until
+from tests.support.interop.kazoo_clients import WAIT_LIMIT_S, ClientFactory
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -9,7 +9,8 @@ import pytest
 from kazoo.client import KazooState
 
 from tests.support.interop.gate import Gate
-from tests.support.interop.kazoo_clients import NO_SESSION, ClientFactory, Events, Session, open_session, wait_until
+from tests.support.interop.kazoo_clients import NO_SESSION, ClientFactory, Events, Session, open_session
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -12,7 +12,7 @@ from corral.testing import Server
 from tests.support import kdc
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
 from tests.support.interop.peers import APACHE_JARS, HERE, KAFKA_JARS, QUIET_JVM, SERVERS, class_path, free_port
-from tests.zookeeper.server.e2e.test_kerberos import MODULE, section
+from tests.support.zookeeper.kerberos import MODULE, section
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 
 import corral
 from corral.client import Client, State, UnimplementedError
-from tests.interop.zookeeper.test_mixed_ensembles import Mixed, mixed
+from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import ApacheServer
 
 

@@ -14,7 +14,7 @@ from kazoo.exceptions import EphemeralOnLocalSessionError
 
 import corral
 from corral.client import Session
-from tests.interop.zookeeper.test_mixed_ensembles import Mixed, mixed
+from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import four_letter_word
 from tests.support.zookeeper import raw
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import corral
-from tests.interop.zookeeper.test_mixed_ensembles import mixed, trees
+from tests.support.interop.mixed_ensemble import mixed, trees
 
 
 @pytest.mark.parametrize("layout", ["CCA", "AAC"])

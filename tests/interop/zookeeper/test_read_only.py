@@ -15,11 +15,11 @@ import corral
 from corral.client import State
 from corral.jute.ops import CreateMode, OpCode
 from corral.zookeeper.server.sessions import session_password
-from tests.interop.zookeeper.test_jvm_clients import compiled
-from tests.interop.zookeeper.test_mixed_ensembles import Mixed, mixed
-from tests.support.interop.kazoo_clients import wait_until
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import APACHE_JARS, four_letter_word
 from tests.support.interop.programs import run_checks_at
+from tests.support.waiting import wait_until
 from tests.support.zookeeper import raw
 
 SETTINGS = {

@@ -15,7 +15,7 @@ from corral.client import Client
 from corral.client.results import decode_znode
 from corral.jute.ops import OpCode, Xid
 from corral.jute.records import ReconfigRequest, WatcherEvent
-from tests.interop.zookeeper.test_dynamic_files import PATIENCE_S, BothKinds, both_kinds
+from tests.support.interop.dynamic_files import PATIENCE_S, BothKinds, both_kinds
 from tests.support.zookeeper.raw import Client as Session
 from tests.support.zookeeper.raw import ConnectionEndedError, create, get_data
 

@@ -6,9 +6,9 @@ import asyncio
 from typing import TYPE_CHECKING
 
 import corral
-from tests.interop.zookeeper.test_mixed_ensembles import Mixed
 from tests.support.certificates import write_pem, write_trust
-from tests.zookeeper.quorum.e2e.test_security import LOGINS, ConfiguredMembers
+from tests.support.interop.mixed_ensemble import Mixed
+from tests.support.quorum.secured_members import LOGINS, ConfiguredMembers
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,8 +10,8 @@ from click.testing import CliRunner
 
 from corral.cli.certs import certs
 from corral.testing import Broker, Server
-from tests.interop.zookeeper.test_zookeeper_shell import SHELL
 from tests.support.interop.peers import KAFKA_JARS, QUIET_JVM, class_path
+from tests.support.interop.zookeeper_shell import SHELL
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,7 +10,7 @@ import pytest
 
 from corral.zookeeper.quorum.election.links import ElectionLinks
 from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, decode_notification
-from tests.interop.zookeeper.test_mixed_ensembles import mixed
+from tests.support.interop.mixed_ensemble import mixed
 
 EARLIER = Vote(2, 0, 0, 0)
 """Of a round that is over: it is answered, and counts for nothing."""

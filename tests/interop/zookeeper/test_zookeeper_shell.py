@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Final
 
 import pytest
 
-from tests.support.interop.peers import APACHE_JARS, HERE, QUIET_JVM, SERVERS, class_path
+from tests.support.interop.peers import SERVERS
+from tests.support.interop.zookeeper_shell import SHELL
 
 if TYPE_CHECKING:
     from tests.support.interop.peers import Server
 
-SHELL: Final = ("java", *QUIET_JVM, "-cp", class_path(APACHE_JARS, HERE / "java"), "org.apache.zookeeper.ZooKeeperMain")
 
 COMMANDS: Final = """
 printwatches off

@@ -33,16 +33,10 @@ from corral.kafka.protocol.messages.transactions import (
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import CONTROL, TRANSACTIONAL, Record, build_batch
 from tests.support.kafka.groups import Groups, Topics
+from tests.support.kafka.offset_commits import commit_request
 
 SUBSCRIPTION = bytes.fromhex("0000 00000001 000174 ffffffff")
 DAY_MS = 86_400_000
-
-
-def commit_request(offset: int, *, topic: str = "t", partition: int = 0, **fields: Any) -> OffsetCommitRequest:
-    one = OffsetCommitRequestPartition(partition_index=partition, committed_offset=offset, committed_metadata="m")
-    by_id = Topics.topic_id(topic) if fields.pop("by_id", False) else bytes(16)
-    topics = [OffsetCommitRequestTopic(name="" if any(by_id) else topic, topic_id=by_id, partitions=[one])]
-    return OffsetCommitRequest(group_id="g", topics=topics, **fields)
 
 
 def commit(groups: Groups, offset: int, *, version: int = 9, **fields: Any) -> int:

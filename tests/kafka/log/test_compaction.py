@@ -9,18 +9,12 @@ import pytest
 
 from corral.kafka.log.cleaner.cleaner import Cleaning, find_candidate
 from corral.kafka.log.config import LogConfig
-from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
-from corral.kafka.records.batch import TRANSACTIONAL, BatchHeader, Record, build_batch, read_records
+from corral.kafka.log.partition_log import Origin, PartitionLog
+from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.kafka.records.compression import Codec
 from corral.system.errors import StorageError
+from tests.support.kafka.compaction import COMPACT, batches, compact, in_place, opened
 from tests.support.kafka.record_batches import marker
-
-COMPACT = frozenset({"compact"})
-
-
-def opened(directory: Path, **settings: Any) -> PartitionLog:
-    config = LogConfig(**{"cleanup_policy": COMPACT, "segment_bytes": 1000, "delete_retention_ms": 100, **settings})
-    return PartitionLog.open(directory / "t-0", config, now_ms=0, last_stop=LastStop(is_clean=True))
 
 
 def put(log: PartitionLog, *records: tuple[str, str | None], **fields: Any) -> None:
@@ -29,36 +23,6 @@ def put(log: PartitionLog, *records: tuple[str, str | None], **fields: Any) -> N
         for at, (key, value) in enumerate(records)
     ]
     log.append(build_batch(encoded, **fields), leader_epoch=0, now_ms=0)
-
-
-def in_place(log: PartitionLog, job: Callable[[], None], done: Callable[[bool], None]) -> None:
-    """Do at once what a thread does in a broker."""
-    job()
-    done(True)
-
-
-def compact(log: PartitionLog, now_ms: int = 0, memory_bytes: int = 1 << 20) -> None:
-    """Compact all that is written, as far as memory allows."""
-    log.roll(0)
-    log.flush()
-    log.advance_high_watermark(log.end_offset)
-    log.config = LogConfig(
-        **{**{name: getattr(log.config, name) for name in log.config.__slots__}, "min_cleanable_dirty_ratio": 0.0}
-    )
-    candidate = find_candidate(log, now_ms)
-    if candidate is not None:
-        ended: list[bool] = []
-        Cleaning(candidate, in_place, ended.append, now_ms, memory_bytes).start()
-        assert ended == [True]
-
-
-def batches(log: PartitionLog) -> list[tuple[BatchHeader, list[Record]]]:
-    found = []
-    for segment in log.segments:
-        for position, header in segment.headers():
-            data = segment.read(position, header.size)
-            found.append((header, list(read_records(data))))
-    return found
 
 
 def content(log: PartitionLog) -> dict[int, tuple[str, str | None]]:

@@ -11,7 +11,7 @@ from corral.kafka.log.config import LogConfig
 from corral.kafka.log.partition_log import LastStop, PartitionLog
 from corral.kafka.log.retention import retain
 from corral.system.errors import DiskError
-from tests.kafka.log.test_compaction import compact
+from tests.support.kafka.compaction import compact
 from tests.support.kafka.record_batches import batch
 
 

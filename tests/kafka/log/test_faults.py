@@ -17,9 +17,10 @@ from corral.kafka.log.retention import retain
 from corral.system.clock import Clock
 from corral.system.errors import StorageError
 from corral.system.host import Machine
-from tests.kafka.log.test_manager import TOPIC_ID, HandClock, opened, until
 from tests.support.faulty_disk import FailingFileSystem, input_output_error
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
 from tests.support.kafka.record_batches import batch, everything
+from tests.support.waiting import until
 
 SMALL = LogConfig(segment_bytes=200, cleanup_policy=frozenset({"compact"}))
 

@@ -1,9 +1,7 @@
 """The logs of a broker: found again after a stop, kept in several directories, safe from a disk that fails."""
 
 import asyncio
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -13,37 +11,12 @@ from corral.kafka.log.dirs.manager import LogManager, ManagerSettings
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
-from corral.system.clock import Clock
 from corral.system.errors import DirectoryInUseError, StorageError
 from corral.system.host import Machine
 from tests.support.faulty_disk import FailingFileSystem, disk_full, input_output_error
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
 from tests.support.kafka.record_batches import batch, everything
-
-TOPIC_ID = bytes(range(16))
-
-
-class HandClock(Clock):
-    """Stands still until the test moves it."""
-
-    now_ms = 1_000_000
-
-    def wall_ms(self) -> int:
-        return self.now_ms
-
-    def monotonic_ms(self) -> int:
-        return self.now_ms
-
-
-def opened(*paths: Path, **arguments: Any) -> LogManager:
-    manager = LogManager(paths, **arguments)
-    manager.open(1, "cluster")
-    return manager
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.01)
+from tests.support.waiting import until
 
 
 def test_logs_are_found_again_after_a_clean_stop_and_after_a_crash(tmp_path: Path) -> None:

@@ -16,9 +16,10 @@ from corral.kafka.log.errors import AppendError
 from corral.kafka.records.batch import Record, build_batch
 from corral.system.errors import StorageError, is_shortage
 from corral.system.host import Machine
-from tests.kafka.log.test_manager import TOPIC_ID, HandClock, opened, until
 from tests.support.faulty_disk import FailingFileSystem
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
 from tests.support.kafka.record_batches import batch, everything
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

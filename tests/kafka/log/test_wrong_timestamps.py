@@ -13,16 +13,15 @@ from corral.kafka.log.cleaner.cleaner import find_candidate
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
-from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
+from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.retention import retain
 from corral.kafka.records.compression import Codec
-from tests.kafka.log.test_compaction import batches, compact
+from tests.support.kafka.compaction import batches, compact
 from tests.support.kafka.odd_batches import NOW_MS, packed, record
 from tests.support.kafka.record_batches import everything
+from tests.support.kafka.unchecked_segments import CONFIG, HOUR_MS, reopen, write_unchecked
 
-HOUR_MS = 3_600_000
 OLD_MS = NOW_MS - 5 * HOUR_MS
-CONFIG = LogConfig(retention_ms=HOUR_MS, index_interval_bytes=100)
 OLD = packed(record(0), base_timestamp=OLD_MS, max_timestamp=OLD_MS)
 FRESH = {
     "-1": packed(record(0)),
@@ -31,24 +30,6 @@ FRESH = {
     "too large": packed(record(0), codec=Codec.ZSTD, max_timestamp=2**62),
 }
 """Batches whose newest record is of now, by what their header claims."""
-
-
-def reopen(directory: Path, config: LogConfig = CONFIG, *, is_clean: bool = True, **context: Any) -> PartitionLog:
-    last_stop = LastStop(is_clean=is_clean)
-    log = PartitionLog.open(directory, config, now_ms=NOW_MS, last_stop=last_stop, context=LogContext(**context))
-    log.advance_high_watermark(log.end_offset)
-    return log
-
-
-def write_unchecked(directory: Path, *segments: list[bytes]) -> None:
-    """The files of an earlier version: batches as they came, indexes from their headers, nothing about checks."""
-    log = reopen(directory, replace(CONFIG, segment_ms=2**63 - 1))
-    for segment in segments:
-        log.roll(NOW_MS)
-        for each in segment:
-            log.append(each, leader_epoch=0, now_ms=NOW_MS, origin=Origin.COORDINATOR)
-    log.close()
-    (directory / checked_times.FILE).unlink()
 
 
 class StepWorker:

@@ -16,9 +16,9 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataTopicState,
 )
 from corral.kafka.protocol.primitives import LimitError
-from tests.kafka.groups.test_committed_offsets import commit_request
 from tests.support.kafka.controller_model import ClusterModel
 from tests.support.kafka.groups import Groups
+from tests.support.kafka.offset_commits import commit_request
 
 
 def test_offsets_of_a_deleted_topic_go_in_turns_and_those_of_its_successor_stay() -> None:

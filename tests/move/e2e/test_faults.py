@@ -30,8 +30,8 @@ from tests.support.kafka.random_cluster import (
     heartbeat,
     producer_of,
     settings_of,
-    wait_until,
 )
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
-import subprocess
-import sys
 import threading
-import time
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import pytest
@@ -19,10 +15,12 @@ from corral.move.endpoints import Endpoint
 from corral.move.links import Links
 from corral.move.quotas import apply_quotas, read_quotas
 from corral.testing import Broker, Server
-from tests.move.e2e.test_move import LIMIT_S, create, read, run, status, write
+from tests.support.move.commands import LIMIT_S, create, read, run, status, write
+from tests.support.move.following import following
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
 pytestmark = pytest.mark.slow
 
@@ -33,30 +31,6 @@ log = logging.getLogger(__name__)
 def brokers() -> Iterator[tuple[Broker, Broker]]:
     with Broker() as source, Broker() as target:
         yield source, target
-
-
-@contextmanager
-def following(brokers: tuple[Broker, Broker], name: str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A run that follows, as a process. The test may kill it."""
-    source, target = brokers
-    ends = ["--from", source.address, "--to", target.address, "--name", name, "--topic", f"{name}*"]
-    command = [sys.executable, "-m", "corral", "move", "run", *ends, "--refresh", "0.3", *options]
-    process = subprocess.Popen(command)
-    try:
-        yield process
-        if process.poll() is None:
-            process.terminate()
-            assert process.wait(LIMIT_S) == 0
-    finally:
-        process.kill()
-        process.wait()
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    limit = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < limit
-        time.sleep(0.1)
 
 
 def setting(broker: Broker, topic: str, name: str) -> str | None:

@@ -22,7 +22,8 @@ from corral.move import plan as move_plan
 from corral.move.copy import fetching, reading, time_rules, writing
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
 from corral.testing import Broker, Server
-from tests.support.kafka.random_cluster import KINDS, RandomCluster, command, delete_records, wait_until
+from tests.support.kafka.random_cluster import KINDS, RandomCluster, command, delete_records
+from tests.support.waiting import wait_until
 
 NAMES = (f"c{number}" for number in itertools.count())
 QUICK = {"log_retention_check_interval_ms": 100, "log_initial_task_delay_ms": 0, "log_cleaner_backoff_ms": 100}

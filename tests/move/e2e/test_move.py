@@ -8,14 +8,12 @@ import subprocess
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import pytest
-from click.testing import CliRunner
-from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
-from corral.cli.move.command import move
 from corral.move import cutover as turnover
 from corral.move import group_offsets
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, SLOTS, slot_of
@@ -23,12 +21,10 @@ from corral.move.copy.fetching import walk
 from corral.move.endpoints import Endpoint
 from corral.move.links import Links
 from corral.testing import Broker
+from tests.support.move.commands import LIMIT_S, NOW_MS, create, read, run, status, write
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-LIMIT_S: Final = 120
-NOW_MS: Final = time.time_ns() // 1_000_000
 
 
 @pytest.fixture(scope="module")
@@ -38,74 +34,6 @@ def brokers() -> Iterator[tuple[Broker, Broker]]:
         settings = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"}
         create(target, PROGRESS_TOPIC, SLOTS + 1, **settings)
         yield source, target
-
-
-def run(brokers: tuple[Broker, Broker], name: str, *arguments: str, status: int = 0, has_topic: bool = True) -> str:
-    """A command for the topics and the move of one test."""
-    source, target = brokers
-    ends = ["--from", source.address, "--to", target.address, "--name", name]
-    if has_topic:
-        ends += ["--topic", f"{name}*"]
-    result = CliRunner().invoke(move, [*arguments, *ends])
-    assert result.exit_code == status, result.output
-    return result.output
-
-
-def status(brokers: tuple[Broker, Broker], name: str) -> dict[str, tuple[int, int]]:
-    """The copied and the missing records of each topic."""
-    rows = [json.loads(line) for line in run(brokers, name, "status", "--json").splitlines() if line[0] == "{"]
-    return {row["topic"]: (row["copied"], row["lag"]) for row in rows}
-
-
-def create(broker: Broker, topic: str, partitions: int = 1, **config: str) -> None:
-    admin = AdminClient({"bootstrap.servers": broker.address})
-    for future in admin.create_topics([NewTopic(topic, partitions, 1, config=config)]).values():
-        future.result()
-
-
-def write(
-    broker: Broker, topic: str, numbers: range, transactional_id: str | None = None, *, aborts: bool = False
-) -> None:
-    settings: dict[str, Any] = {"bootstrap.servers": broker.address}
-    if transactional_id is not None:
-        settings["transactional.id"] = transactional_id
-    producer = Producer(settings)
-    if transactional_id is not None:
-        producer.init_transactions()
-        producer.begin_transaction()
-    for number in numbers:
-        headers = {"n": str(number)}
-        producer.produce(topic, str(number), f"k{number}", number % 2, headers=headers, timestamp=NOW_MS)
-    if transactional_id is None:
-        producer.flush()
-    elif aborts:
-        producer.flush()
-        producer.abort_transaction()
-    else:
-        producer.commit_transaction()
-
-
-def read(broker: Broker, group: str, topic: str, count: int) -> list[int]:
-    """The next records of a group, which it then commits."""
-    consumer = Consumer(
-        {
-            "bootstrap.servers": broker.address,
-            "group.id": group,
-            "auto.offset.reset": "earliest",
-            "enable.auto.commit": False,
-            "isolation.level": "read_committed",
-        }
-    )
-    consumer.subscribe([topic])
-    found: list[int] = []
-    limit = time.monotonic() + LIMIT_S
-    while len(found) < count and time.monotonic() < limit:
-        message = consumer.poll(0.1)
-        if message is not None and message.error() is None:
-            found.append(int(message.value() or b""))
-            consumer.commit(message, asynchronous=False)
-    consumer.close()
-    return found
 
 
 def test_a_group_goes_on_at_the_right_record_and_can_return(brokers: tuple[Broker, Broker]) -> None:

@@ -15,15 +15,8 @@ from corral.ops.backup import records
 from corral.ops.backup.archive import Archive
 from corral.ops.backup.saving import Backup
 from corral.testing import Broker, Server
-from tests.support.kafka.random_cluster import (
-    LIMIT_S,
-    MONTH_AGO_MS,
-    command,
-    delete_records,
-    producer_of,
-    settings_of,
-    wait_until,
-)
+from tests.support.kafka.random_cluster import LIMIT_S, MONTH_AGO_MS, command, delete_records, producer_of, settings_of
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

@@ -13,8 +13,8 @@ from corral.ops.doctor.coordination import MemberAnswer, check_members
 from corral.ops.doctor.findings import Level
 from corral.testing import Broker, Ensemble, Server
 from tests.support.certificates import stranger, write_pem, write_trust
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import free_port
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -20,25 +20,14 @@ from corral.recipes.acquisition import Acquisition
 from tests.support.paths import REPOSITORY
 from tests.support.zookeeper.forced_faults import Fault, faulty_client
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
+from tests.support.zookeeper.recipe_runs import PATIENCE_S, run
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
-
     from corral.client.calls import Call
     from corral.recipes import Dialect, Held
     from corral.testing import Address
 
-PATIENCE_S = 90.0
-"""Nothing here takes long; a test that hangs says so."""
 SHORT_SESSION_S = 0.4
-
-
-def run(main: Coroutine[Any, Any, None]) -> None:
-    async def bounded() -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            await main
-
-    asyncio.run(bounded())
 
 
 async def queued(client: Client, number: int, path: str = "/lock") -> list[str]:

@@ -23,8 +23,8 @@ from corral.recipes import (
     acquisition,
     notify,
 )
-from tests.recipes.e2e.test_lock import run
 from tests.support.zookeeper.owners import until_children
+from tests.support.zookeeper.recipe_runs import run
 
 
 def test_waits_end_with_the_client(zookeeper_shared):

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.repo.examples.test_services import Program
-from tests.support.zookeeper.raw import wait_until
+from tests.support.example_programs import Program
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from corral.testing import BrokerAddress

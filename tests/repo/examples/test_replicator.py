@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.repo.examples.test_services import PATIENCE_S, Program
+from tests.support.example_programs import PATIENCE_S, Program
 from tests.support.interop.peers import free_port
 from tests.support.paths import REPOSITORY
 

@@ -9,8 +9,8 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING, Final, Self
 
-from tests.support.interop.kazoo_clients import wait_until
 from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 import struct
 import threading
-import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -14,7 +13,6 @@ from kazoo.protocol.serialization import Connect, int_struct, read_string, write
 from kazoo.retry import KazooRetry
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from types import TracebackType
 
     from kazoo.protocol.states import WatchedEvent
@@ -23,14 +21,6 @@ WAIT_LIMIT_S: Final = 90.0
 """Longer than anything here takes on a busy machine: reaching it is a failure."""
 
 POLL_INTERVAL_S: Final = 0.02
-
-
-def wait_until(condition: Callable[[], object], what: str, limit_s: float = WAIT_LIMIT_S) -> None:
-    """Polls until the condition holds; fails naming `what` after `limit_s`."""
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        assert time.monotonic() < deadline, f"waited {limit_s} s in vain: {what}"
-        time.sleep(POLL_INTERVAL_S)
 
 
 class ClientFactory:

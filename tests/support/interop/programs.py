@@ -12,7 +12,8 @@ import threading
 from typing import TYPE_CHECKING, Final
 
 from tests.support.interop.gate import Gate
-from tests.support.interop.kazoo_clients import ClientFactory, wait_until
+from tests.support.interop.kazoo_clients import ClientFactory
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
@@ -17,6 +17,7 @@ from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import ServerConfig
 from corral.zookeeper.server.server import Server
 from tests.support.kafka.running_broker import KafkaConnection
+from tests.support.waiting import until
 from tests.support.zookeeper.forced_faults import FaultyClient
 
 PATIENCE_S: Final = 90.0
@@ -149,10 +150,3 @@ async def broker_cluster(directory: Path, brokers: int = 3, **settings: object) 
             await session.close()
         await cluster.zookeeper.close()
         await cluster.coordination.stop()
-
-
-async def until(is_done: Callable[[], object]) -> None:
-    """Wait until a condition is true."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not is_done():
-            await asyncio.sleep(0.01)

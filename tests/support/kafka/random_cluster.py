@@ -29,6 +29,7 @@ from corral.kafka.protocol.messages.streams_groups import (
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.endpoints import Endpoint
 from corral.move.links import GROUP, PASSING, with_links
+from tests.support.waiting import wait_until
 
 LIMIT_S = 120
 MONTH_AGO_MS = time.time_ns() // 1_000_000 - 30 * 86_400_000
@@ -40,13 +41,6 @@ def command(*arguments, status=0):
     result = CliRunner().invoke(corral, [str(each) for each in arguments])
     assert status in (None, result.exit_code), f"exit status {result.exit_code}: {result.output} {result.exception!r}"
     return result.output
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def settings_of(broker, name, kind=ConfigResource.Type.TOPIC):

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
@@ -96,10 +95,3 @@ async def three_brokers(directory: Path, **settings: object) -> AsyncIterator[Br
     finally:
         await brokers.stop()
         await server.stop()
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Wait until something has become true."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not condition():
-            await asyncio.sleep(0.02)

@@ -22,7 +22,6 @@ from corral.jute.records import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from types import TracebackType
 
     from corral.jute.record import Record
@@ -236,11 +235,3 @@ def word(port: int, name: str) -> str:
 def monitored(port: int) -> dict[str, str]:
     """The answer to ``mntr`` by key, without ``zk_``."""
     return dict(line.removeprefix("zk_").split("\t") for line in word(port, "mntr").splitlines())
-
-
-def wait_until(condition: Callable[[], object], what: str, limit_s: float = PATIENCE_S) -> None:
-    """Wait until ``condition()`` is true; AssertionError with ``what`` if that takes longer."""
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not within {limit_s} s: {what}"
-        time.sleep(0.01)

@@ -30,8 +30,8 @@ from corral.zookeeper.quorum.snapshot_stream import encode_stream
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
 from corral.zookeeper.tree.datatree import DataTree
+from tests.support.quorum.ensembles import ensemble_on_free_ports, free_ports
 from tests.support.zookeeper.trees import log_entry
-from tests.zookeeper.quorum.e2e.test_elector import ensemble_on_free_ports, free_ports
 
 EPOCH = 1
 LEADER = 2

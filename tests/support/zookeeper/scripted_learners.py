@@ -31,8 +31,8 @@ from corral.zookeeper.quorum.packets import (
 from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
 from corral.zookeeper.server.config import from_properties
+from tests.support.quorum.ensembles import ensemble_on_free_ports, free_ports
 from tests.support.zookeeper.trees import SESSION
-from tests.zookeeper.quorum.e2e.test_elector import ensemble_on_free_ports, free_ports
 
 LEADER = 1
 PATIENCE_S = 20

@@ -28,7 +28,7 @@ from corral.zookeeper.server.config import from_properties
 from tests.support.certificates import write_pem
 from tests.support.console.browser import running_console
 from tests.support.console.visitor import Visitor
-from tests.zookeeper.server.e2e.test_admin_port import PROMETHEUS, settings
+from tests.support.zookeeper.admin_port import PROMETHEUS, settings
 
 SERVERS = ("console", "timeline", "commands", "exporter", "broker", "monitor")
 LINK = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "document"}

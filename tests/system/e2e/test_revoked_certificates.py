@@ -21,7 +21,7 @@ from corral.client.errors import ConnectionLoss
 from corral.testing import Server
 from tests.support.certificates import HOSTS, authority, client_context, write_trust
 from tests.support.zookeeper.client_peer import PATIENCE_S
-from tests.zookeeper.server.e2e.test_tls import word
+from tests.support.zookeeper.tls_words import word
 
 if TYPE_CHECKING:
     from pathlib import Path

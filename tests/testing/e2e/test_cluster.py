@@ -9,7 +9,7 @@ from confluent_kafka import Consumer, KafkaError, Producer
 
 from corral.system.settings.errors import ConfigError
 from corral.testing import Cluster, ServerError, State
-from tests.support.zookeeper.raw import wait_until
+from tests.support.waiting import wait_until
 
 PATIENCE_S = 30.0
 

@@ -27,8 +27,9 @@ from kazoo.security import make_digest_acl
 
 from corral.testing import Server, ServerError, SessionNotFoundError, StartError, State
 from corral.testing.in_thread import new_event_loop
-from tests.support.interop.kazoo_clients import ClientFactory, Events, open_session, wait_until
+from tests.support.interop.kazoo_clients import ClientFactory, Events, open_session
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -30,9 +30,10 @@ from corral.timeline.specification.short import read_short
 from corral.timeline.tasks.reader import Reader
 from corral.timeline.tasks.task import Limits, Task
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
 LIMIT_S: Final = 120
 EXAMPLE: Final = REPOSITORY / "examples" / "timeline.py"
@@ -81,13 +82,6 @@ def ask(home: Path, name: str, select: str) -> list[tuple[Any, ...]]:
             f"{select} FROM ({catalog.rows(catalog.manifest(name))})"
         ).fetchall()
     return rows
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    limit = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < limit
-        time.sleep(0.05)
 
 
 def test_each_record_counts_once_whenever_the_task_is_killed(broker: Broker, tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from corral.system.host import Machine
 from corral.zookeeper.quorum.leader.broadcast import Broadcast
 from corral.zookeeper.quorum.packets import PacketReader, PacketType
 from corral.zookeeper.server.stats import ServerStats
-from tests.zookeeper.quorum.test_confirmation import ENSEMBLE, ME, Rounds
+from tests.support.quorum.confirmation_rounds import ENSEMBLE, ME, Rounds
 
 
 class _Learner:

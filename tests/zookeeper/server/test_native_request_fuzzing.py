@@ -19,8 +19,8 @@ from corral.kafka.records import summary
 from corral.kafka.server.fetch import codec as fetch_codec
 from corral.kafka.server.produce import codec as produce_codec
 from corral.kafka.server.produce import handler as produce
-from tests.kafka.log.test_native_batch_rules import mutated_batch
-from tests.kafka.records.test_native_records import REQUEST_HEADER_BYTES, Producer, make_request, state_of
+from tests.support.kafka.mutated_batches import mutated_batch
+from tests.support.kafka.native_appends import REQUEST_HEADER_BYTES, Producer, make_request, state_of
 from tests.support.kafka.odd_batches import packed, record
 
 if TYPE_CHECKING:

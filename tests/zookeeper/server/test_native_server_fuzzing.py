@@ -16,7 +16,7 @@ import pytest
 from corral.zookeeper.server import connection, pipeline
 from corral.zookeeper.storage.txnlog import format as log_format
 from tests.support.fuzzing import damaged, seeds
-from tests.zookeeper.server.test_native_server import Requests, Step, run
+from tests.support.zookeeper.random_requests import Requests, Step, run
 
 pytestmark = pytest.mark.timeout(300 + float(os.environ.get("CORRAL_FUZZ_SECONDS", "0")))
 

@@ -19,25 +19,14 @@ from typing import TYPE_CHECKING, Final, Self
 import pytest
 
 import corral
+from tests.support.cli.shell import PATIENCE_S, corral_shell
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.testing import Address
 
-PATIENCE_S: Final = 90.0
 ESCAPES: Final = re.compile(rb"\x1b\[[0-9;?]*[a-zA-Z]")
-
-
-def corral_shell(*arguments: str, script: str | bytes = "") -> subprocess.CompletedProcess[bytes]:
-    """Runs the shell to its end."""
-    return subprocess.run(
-        [sys.executable, "-m", "corral", "shell", *arguments],
-        input=script if isinstance(script, bytes) else script.encode(),
-        capture_output=True,
-        timeout=PATIENCE_S,
-        check=False,
-    )
 
 
 def test_lines_from_standard_input(zookeeper_shared: Address) -> None:

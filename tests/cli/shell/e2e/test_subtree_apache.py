@@ -12,7 +12,7 @@ from corral.client import Acl, Client
 from corral.subtrees.copying import Place, Policy, copy
 from corral.subtrees.errors import SubtreeError
 from corral.subtrees.writing import Tally
-from tests.cli.shell.e2e.test_subtree_commands import WHOLE, below, plant, shell, with_client
+from tests.support.cli.subtrees import WHOLE, below, plant, shell, with_client
 from tests.support.interop.peers import ApacheServer
 
 if TYPE_CHECKING:

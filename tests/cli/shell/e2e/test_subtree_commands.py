@@ -7,17 +7,13 @@ import base64
 import gc
 import hashlib
 import io
-import json
 from contextlib import aclosing, asynccontextmanager
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from click.testing import CliRunner
 
 from corral.cli.shell.entry import shell as command
-from corral.cli.shell.output import Output
-from corral.cli.shell.registry import COMMANDS
-from corral.cli.shell.shell import Connecting, Shell
 from corral.client import NULL, OPEN, Acl, Client, connect
 from corral.client.errors import NoAuthError, NodeExistsError
 from corral.subtrees.copying import Place, Policy, copy, move
@@ -25,79 +21,18 @@ from corral.subtrees.errors import SubtreeError
 from corral.subtrees.reading import read_subtree
 from corral.subtrees.writing import Existing, Outcome, Tally
 from corral.testing import Address, Server
+from tests.support.cli.subtrees import TREE, WHOLE, below, plant, shell, with_client
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncIterator, Awaitable
     from pathlib import Path
 
 READABLE = Acl("world", "anyone", "r")
 OF_BOB = Acl("digest", f"bob:{base64.b64encode(hashlib.sha1(b'bob:secret').digest()).decode()}")
 
-TREE = {"/a": b"top", "/a/b": b"one\ntwo", "/a/b/deep": b"\xff\0", "/a/c": b"", "/a/null": NULL}
-
-
-class Result(NamedTuple):
-    """What a command said."""
-
-    status: int
-    out: str
-    err: str
-
-    @property
-    def objects(self) -> list[Any]:
-        """The lines of JSON."""
-        return [json.loads(line) for line in self.out.splitlines()]
-
-
-def shell(address: str, *lines: str, as_json: bool = False, dry_run: bool = False) -> list[Result]:
-    """What each line said, in one shell."""
-
-    async def run() -> list[Result]:
-        results = []
-        out, err = io.StringIO(), io.StringIO()
-        made = Shell(Output(as_json=as_json, out=out, err=err), Connecting(5.0, 0.2), COMMANDS, dry_run=dry_run)
-        await made.connect(address)
-        for line in lines:
-            for stream in (out, err):
-                stream.seek(0)
-                stream.truncate()
-            await made.execute_line(line)
-            results.append(Result(made.status, out.getvalue(), err.getvalue()))
-        await made.leave()
-        return results
-
-    return asyncio.run(run())
-
-
-def with_client(address: str, work: Callable[[Client], Awaitable[object]]) -> None:
-    """Run ``work`` with a client."""
-
-    async def run() -> None:
-        async with connect(address) as zk:
-            await work(zk)
-
-    asyncio.run(run())
-
-
-async def plant(zk: Client, tree: dict[str, bytes] = TREE) -> None:
-    for path, data in tree.items():
-        await zk.create(path, data)
-
 
 def planted(address: str, tree: dict[str, bytes] = TREE) -> None:
     with_client(address, lambda zk: plant(zk, tree))
-
-
-def below(server: Server, root: str) -> dict[str, bytes | None]:
-    """The data of a subtree, by relative paths."""
-    return {
-        path.removeprefix(root): data
-        for path, data in server.tree().items()
-        if path == root or path.startswith(f"{root}/")
-    }
-
-
-WHOLE = {path.removeprefix("/a"): None if data is NULL else data for path, data in TREE.items()}
 
 
 # Looking

@@ -13,7 +13,7 @@ from corral.subtrees.copying import Place, Policy, copy, move
 from corral.subtrees.reading import HELD_BYTES_MAX
 from corral.subtrees.writing import Outcome, Tally
 from corral.testing import Server
-from tests.cli.shell.e2e.test_subtree_commands import shell
+from tests.support.cli.subtrees import shell
 
 if TYPE_CHECKING:
     from pathlib import Path

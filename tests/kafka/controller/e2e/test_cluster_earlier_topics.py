@@ -12,8 +12,9 @@ from corral.kafka.protocol.messages.topics import (
     ReassignablePartition,
     ReassignableTopic,
 )
-from tests.support.kafka.broker_cluster import broker_cluster, until
+from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.kafka.running_broker import run
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 from corral.kafka.protocol.messages.topics import ElectLeadersRequest
 from corral.kafka.records.batch import Record, build_batch
-from tests.support.kafka.broker_cluster import broker_cluster, until
+from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.kafka.running_broker import run
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

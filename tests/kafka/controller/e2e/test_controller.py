@@ -10,8 +10,9 @@ import pytest
 
 from corral.kafka.metadata.znodes import PRODUCER_ID_BLOCK
 from corral.kafka.server.broker import Broker
-from tests.support.kafka.broker_cluster import PATIENCE_S, BrokerCluster, broker_cluster, until
+from tests.support.kafka.broker_cluster import PATIENCE_S, BrokerCluster, broker_cluster
 from tests.support.kafka.running_broker import run
+from tests.support.waiting import until
 from tests.support.zookeeper.forced_faults import Fault
 
 TOPIC: Final = b'{"version": 1, "partitions": {"0": [1, 2, 3], "1": [2, 3, 1], "2": [3, 1, 2]}}'

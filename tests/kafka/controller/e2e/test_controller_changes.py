@@ -28,9 +28,10 @@ from corral.kafka.protocol.messages.topics import (
     ReassignableTopic,
 )
 from corral.system.errors import StorageError
-from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster, until
+from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.controller_model import ClusterModel
 from tests.support.kafka.running_broker import run
+from tests.support.waiting import until
 
 
 async def reassign(cluster: BrokerCluster, topic: str, replicas: list[int] | None) -> ErrorCode:

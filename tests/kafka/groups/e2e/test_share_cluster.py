@@ -29,7 +29,8 @@ from corral.kafka.protocol.messages.share_groups import (
 )
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from tests.support.kafka.running_broker import KafkaConnection, produce_request, run
-from tests.support.kafka.three_brokers import PATIENCE_S, Brokers, three_brokers, until
+from tests.support.kafka.three_brokers import PATIENCE_S, Brokers, three_brokers
+from tests.support.waiting import until
 
 GROUP_CONFIG = 32
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from corral.kafka.server.fetch import handler as fetch
 from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
+from tests.support.waiting import until
 
 PATIENCE_S = 30.0
 RATE = "leader.replication.throttled.rate"
@@ -54,12 +55,6 @@ async def brokers(directory: Path) -> AsyncIterator[dict[int, Broker]]:
             await broker.start()
             stack.push_async_callback(broker.stop)
         yield running
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
-        while not condition():
-            await asyncio.sleep(0.01)
 
 
 def write(address: str) -> None:

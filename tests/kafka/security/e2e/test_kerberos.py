@@ -10,11 +10,12 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest
 from corral.kafka.protocol.messages.topics import CreatableTopic
 from corral.sasl.kerberos import KerberosClient, Keys
-from tests.kafka.security.e2e.test_sasl_broker import choose, prove
 from tests.support import kdc
 from tests.support.kafka.running_broker import KafkaConnection, run
-from tests.support.kafka.three_brokers import three_brokers, until
-from tests.zookeeper.quorum.e2e.test_elector import free_ports
+from tests.support.kafka.sasl import choose, prove
+from tests.support.kafka.three_brokers import three_brokers
+from tests.support.quorum.ensembles import free_ports
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

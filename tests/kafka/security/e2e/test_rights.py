@@ -37,9 +37,10 @@ from corral.kafka.security.acl_store import AclStore
 from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from corral.system.clock import Clock
-from tests.kafka.groups.e2e.test_share_fetch import Worker
-from tests.support.kafka.broker_cluster import broker_cluster, until
+from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.kafka.running_broker import KafkaConnection, produce_request, run, running_broker, values_of
+from tests.support.kafka.share_worker import Worker
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

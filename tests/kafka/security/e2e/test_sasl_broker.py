@@ -12,14 +12,15 @@ from corral.kafka.protocol.messages.configs import DescribeConfigsRequest, Descr
 from corral.kafka.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
     SaslAuthenticateRequest,
-    SaslHandshakeRequest,
     ScramCredentialUpsertion,
 )
 from corral.kafka.protocol.messages.topics import CreatableTopic
 from corral.sasl.credentials import Credentials
 from corral.sasl.scram import salt_password
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
-from tests.support.kafka.three_brokers import three_brokers, until
+from tests.support.kafka.sasl import choose, prove
+from tests.support.kafka.three_brokers import three_brokers
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     import pytest
 
     from corral.kafka.server.network.connection import Connection
-    from corral.sasl.exchange import ClientExchange
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 USERS = f'{MODULE} username="admin" password="adm1n" user_admin="adm1n" user_alice="s3cret";'
@@ -39,21 +39,6 @@ PLAIN = {
     "connection_failed_authentication_delay_ms": 1,
 }
 WITH_SCRAM = PLAIN | {"sasl_enabled_mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"}
-
-
-async def choose(client: KafkaConnection, mechanism: str, version: int = 1) -> Any:
-    return await client.ask(SaslHandshakeRequest(mechanism=mechanism), version)
-
-
-async def prove(client: KafkaConnection, exchange: ClientExchange, version: int = 2) -> Any:
-    """Returns the last answer."""
-    answer, token = None, exchange.answer(b"")
-    while token or not exchange.is_done:
-        answer = await client.ask(SaslAuthenticateRequest(auth_bytes=token), version)
-        if answer.error_code:
-            break
-        token = b"" if exchange.is_done else exchange.answer(answer.auth_bytes)
-    return answer
 
 
 async def log_in(client: KafkaConnection, user: str, password: str, mechanism: str = "PLAIN", version: int = 2) -> Any:

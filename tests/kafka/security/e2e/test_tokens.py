@@ -15,8 +15,9 @@ from corral.kafka.protocol.messages.security import SaslAuthenticateRequest, Sas
 from corral.kafka.protocol.messages.topics import CreatableTopic
 from corral.ops.errors import OpsError
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
-from tests.support.kafka.three_brokers import three_brokers, until
+from tests.support.kafka.three_brokers import three_brokers
 from tests.support.kafka.token_server import AUDIENCE, ISSUER, TokenServer, public_key, token, unsecured_token
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

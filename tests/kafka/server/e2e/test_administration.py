@@ -46,20 +46,14 @@ from corral.kafka.protocol.messages.transactions import (
 from corral.system.errors import StorageError
 from corral.testing.control import drop_connections, expire_session
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker, values_of
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from pathlib import Path
 
     from corral.services import Services
 
 TOPIC, BROKER = 2, 4
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():
-            await asyncio.sleep(0.005)
 
 
 def zookeeper(services: Services) -> corral.Client:

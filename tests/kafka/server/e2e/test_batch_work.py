@@ -17,8 +17,8 @@ from corral.kafka.records.batch import TRANSACTIONAL
 from corral.kafka.records.compression import LARGEST_RECORDS_BYTES, Codec
 from corral.kafka.server.fetch import handler as fetch
 from corral.testing import Server
-from tests.kafka.log.test_wrong_timestamps import write_unchecked
 from tests.support.interop.kafka_brokers import CORRAL, KafkaBroker
+from tests.support.kafka.batch_requests import look_up, outcomes, request_of
 from tests.support.kafka.odd_batches import packed, record
 from tests.support.kafka.running_broker import (
     PATIENCE_S,
@@ -28,29 +28,11 @@ from tests.support.kafka.running_broker import (
     running_broker,
     values_of,
 )
+from tests.support.kafka.unchecked_segments import write_unchecked
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
-
-
-def request_of(*batches: bytes, topic: str = "t", **fields: Any) -> data.ProduceRequest:
-    """One batch for each of the first partitions."""
-    partitions = [data.PartitionProduceData(index=index, records=batch) for index, batch in enumerate(batches)]
-    topics = [data.TopicProduceData(name=topic, partition_data=partitions)]
-    return data.ProduceRequest(
-        **{"transactional_id": None, "acks": -1, "timeout_ms": 60_000, **fields}, topic_data=topics
-    )
-
-
-def outcomes(response: data.ProduceResponse) -> list[tuple[int, int]]:
-    return [(each.error_code, each.base_offset) for each in response.responses[0].partition_responses]
-
-
-async def look_up(client: KafkaConnection, *times: int, version: int = 7) -> list[tuple[int, int]]:
-    wanted = [data.ListOffsetsPartition(partition_index=0, timestamp=each) for each in times]
-    request = data.ListOffsetsRequest(replica_id=-1, topics=[data.ListOffsetsTopic(name="t", partitions=wanted)])
-    return [(each.error_code, each.offset) for each in (await client.ask(request, version)).topics[0].partitions]
 
 
 class Gate:

@@ -19,7 +19,8 @@ from corral.kafka.protocol.messages.transactions import EndTxnRequest, InitProdu
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.kafka.server.broker import Broker
 from tests.support.kafka.running_broker import KafkaConnection, run
-from tests.support.kafka.three_brokers import Brokers, three_brokers, until
+from tests.support.kafka.three_brokers import Brokers, three_brokers
+from tests.support.waiting import until
 
 TRANSACTIONS = "__transaction_state"
 

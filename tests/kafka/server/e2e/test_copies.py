@@ -22,8 +22,9 @@ from corral.kafka.protocol.messages.data import (
     TopicProduceData,
 )
 from corral.kafka.records.batch import BatchHeader, as_copy
-from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster, until
+from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.running_broker import KafkaConnection, run, values_of
+from tests.support.waiting import until
 
 
 def batches_of(fetched: FetchPartitionData) -> list[bytearray]:

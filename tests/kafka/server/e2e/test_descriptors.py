@@ -23,8 +23,8 @@ from corral.kafka.protocol.messages.data import (
     TopicProduceData,
 )
 from corral.kafka.records.batch import Record, build_batch
-from tests.support.kafka.broker_cluster import until
 from tests.support.kafka.running_broker import PATIENCE_S, KafkaConnection, run, running_broker, values_of
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

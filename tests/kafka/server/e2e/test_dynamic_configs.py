@@ -28,7 +28,7 @@ from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.dynamic_configs import RECONFIGURABLE
 from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
-from tests.support.kafka.three_brokers import until
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -19,8 +19,9 @@ from corral.kafka.protocol.schema import Message, Struct
 from corral.kafka.server.handlers import offsets as offset_handlers
 from corral.kafka.server.requests import dispatch
 from corral.kafka.server.requests.splitting import SPLITS
-from tests.support.kafka.broker_cluster import broker_cluster, until
+from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
+from tests.support.waiting import until
 
 GROUPS = [f"group-{number}" for number in range(1000)]
 INDEXES = list(range(1600))

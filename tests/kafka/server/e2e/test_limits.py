@@ -18,7 +18,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import brokers, cluster, configs, consumer_groups, groups, streams_groups, topics
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest, ListTransactionsRequest
 from corral.kafka.protocol.schema import Message
-from tests.kafka.server.e2e.test_program import port_in
+from tests.support.kafka.broker_output import port_in
 from tests.support.kafka.running_broker import (
     PATIENCE_S,
     KafkaConnection,

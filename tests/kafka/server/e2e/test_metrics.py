@@ -17,10 +17,11 @@ from corral.kafka.protocol.messages.offsets import (
 from corral.kafka.server.metrics.broker_metrics import broker_metrics
 from corral.kafka.server.metrics.cluster_metrics import cluster_metrics
 from corral.kafka.server.metrics.health import Readiness
-from tests.support.kafka.broker_cluster import PATIENCE_S, broker_cluster, until
+from tests.support.kafka.broker_cluster import PATIENCE_S, broker_cluster
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
 from tests.support.paths import REPOSITORY
-from tests.zookeeper.server.e2e.test_admin_port import get
+from tests.support.waiting import until
+from tests.support.zookeeper.admin_port import get
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

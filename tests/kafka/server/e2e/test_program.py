@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -17,6 +16,7 @@ from click.testing import CliRunner
 
 from corral.cli.main import corral
 from corral.testing import Server
+from tests.support.kafka.broker_output import port_in
 
 PATIENCE_S = 60
 
@@ -36,17 +36,6 @@ def broker(directory: Path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     finally:
         process.kill()
         process.communicate()
-
-
-def port_in(process: subprocess.Popen[str], pattern: str) -> int:
-    """The port in the next line of the output that matches. The lines before it suggest commands."""
-    assert process.stdout is not None
-    assert process.stderr is not None
-    for line in process.stdout:
-        found = re.search(pattern, line)
-        if found is not None:
-            return int(found[1])
-    raise AssertionError(f"no line matches {pattern}: {process.stderr.read()}")
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])

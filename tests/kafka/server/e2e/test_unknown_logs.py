@@ -23,7 +23,7 @@ from corral.kafka.protocol.messages.transactions import InitProducerIdRequest
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.ops.processes.broker_arguments import BrokerRequest
 from corral.ops.processes.broker_services import make_services
-from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster, until
+from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.running_broker import (
     KafkaConnection,
     fetch_request,
@@ -32,6 +32,7 @@ from tests.support.kafka.running_broker import (
     running_broker,
     values_of,
 )
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

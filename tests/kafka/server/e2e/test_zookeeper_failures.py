@@ -24,9 +24,9 @@ from corral.zookeeper.server.server import Server as ZooKeeperServer
 from corral.zookeeper.server.sessions import first_session_id
 from corral.zookeeper.storage.files import list_snapshots
 from corral.zookeeper.storage.txnlog import decode_entry
+from tests.support.quorum.members import client, members
 from tests.support.zookeeper import raw
 from tests.support.zookeeper.scripted_leader import creations, path, scripted_leader
-from tests.zookeeper.quorum.e2e.test_peers import client, members
 
 MULTI_END = MultiHeader(-1, True, -1).to_bytes()
 

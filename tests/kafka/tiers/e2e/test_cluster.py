@@ -17,8 +17,9 @@ from corral.kafka.protocol.messages.topics import (
     ReassignableTopic,
 )
 from corral.kafka.replication.partition import Partition
-from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster, until
+from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.running_broker import run
+from tests.support.waiting import until
 
 CONFIGS = {
     "remote.storage.enable": "true",

@@ -22,7 +22,9 @@ from corral.kafka.server.marker_batches import marker_batch
 from corral.kafka.tiers.contents import StoredSegment, StoredTopic
 from corral.kafka.tiers.marker import MARKER, MARKER_SEEN
 from corral.kafka.tiers.stores import Bucket, Folder, StoreError
-from tests.kafka.tiers.e2e.test_tiers import (
+from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
+from tests.support.kafka.running_broker import KafkaConnection, run, values_of
+from tests.support.kafka.tiered_broker import (
     RECORDS,
     TIERED,
     corral,
@@ -31,11 +33,9 @@ from tests.kafka.tiers.e2e.test_tiers import (
     partition_of,
     read_all,
     tiered_broker,
-    until,
     until_answered,
 )
-from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
-from tests.support.kafka.running_broker import KafkaConnection, run, values_of
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -18,11 +18,11 @@ from corral.system.net.listeners import ANY_ADDRESSES
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.server.config import from_properties
+from tests.support.quorum.dynamic_files import written
+from tests.support.quorum.ensembles import free_ports
+from tests.support.quorum.members import Members, client, members
+from tests.support.quorum.silent_port import silent_port
 from tests.support.zookeeper.raw import word
-from tests.zookeeper.quorum.e2e.test_dynamic_files import written
-from tests.zookeeper.quorum.e2e.test_elector import free_ports
-from tests.zookeeper.quorum.e2e.test_listen import silent_port
-from tests.zookeeper.quorum.e2e.test_peers import Members, client, members
 
 
 def place(them: Members, hosts: Mapping[int, str]) -> None:

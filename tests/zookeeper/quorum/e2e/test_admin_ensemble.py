@@ -8,7 +8,7 @@ import corral
 from corral.zookeeper.program import make_program
 from corral.zookeeper.server.config import from_properties
 from tests.support.interop.peers import free_port
-from tests.zookeeper.server.e2e.test_admin_port import get, settings
+from tests.support.zookeeper.admin_port import get, settings
 
 COUNTERS = ("packets_received", "packets_sent", "requests")
 

@@ -15,7 +15,7 @@ from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import ACK, PROTOCOL_VERSION, LearnerInfo, PacketType, pack
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
-from tests.zookeeper.quorum.e2e.test_peers import Members, client, members
+from tests.support.quorum.members import Members, client, members
 
 if TYPE_CHECKING:
     from pathlib import Path

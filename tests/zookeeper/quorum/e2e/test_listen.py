@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
-from collections.abc import Iterator
 from pathlib import Path
 
-from tests.zookeeper.quorum.e2e.test_peers import client, members
+from tests.support.quorum.members import client, members
+from tests.support.quorum.silent_port import silent_port
 
 
 def test_port_of_the_leader_is_taken(tmp_path: Path) -> None:
@@ -29,21 +28,6 @@ def test_port_of_the_leader_is_taken(tmp_path: Path) -> None:
                 await zk.create("/now")
 
     asyncio.run(main())
-
-
-@contextlib.contextmanager
-def silent_port(host: str, port: int) -> Iterator[None]:
-    """Who connects there gets no answer, as from behind a cut link: the queue of connections is full."""
-    with contextlib.ExitStack() as stack:
-        listener = stack.enter_context(socket.socket())
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.bind((host, port))
-        listener.listen(0)
-        for _ in range(3):
-            waiting = stack.enter_context(socket.socket())
-            waiting.setblocking(False)
-            waiting.connect_ex((host, port))
-        yield
 
 
 def test_port_of_the_leader_is_silent(tmp_path: Path) -> None:

@@ -16,9 +16,9 @@ from corral.zookeeper.quorum.learner_server import LearnerSessions
 from corral.zookeeper.quorum.packets import decode_sessions
 from corral.zookeeper.server.local_sessions import LocalSessions
 from corral.zookeeper.server.sessions import session_password
-from tests.cli.shell.e2e.test_shell import corral_shell
+from tests.support.cli.shell import corral_shell
+from tests.support.quorum.members import Members, client, members
 from tests.support.zookeeper import raw
-from tests.zookeeper.quorum.e2e.test_peers import Members, client, members
 
 LOCAL = {"localSessionsEnabled": "true", "maxSessionTimeout": "60000"}
 UPGRADING = {**LOCAL, "localSessionsUpgradingEnabled": "true"}

@@ -14,9 +14,9 @@ from corral.jute.ops import CreateMode, OpCode
 from corral.testing import Ensemble
 from corral.zookeeper.quorum import peer
 from corral.zookeeper.server.sessions import session_password
-from tests.cli.shell.e2e.test_shell import corral_shell
+from tests.support.cli.shell import corral_shell
+from tests.support.quorum.members import Members, client, members
 from tests.support.zookeeper import raw
-from tests.zookeeper.quorum.e2e.test_peers import Members, client, members
 
 SETTINGS = {
     "readonlymode.enabled": "true",

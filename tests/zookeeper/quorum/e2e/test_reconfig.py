@@ -14,7 +14,8 @@ from corral.client import Client
 from corral.zookeeper.quorum.election.vote import Role
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
 from corral.zookeeper.quorum.leader.term import Leader
-from tests.zookeeper.quorum.e2e.test_peers import Members, client, members
+from tests.support.quorum.members import Members, client, members
+from tests.support.quorum.voters import voters
 
 SETTINGS = {"reconfigEnabled": "true", "skipACL": "yes"}
 
@@ -28,11 +29,6 @@ def line(them: Members, sid: int, role: str = "participant") -> str:
 def only(them: Members, *sids: int) -> None:
     """Let the ensemble begin with some of the members that there are places for."""
     them.ensemble = Ensemble({sid: them.everybody.members[sid] for sid in sids})
-
-
-async def voters(zk: Client) -> set[int]:
-    await zk.sync()
-    return set(parse_ensemble((await zk.get_config()).data.decode()).voters)
 
 
 async def start_joining(them: Members, sid: int) -> None:

@@ -13,7 +13,7 @@ import corral
 from corral.zookeeper.quorum.election.links import ElectionLinks
 from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, decode_notification
 from corral.zookeeper.server.config.membership import PeerAddress
-from tests.zookeeper.quorum.e2e.test_peers import Members, client, members
+from tests.support.quorum.members import Members, client, members
 
 COUNTER = 0xFFFFFFFF
 """The part of a zxid that counts in its epoch."""

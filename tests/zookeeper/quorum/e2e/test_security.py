@@ -6,44 +6,13 @@ import asyncio
 from typing import TYPE_CHECKING
 
 import corral
-from corral.zookeeper.program import make_peer
-from corral.zookeeper.server.config import from_properties
 from tests.support.certificates import stranger, write_pem, write_trust
-from tests.zookeeper.quorum.e2e.test_peers import Members
+from tests.support.quorum.secured_members import LOGINS, ConfiguredMembers
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     import pytest
-
-LOGINS = """
-QuorumServer {{ org.apache.zookeeper.server.auth.DigestLoginModule required user_member="m-secret"; }};
-QuorumLearner {{ org.apache.zookeeper.server.auth.DigestLoginModule required username="member" password="{}"; }};
-"""
-SETTINGS = {"tickTime": "200", "initLimit": "100", "syncLimit": "100"}
-
-
-class ConfiguredMembers(Members):
-    """Members whose configuration names the ensemble, as a file does."""
-
-    def make(self, sid: int) -> None:
-        directory = self.directory / str(sid)
-        directory.mkdir(exist_ok=True)
-        (directory / "myid").write_text(str(sid))
-        lines = dict(line.split("=") for line in self.ensemble.to_text().splitlines())
-        lines.pop("version", None)
-        places = {
-            "dataDir": str(directory),
-            "clientPort": str(self.ports[sid]),
-            "clientPortAddress": "127.0.0.1",
-            "maxSessionTimeout": "20000",
-        }
-        self.peers[sid] = make_peer(from_properties({**places, **lines, **SETTINGS, **self.settings}))
-
-    async def start(self, *sids: int) -> None:
-        for sid in sids:
-            self.make(sid)
-            await self.peers[sid].start()
 
 
 def test_only_members_get_in(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -10,8 +10,8 @@ import pytest
 from corral.jute.ops import CreateMode, OpCode
 from corral.testing import Ensemble
 from corral.zookeeper.quorum.leader.server import LeaderServer
+from tests.support.quorum.members import client, members
 from tests.support.zookeeper.raw import Client, ConnectionEndedError, create, get_data, set_data
-from tests.zookeeper.quorum.e2e.test_peers import client, members
 
 
 def ports(ensemble: Ensemble) -> dict[int, int]:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from corral.zookeeper.quorum.leader.term import Leader
-from tests.zookeeper.quorum.e2e.test_peers import client, fill, members
+from tests.support.quorum.members import client, fill, members
 
 
 @pytest.mark.parametrize(("forced", "trees"), [("false", 0), ("true", 1)])

@@ -13,37 +13,12 @@ from corral.client import connect
 from corral.zookeeper.program import make_program
 from corral.zookeeper.server.config import from_properties
 from tests.support.interop.peers import free_port
+from tests.support.zookeeper.admin_port import PROMETHEUS, ask, get, settings
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-PROMETHEUS = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
 SAMPLE = re.compile(r'[a-z_0-9]+(\{[a-z]+="[^"]*"\})? -?[0-9.e+]+')
-
-
-async def ask(port: int, request: str) -> tuple[int, str]:
-    """Send the head of a request. Returns status and body."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    writer.write(f"{request}\r\nHost: here\r\nConnection: close\r\n\r\n".encode())
-    answer = (await asyncio.wait_for(reader.read(), 20)).decode()
-    writer.close()
-    head, _, body = answer.partition("\r\n\r\n")
-    return int(head.split()[1]), body
-
-
-async def get(port: int, path: str) -> tuple[int, str]:
-    return await ask(port, f"GET {path} HTTP/1.1")
-
-
-def settings(directory: Path, **others: str) -> dict[str, str]:
-    return {
-        "dataDir": str(directory),
-        "clientPort": "0",
-        "clientPortAddress": "127.0.0.1",
-        "admin.serverPort": "0",
-        "admin.serverAddress": "127.0.0.1",
-        **others,
-    }
 
 
 def test_a_server_tells_how_it_is(tmp_path: Path) -> None:

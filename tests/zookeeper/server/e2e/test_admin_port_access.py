@@ -19,7 +19,7 @@ from corral.zookeeper.server.authentication import digest_id
 from corral.zookeeper.server.config import from_properties
 from tests.support.certificates import client_context, stranger, write_pem, write_trust
 from tests.support.kafka.running_broker import KafkaConnection, running_broker
-from tests.zookeeper.server.e2e.test_admin_port import get, settings
+from tests.support.zookeeper.admin_port import get, settings
 
 EVERY = {*commands.names(), *own_commands.READING, "snapshot"}
 ADA, SUPER = "digest ada:a-secret", "digest super:s-secret"

@@ -12,7 +12,7 @@ from corral.zookeeper.program import make_program
 from corral.zookeeper.server.config import from_properties, load
 from tests.support.certificates import client_context, write_pem, write_trust
 from tests.support.interop.peers import free_port
-from tests.zookeeper.server.e2e.test_admin_port import settings
+from tests.support.zookeeper.admin_port import settings
 
 if TYPE_CHECKING:
     from pathlib import Path

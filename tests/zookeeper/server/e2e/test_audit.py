@@ -11,7 +11,7 @@ import pytest
 import corral
 from corral.client.client import connect
 from corral.testing import Server
-from tests.zookeeper.quorum.e2e.test_peers import members
+from tests.support.quorum.members import members
 
 if TYPE_CHECKING:
     from pathlib import Path

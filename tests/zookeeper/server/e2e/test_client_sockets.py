@@ -14,7 +14,8 @@ from corral.jute.records import ConnectRequest, PathWatchRequest, SetDataRequest
 from corral.system.native import NATIVE
 from corral.zookeeper.server.config import ServerConfig, StorageConfig
 from corral.zookeeper.server.server import Server
-from tests.support.zookeeper.in_process import PATIENCE_S, create, request
+from tests.support.waiting import until
+from tests.support.zookeeper.in_process import create, request
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -47,12 +48,6 @@ async def connected(server: Server) -> AsyncIterator[Client]:
     await client.reply()
     yield client
     client.writer.close()
-
-
-async def until(reached: Any) -> None:
-    async with asyncio.timeout(PATIENCE_S):
-        while not reached():
-            await asyncio.sleep(0.001)
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])

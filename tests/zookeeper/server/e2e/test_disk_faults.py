@@ -19,6 +19,8 @@ from corral.system.errors import StorageError
 from corral.zookeeper.server.config import StorageConfig
 from corral.zookeeper.tree.acl import READ_ONLY_ACL
 from tests.support.faulty_disk import FailingFileSystem, disk_full, input_output_error
+from tests.support.hanging_disk import HangingFileSystem
+from tests.support.waiting import wait_until
 from tests.support.zookeeper.in_thread import Running, running
 from tests.support.zookeeper.raw import (
     PING,
@@ -30,7 +32,6 @@ from tests.support.zookeeper.raw import (
     monitored,
     request,
     set_data,
-    wait_until,
     word,
 )
 from tests.support.zookeeper.trees import facts
@@ -57,40 +58,6 @@ class FullForSnapshots(FileSystem):
         if self.full and descriptor in self._snapshots:
             raise disk_full()
         return super().pwrite(descriptor, data, offset)
-
-
-class HangingFileSystem(FileSystem):
-    """A disk that does not answer while ``answers`` is not set.
-
-    ``only`` are the files concerned, by the beginning of their names; ``call`` what does not return for them.
-    """
-
-    def __init__(self, only: str = "", call: str = "sync_data") -> None:
-        self.answers = threading.Event()
-        self.answers.set()
-        self.hangs = threading.Event()
-        self._only = only
-        self._call = call
-        self._names: dict[int, str] = {}
-
-    def create(self, path: Path) -> int:
-        descriptor = super().create(path)
-        self._names[descriptor] = path.name
-        return descriptor
-
-    def sync_data(self, descriptor: int) -> None:
-        self._hang("sync_data", descriptor)
-        super().sync_data(descriptor)
-
-    def pwrite(self, descriptor: int, data: bytes, offset: int) -> int:
-        self._hang("pwrite", descriptor)
-        return super().pwrite(descriptor, data, offset)
-
-    def _hang(self, call: str, descriptor: int) -> None:
-        if call == self._call and not self.answers.is_set() and self._names[descriptor].startswith(self._only):
-            self.hangs.set()
-            self.answers.wait(60)
-            self.hangs.clear()
 
 
 def write_until_it_ends(port: int, start: int = 0, size: int = 2000) -> list[bytes]:

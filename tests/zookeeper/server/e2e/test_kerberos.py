@@ -10,8 +10,9 @@ import pytest
 import corral
 from corral.testing import Server
 from tests.support import kdc
-from tests.zookeeper.quorum.e2e.test_elector import free_ports
-from tests.zookeeper.quorum.e2e.test_security import ConfiguredMembers
+from tests.support.quorum.ensembles import free_ports
+from tests.support.quorum.secured_members import ConfiguredMembers
+from tests.support.zookeeper.kerberos import section
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -21,17 +22,12 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(not kdc.is_installed(), reason="run tools/peers.sh first: the KDC is missing"),
 ]
-MODULE = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true"
 
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[kdc.Kdc]:
     with kdc.running_kdc(tmp_path_factory.mktemp("kdc"), next(iter(free_ports(1)))) as made:
         yield made
-
-
-def section(name: str, principal: str, keytab: Path) -> str:
-    return f'{name} {{ {MODULE} principal="{principal}" keyTab="{keytab}"; }};\n'
 
 
 def test_clients(running: kdc.Kdc, tmp_path: Path) -> None:

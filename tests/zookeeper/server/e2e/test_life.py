@@ -21,6 +21,7 @@ from corral.jute.ops import OpCode, Xid
 from corral.system.errors import StorageError
 from corral.zookeeper.server.config import StorageConfig
 from tests.support.interop.peers import CorralServer, free_port
+from tests.support.waiting import wait_until
 from tests.support.zookeeper.child import (
     DISK_THREAD_FAILS_LATER,
     DISK_THREAD_HANGS,
@@ -31,17 +32,7 @@ from tests.support.zookeeper.child import (
     PatchedServer,
 )
 from tests.support.zookeeper.in_thread import running
-from tests.support.zookeeper.raw import (
-    PATIENCE_S,
-    PING,
-    Client,
-    ConnectionEndedError,
-    Raw,
-    create,
-    get_data,
-    set_data,
-    wait_until,
-)
+from tests.support.zookeeper.raw import PATIENCE_S, PING, Client, ConnectionEndedError, Raw, create, get_data, set_data
 
 SMALL_FILES: Final = {"preAllocSize": 64, "snapCount": 200}
 

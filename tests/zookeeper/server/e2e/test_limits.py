@@ -21,7 +21,9 @@ from corral.jute.records import ConnectRequest, MultiHeader, PathTypeRequest
 from corral.zookeeper.server.config import ConnectionThrottle, Limits, RequestThrottle
 from corral.zookeeper.server.handshake import FIRST_FRAME_MAX_BYTES
 from corral.zookeeper.server.server import Server
+from tests.support.hanging_disk import HangingFileSystem
 from tests.support.interop.peers import CorralServer
+from tests.support.waiting import wait_until
 from tests.support.zookeeper.child import SYNC_HANGS, Memory, PatchedServer, worked_s
 from tests.support.zookeeper.in_thread import Running, running
 from tests.support.zookeeper.raw import (
@@ -35,10 +37,8 @@ from tests.support.zookeeper.raw import (
     monitored,
     request,
     set_data,
-    wait_until,
     word,
 )
-from tests.zookeeper.server.e2e.test_disk_faults import HangingFileSystem
 
 MIB: Final = 1 << 20
 JUTE_MAX_BUFFER: Final = 0xFFFFF

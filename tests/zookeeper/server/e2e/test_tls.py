@@ -19,6 +19,7 @@ from corral.testing import Ensemble, Server
 from corral.zookeeper.server.config import ConfigError, from_properties
 from tests.support.certificates import authority, client_context, stranger, write_pem, write_trust
 from tests.support.zookeeper.client_peer import PATIENCE_S
+from tests.support.zookeeper.tls_words import word
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -36,23 +37,6 @@ def secure_port(server: Server) -> int:
     """The port for clients with TLS, as the command ``conf`` shows it."""
     (line,) = [line for line in word(server.port, "conf").splitlines() if line.startswith("secureClientPort=")]
     return int(line.partition("=")[2])
-
-
-def word(port: int, name: str, context: ssl.SSLContext | None = None) -> str:
-    """The answer to an admin command; empty if the server disconnects."""
-    connection = socket.create_connection(("127.0.0.1", port), PATIENCE_S)
-    try:
-        if context is not None:
-            connection = context.wrap_socket(connection, server_hostname="127.0.0.1")
-        connection.sendall(name.encode())
-        answer = b""
-        while data := connection.recv(65536):
-            answer += data
-    except (ConnectionError, ssl.SSLError):
-        return ""
-    finally:
-        connection.close()
-    return answer.decode()
 
 
 @asynccontextmanager

@@ -1,0 +1,28 @@
+"""Waiting for a condition. The limits are generous: only a test that fails has to wait for them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+LIMIT_S = 90
+
+
+def wait_until(condition: Callable[[], object], what: str = "the condition", limit_s: float = LIMIT_S) -> None:
+    """Poll until the condition holds, less often the longer it takes."""
+    started = time.monotonic()
+    while not condition():
+        waited_s = time.monotonic() - started
+        assert waited_s < limit_s, f"not within {limit_s} s: {what}"
+        time.sleep(min(0.01 + waited_s / 10, 0.2))
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Poll on the event loop until the condition holds."""
+    async with asyncio.timeout(LIMIT_S):
+        while not condition():
+            await asyncio.sleep(0.005)

@@ -8,10 +8,14 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import quote_plus, unquote_plus
+
+from corral.system.net.address import bracketed
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
 
 NO_LEADER: Final = -1
 
@@ -130,7 +134,7 @@ class Registration(NamedTuple):
         value: dict[str, Any] = {
             "features": {name: {"min_version": low, "max_version": high} for name, low, high in self.features},
             "listener_security_protocol_map": {each.listener: each.security_protocol for each in self.endpoints},
-            "endpoints": [f"{each.listener}://{_bracketed(each.host)}:{each.port}" for each in self.endpoints],
+            "endpoints": [f"{each.listener}://{bracketed(each.host)}:{each.port}" for each in self.endpoints],
             "jmx_port": -1,
             "port": plain.port if plain else -1,
             "host": plain.host if plain else None,
@@ -160,10 +164,6 @@ class Registration(NamedTuple):
 
 def broker_path(broker_id: int) -> str:
     return f"{BROKERS}/{broker_id}"
-
-
-def _bracketed(host: str) -> str:
-    return f"[{host}]" if ":" in host else host
 
 
 def _parse_endpoint(text: str, protocols: Mapping[str, str]) -> Endpoint:

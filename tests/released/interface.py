@@ -137,7 +137,7 @@ def _routes() -> Iterator[str]:
         return
     console = importlib.import_module("corral.console.app")
     timeline = importlib.import_module("corral.timeline.http.app")
-    settings = importlib.import_module("corral.console.settings").ConsoleSettings()
+    settings = importlib.import_module("corral.system.settings.console").ConsoleSettings()
     starlette = importlib.import_module("starlette.applications").Starlette
     for server, make_app in (("console", console.make_app), ("timeline", timeline.make_app)):
         names = inspect.signature(make_app).parameters

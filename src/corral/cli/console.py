@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import click
 
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
-from corral.console.settings import DEFAULT_PORT, ConsoleSettings
-from corral.console.users import Role, make_user
 from corral.system import program
+from corral.system.http.users import Role, make_user
+from corral.system.settings.console import DEFAULT_PORT, ConsoleSettings
 from corral.system.settings.errors import ConfigError
 from corral.timeline import DEFAULT_FOLDER
 

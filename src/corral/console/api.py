@@ -21,15 +21,15 @@ from starlette.routing import Route
 from corral.client import ClientClosedError, ConnectionLoss, KeeperError, NoAuthError, NoNodeError, ReplyTooLargeError
 from corral.client.errors import RequestTooLargeError
 from corral.console.errors import ConsoleError
-from corral.console.users import Role
 from corral.subtrees import SubtreeError
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
     from corral.console.clusters import Cluster, Clusters
     from corral.console.sessions import Session
-    from corral.console.settings import ConsoleSettings
+    from corral.system.settings.console import ConsoleSettings
 
 log = logging.getLogger(__name__)
 

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
     from corral.console.api import Call
     from corral.console.clusters import Cluster, Clusters
-    from corral.console.settings import ConsoleSettings
-    from corral.console.users import User
+    from corral.system.http.users import User
+    from corral.system.settings.console import ConsoleSettings
 
 _STATIC: Final = Path(__file__).parent / "static"
 _COOKIE: Final = "corral-console"

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from corral.console.channel import Answer
     from corral.console.clusters import Place
-    from corral.console.settings import ConsoleSettings
+    from corral.system.settings.console import ConsoleSettings
 
 log = logging.getLogger(__name__)
 

@@ -18,8 +18,8 @@ from corral.console.channel import Channel
 from corral.console.clusters import Clusters, Place
 from corral.console.messaging.client_security import read_client_security
 from corral.console.program import Console
-from corral.console.settings import ConsoleSettings
 from corral.system.program import run_on_fast_loop
+from corral.system.settings.console import ConsoleSettings
 from corral.system.settings.errors import ConfigError
 
 _POLITENESS: Final = 5

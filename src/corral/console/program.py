@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.console.clusters import Clusters
-    from corral.console.settings import ConsoleSettings
+    from corral.system.settings.console import ConsoleSettings
 
 log = logging.getLogger(__name__)
 

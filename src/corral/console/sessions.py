@@ -9,13 +9,13 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
 from corral.console.errors import ConsoleError
-from corral.console.users import Role, make_user
+from corral.system.http.users import Role, make_user
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from corral.console.users import User
     from corral.system.clock import Clock
+    from corral.system.http.users import User
 
 IDLE_MAX_MS: Final = 8 * 3_600_000
 """A session ends when it was not used for this long."""

@@ -12,8 +12,8 @@ import pytest
 from corral import sync
 from corral.client import Acl
 from corral.console.clusters import Place
-from corral.console.users import Role, make_user
 from corral.console.words import ask_word
+from corral.system.http.users import Role, make_user
 from corral.testing import Broker, Server
 from tests.support.certificates import HOSTS, authority, client_context, write_pem, write_trust
 from tests.support.console.browser import browser_page, running_console

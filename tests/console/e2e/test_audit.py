@@ -6,9 +6,9 @@ import inspect
 import corral
 from corral.console.app import find_routes
 from corral.console.clusters import Place
-from corral.console.users import Role
 from corral.mysql.tasks.registry import Registry
 from corral.mysql.tasks.secrets import Vault
+from corral.system.http.users import Role
 from corral.testing import Server
 from tests.support.console.browser import running_console
 from tests.support.console.visitor import Visitor

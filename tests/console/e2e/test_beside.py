@@ -12,7 +12,7 @@ import pytest
 from corral import sync
 from corral.client import Acl
 from corral.console.clusters import Place
-from corral.console.users import Role, make_user
+from corral.system.http.users import Role, make_user
 from tests.support.certificates import write_pem, write_trust
 from tests.support.console.beside import server_with_console
 from tests.support.console.browser import running_console

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import struct
 import time
 from typing import TYPE_CHECKING, Final
@@ -12,11 +11,12 @@ import pytest
 from confluent_kafka import Producer
 
 from corral.console.clusters import Place
-from corral.console.users import Role, make_user
+from corral.system.http.users import Role, make_user
 from corral.testing import Broker
 from tests.support.console.browser import browser_page, running_console
 
 if TYPE_CHECKING:
+    import re
     from collections.abc import Iterator
     from pathlib import Path
 

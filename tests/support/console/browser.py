@@ -14,7 +14,7 @@ import pytest
 
 from corral.console.clusters import Clusters, Place
 from corral.console.program import Console
-from corral.console.settings import ConsoleSettings
+from corral.system.settings.console import ConsoleSettings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,7 +13,6 @@ import pytest
 
 from corral.console.clusters import Clusters, Place
 from corral.console.program import Console
-from corral.console.settings import ConsoleSettings
 from corral.kafka.server.metrics.admin_port import AdminPort
 from corral.kafka.server.metrics.settings import AdminSettings
 from corral.mysql.monitor.metrics import serve_metrics
@@ -21,6 +20,7 @@ from corral.system.host import Machine
 from corral.system.http.client import basic_authorization
 from corral.system.http.guard import HostPolicy, HttpGuard
 from corral.system.http.users import Role, make_user
+from corral.system.settings.console import ConsoleSettings
 from corral.system.settings.errors import ConfigError
 from corral.timeline.http.server import TimelineServer
 from corral.zookeeper.program import make_program

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral import client
 from corral.cli.replicator.service import Service, explained, zookeeper_options
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.mysql.tasks.secrets import Vault
@@ -21,6 +20,8 @@ from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+
+    from corral import client
 
 __all__ = ["core", "monitor", "server", "service_options"]
 
@@ -200,7 +201,7 @@ def server(port: int, address: str, users: Path | None, log_level: str, zookeepe
     """Serve the page and the HTTP addresses with which people control tasks."""
     from corral.console.clusters import Clusters, Place
     from corral.console.program import Console
-    from corral.console.settings import ConsoleSettings
+    from corral.system.settings.console import ConsoleSettings
 
     log_to_stderr(log_level)
     try:

@@ -11,7 +11,7 @@ from corral.console.errors import ConsoleError
 from corral.console.messaging import group_changes, groups
 from corral.console.messaging.group_changes import Position
 from corral.console.messaging.share_deliveries import Deliveries
-from corral.console.users import Role
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -17,8 +17,8 @@ from corral.console.messaging.messages import Message, Reading, make_filter
 from corral.console.messaging.offsets import EARLIEST, find_offsets
 from corral.console.messaging.records import fetch, leaders_of
 from corral.console.messaging.search import Search, follow
-from corral.console.users import Role
 from corral.schemas.kinds import SchemaError
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable

@@ -11,10 +11,10 @@ from corral.client import NoNodeError
 from corral.console.api import api
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError
-from corral.console.users import Role
 from corral.mysql.monitor.alarms import Alarms
 from corral.mysql.tasks.paths import ROOT, report_path
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
+from corral.system.http.users import Role
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.console.api import Call, api
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError
-from corral.console.users import Role
 from corral.jute.primitives import hex64
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from corral.console.members import Member

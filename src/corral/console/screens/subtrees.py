@@ -14,7 +14,6 @@ from corral.client import BadVersionError, ConnectionLoss
 from corral.console.api import Call, Download, Events, api
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError
-from corral.console.users import Role
 from corral.jute.paths import RESERVED
 from corral.subtrees import (
     Existing,
@@ -31,6 +30,7 @@ from corral.subtrees import (
 from corral.subtrees.deleting import Deleter, Doomed
 from corral.subtrees.lines import encode
 from corral.subtrees.reading import read_subtree, reserved_below
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -8,7 +8,7 @@ from corral.console.api import api
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError
 from corral.console.messaging import groups, rules, topic_changes, topic_settings, topics
-from corral.console.users import Role
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from corral.console.api import Call

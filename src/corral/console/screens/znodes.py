@@ -11,10 +11,10 @@ from corral.console.api import Call, api
 from corral.console.audit import audit
 from corral.console.contents import describe, encode, find_fault
 from corral.console.errors import ConsoleError
-from corral.console.users import Role
 from corral.jute.primitives import hex64
 from corral.subtrees.copying import hides_passwords
 from corral.subtrees.quotas import LIMITS, QUOTA, check_place, delete_quota, read_quota, write_limits
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -52,18 +52,15 @@ def ask(database, sql):
         ("MV_OVERLAP(tags, ARRAY['c', NULL])", "23"),
         ("MV_LENGTH(tags) = 1", "02"),
         ("MV_FILTER_NONE(tags, ARRAY['a']) IS NULL", "03"),
-        ("tags IN (SELECT 'b')", None),
+        ("MV_FILTER_PREFIX(tags, 'b') = MV_FILTER_REGEX(tags, 'a|b')", "1"),
+        ("NOT MV_OVERLAP(tags, ARRAY['a'])", "2"),
         ("f = 0.1 AND f <= 0.1 AND f IN (0.1, 7.5) AND 0.1 >= f", "0"),
         ("SCALAR_IN_ARRAY(id, ARRAY['1', '3'])", "13"),
     ],
 )
 def test_filters(database, condition, ids):
     sql = f"SELECT id FROM clicks WHERE {condition} ORDER BY id"
-    if ids is None:
-        with pytest.raises(TimelineError):
-            ask(database, sql)
-    else:
-        assert "".join(row[0] for row in ask(database, sql)) == ids
+    assert "".join(row[0] for row in ask(database, sql)) == ids
 
 
 BY_TAG = [(None, 1), ("a", 2), ("b", 1), ("c", 1)]
@@ -83,11 +80,13 @@ BY_TAG = [(None, 1), ("a", 2), ("b", 1), ("c", 1)]
         ("SELECT tags || more FROM clicks WHERE id = '1' GROUP BY 1", [("ax",), ("ay",), ("bx",), ("by",)]),
         ("SELECT MV_FILTER_ONLY(tags, ARRAY['b']), SUM(n) FROM clicks GROUP BY 1", [(None, 3), ("b", 1)]),
         ("SELECT MV_APPEND(tags, 'z'), SUM(n) FROM clicks GROUP BY 1", [*BY_TAG, ("z", 3)]),
-        ("SELECT t, SUM(n) FROM clicks, UNNEST(MV_TO_ARRAY(tags)) AS u(t) GROUP BY 1", BY_TAG[1:]),
+        ("SELECT t, SUM(n) FROM clicks, UNNEST(MV_TO_ARRAY(tags)) AS u(t) GROUP BY 1", BY_TAG),
         (
             "SELECT COUNT(tags), SUM(n) FILTER (WHERE tags = 'a'), SUM(CASE WHEN tags = 'b' THEN n END) FROM clicks",
             [(3, 2, 1)],
         ),
+        ("SELECT SAFE_DIVIDE(0.0, 0.0), SAFE_DIVIDE(1.0, 0.0), SAFE_DIVIDE(0, 0)", [(0, None, None)]),
+        ("SELECT ARRAY_TO_STRING(ARRAY['a', NULL], '-'), ARRAY_TO_STRING(ARRAY[NULL], '-')", [("a-null", None)]),
         ("SELECT SUBSTRING('1', 2), ARRAY[true, false, NULL]", [(None, [1, 0, None])]),
         ("SELECT ARRAY_CONCAT_AGG(DISTINCT MV_TO_ARRAY(tags)) FROM clicks", [(["a", "b", "c"],)]),
         (
@@ -105,6 +104,8 @@ def test_results(database, sql, rows):
 @pytest.mark.parametrize(
     ("sql", "problem"),
     [
+        ("SELECT 1 FROM clicks WHERE tags IN (SELECT 'b')", "multi-value"),
+        ("SELECT ARRAY_AGG(users) FROM clicks", "sketches"),
         ("SELECT MAX(tags) FROM clicks GROUP BY tags", "multi-value"),
         ("SELECT 1 FROM clicks a JOIN clicks b ON a.tags = b.tags", "multi-value"),
         ("SELECT 1 FROM clicks WHERE id IN (SELECT tags FROM clicks)", "multi-value"),

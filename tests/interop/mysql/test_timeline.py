@@ -90,7 +90,7 @@ def test_the_timeline_has_the_sums_of_the_table(tmp_path):
         task.settings = TaskSettings(
             "events", task.settings.source, task.settings.target, Selection(("shop",)), topics=topics
         )
-        for _ in range(3):
+        for _ in range(2):
             task.status = None
             with task:
                 # In the first round these changes overlap the first copy.

@@ -37,7 +37,7 @@ def to_list(sql: str) -> str:
     for number, encoded in enumerate(dict.fromkeys(_VARIABLE.findall(sql))):
         name = f"each_value{number}"
         body = sql.replace(f"{_PREFIX}{encoded}_", name)
-        sql = f"list_transform({_or_null(bytes.fromhex(encoded).decode())}, lambda {name}: {body})"
+        sql = f"list_transform({or_null(bytes.fromhex(encoded).decode())}, lambda {name}: {body})"
         sql = f"flatten({sql})" if number else sql
     return sql
 
@@ -54,7 +54,7 @@ class Explosion:
         """Note a key, and return it."""
         if is_multi_value(key) and key not in self._columns:
             name = self._columns[key] = f'" exploded {len(self._columns)}"'
-            self.joins += f" CROSS JOIN unnest({_or_null(to_list(key))}) AS {name}({name})"
+            self.joins += f" CROSS JOIN unnest({or_null(to_list(key))}) AS {name}({name})"
         return key
 
     def bind(self, sql: str) -> str:
@@ -72,6 +72,6 @@ def any_match(condition: str) -> str:
     return f"list_reduce({to_list(condition)}, lambda one, other: one OR other)"
 
 
-def _or_null(values: str) -> str:
-    """A row without values counts as one null."""
+def or_null(values: str) -> str:
+    """SQL for a list in which a row without values has one null."""
     return f"(CASE WHEN len({values}) > 0 THEN {values} ELSE [NULL] END)"

@@ -116,7 +116,8 @@ def as_result(value: Value) -> Value:
     """The value in one cell. Several values of a multi-value string are a JSON array."""
     if not is_multi_value(value.sql) or value.type in ARRAYS:
         return value
-    return Value(join_values(to_list(as_string(value))), ValueType.MULTI_VALUE)
+    values = to_list(as_string(value))
+    return Value(f"(CASE WHEN len({values}) = 0 THEN '[]' ELSE {join_values(values)} END)", ValueType.MULTI_VALUE)
 
 
 def estimated(value: Value) -> Value:

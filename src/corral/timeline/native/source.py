@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from corral.timeline.columns import TIME, Column, ColumnType, Merge, moment, quote
+from corral.timeline.columns import TIME, Column, Merge, moment, quote
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.filters import in_intervals, translate_filter
 from corral.timeline.expressions.language import translate_typed
@@ -139,11 +139,6 @@ class Rows:
             return cast(plain(value), ValueType(target)) if target in set(ValueType) else value
 
         self.scope.define(read_text(given, "name", place), translate)
-
-
-def is_dimension(column: Column) -> bool:
-    """Whether rows are told apart by this column."""
-    return column.merge is None and column.type is not ColumnType.TIME
 
 
 def read_names(given: object, place: str) -> list[str]:

@@ -14,7 +14,7 @@ from corral.timeline.expressions.filters import translate_filter
 from corral.timeline.expressions.language import translate
 from corral.timeline.expressions.scope import Literals, Value, ValueType
 from corral.timeline.expressions.values import as_string
-from corral.timeline.rollup.kinds import KIND_OF_TYPE, Kind, kind_of, value_of
+from corral.timeline.rollup.kinds import KIND_OF_TYPE, Kind, is_array, kind_of, value_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
@@ -208,6 +208,11 @@ class FieldTable:
         selected = ", ".join(f"list(DISTINCT {field.kind}) FILTER (readable)" for field in fields)
         [row] = self._connection.execute(f"SELECT {selected} FROM fields").fetchall()
         return [set(map(Kind, kinds or ())) - {Kind.NULL} for kinds in row]
+
+    def has_several_values(self, field: Field) -> bool:
+        """Whether a record of the batch has an array with more than one element in a field."""
+        is_long = f"CASE WHEN {is_array(field.kind)} THEN TRY(json_array_length({field.text})) > 1 END"
+        return bool(self._connection.execute(f"SELECT 1 FROM fields WHERE {is_long} LIMIT 1").fetchall())
 
 
 def _json_path(path: Path) -> str:

@@ -108,7 +108,7 @@ class Records:
             # Druid's auto columns have 1 and 0 for booleans.
             flag = f"CAST(CAST({field.text} = 'true' AS INTEGER) AS VARCHAR)"
             field = field._replace(text=f"CASE WHEN {field.kind} = '{Kind.BOOLEAN}' THEN {flag} ELSE {field.text} END")
-        if column.is_multi_value:
+        if column.type is ColumnType.STRING:
             values = split_values(field.text)
             ordering = self._given.orderings.get(column.name, Ordering.ARRAY if self._given.is_short else None)
             if ordering is Ordering.SORTED_SET:

@@ -222,8 +222,8 @@ class Roller:
             column = columns.get(name, new)
             if name in auto:
                 column = widen(given, column, found)
-            if column.type is ColumnType.STRING and found.intersection(ARRAY_KINDS):
-                column = column._replace(is_multi_value=True)
+            if column.type is ColumnType.STRING and found.intersection(ARRAY_KINDS) and not column.is_multi_value:
+                column = column._replace(is_multi_value=table.has_several_values(fields[name]))
             columns[name] = column
         if tuple(columns.values()) != self.columns:
             self._change_columns(tuple(columns.values()))

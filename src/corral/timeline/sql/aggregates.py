@@ -10,7 +10,16 @@ from sqlglot import exp
 
 from corral.timeline.columns import TIME as TIME_COLUMN
 from corral.timeline.expressions.scope import Value, ValueType
-from corral.timeline.expressions.values import ARRAYS, as_double, as_long, as_number, as_result, as_string, plain
+from corral.timeline.expressions.values import (
+    ARRAYS,
+    SKETCHES,
+    as_double,
+    as_long,
+    as_number,
+    as_result,
+    as_string,
+    plain,
+)
 from corral.timeline.sql import states
 from corral.timeline.sql.errors import PlanError
 
@@ -145,14 +154,22 @@ def _order_of(call: Call, value: str) -> str:
     return f" ORDER BY {value} NULLS FIRST" if call.is_distinct and not call.order else call.order
 
 
+def _element(expressions: Expressions, call: Call, most: int) -> Value:
+    """What a function collects. Druid widens a float first."""
+    value = _one(expressions, call, most)
+    if value.type in SKETCHES:
+        raise PlanError(f"{call.name} cannot collect sketches")
+    return Value(f"CAST({value.sql} AS DOUBLE)", DOUBLE) if value.is_float else value
+
+
 def _joined(expressions: Expressions, call: Call) -> Value:
-    value = as_string(_one(expressions, call, 3))
+    value = as_string(_element(expressions, call, 3))
     separator = as_string(expressions.value(call.arguments[1])) if len(call.arguments) > 1 else "''"
     return Value(f"string_agg({_distinct(call)}{value}, {separator}{_order_of(call, value)}){call.suffix}", STRING)
 
 
 def _listed(expressions: Expressions, call: Call) -> Value:
-    value = plain(_one(expressions, call, 2))
+    value = plain(_element(expressions, call, 2))
     return Value(
         f"list({_distinct(call)}{value.sql}{_order_of(call, value.sql)}){call.suffix}",
         _ARRAY_OF.get(value.type, ValueType.STRINGS),

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from sqlglot import exp
 
 from corral.timeline.errors import SpecificationError
-from corral.timeline.expressions.multi_value import REFUSAL, each_of, is_multi_value
+from corral.timeline.expressions.multi_value import REFUSAL, each_of, is_multi_value, or_null
 from corral.timeline.expressions.periods import parse_interval
 from corral.timeline.expressions.scope import MISSING, Value, ValueType
 from corral.timeline.expressions.values import (
@@ -404,9 +404,6 @@ def _multi_value(function: str, count: int, most: int | None = None) -> Function
         listed = given[place]
         if isinstance(listed, Value) and listed != MISSING:
             given[place] = cast(plain(listed), ValueType.STRINGS)
-        if function in ("array_contains", "array_overlap") and isinstance(listed, Value):
-            # Here a row without values counts as one null.
-            given[place] = Value(f"coalesce({cast(plain(listed), ValueType.STRINGS).sql}, [NULL])", ValueType.STRINGS)
         result = expressions.call(function, *given)
         return as_multi_value(result) if result.type is ValueType.STRINGS else result
 
@@ -421,12 +418,26 @@ def _split(expressions: Expressions, arguments: Arguments) -> Value:
     return as_multi_value(expressions.call("string_to_array", *map(expressions.argument, arguments)))
 
 
-def _filtered(test: str) -> Function:
-    """MV_FILTER_ONLY and MV_FILTER_NONE."""
+def _matching(function: str) -> Function:
+    """MV_CONTAINS and MV_OVERLAP. A row without values counts as one null, and its overlap with others is unknown."""
 
     def translate(expressions: Expressions, arguments: Arguments) -> Value:
-        values, listed = (_to_array(expressions, [each]).sql for each in arguments)
-        return Value(each_of(f"list_filter({values}, lambda kept: list_position({listed}, kept) {test})"), STRING)
+        values = _to_array(expressions, arguments)
+        matches = expressions.call(function, values._replace(sql=or_null(values.sql)), expressions.value(arguments[1]))
+        if function == "array_contains":
+            return matches
+        return matches._replace(sql=f"({matches.sql} OR CASE WHEN {values.sql} IS NOT NULL THEN FALSE END)")
+
+    return Function(translate, 2, 2)
+
+
+def _filtered(test: str, kind: ValueType = ValueType.STRINGS) -> Function:
+    """MV_FILTER_ONLY and its kin. ``test`` is about the value ``kept`` and the second argument, ``{}``."""
+
+    def translate(expressions: Expressions, arguments: Arguments) -> Value:
+        condition = test.format(cast(expressions.value(arguments[1]), kind).sql)
+        kept = f"list_filter({_to_array(expressions, arguments).sql}, lambda kept: {condition})"
+        return Value(each_of(f"nullif({kept}, [])"), STRING)
 
     return Function(translate, 2, 2)
 
@@ -447,7 +458,7 @@ _SAME_NAME: Final = {
     2: ["atan2", "div", "safe_divide", "contains_string", "icontains_string", "left", "right", "repeat", "regexp_like",
         "array_offset", "array_ordinal", "array_contains", "array_overlap", "array_offset_of", "array_ordinal_of",
         "array_append", "array_prepend", "array_concat", "array_to_string", "string_to_array", "json_query"],
-    3: ["replace", "regexp_replace", "array_slice"],
+    3: ["replace", "regexp_replace"],
 }  # fmt: skip
 _MANY: Final = 1_000_000
 
@@ -538,8 +549,8 @@ SCALARS: Final[dict[str, Function]] = {
     "MV_LENGTH": _multi_value("array_length", 1),
     "MV_OFFSET": _multi_value("array_offset", 2),
     "MV_ORDINAL": _multi_value("array_ordinal", 2),
-    "MV_CONTAINS": _multi_value("array_contains", 2),
-    "MV_OVERLAP": _multi_value("array_overlap", 2),
+    "MV_CONTAINS": _matching("array_contains"),
+    "MV_OVERLAP": _matching("array_overlap"),
     "MV_OFFSET_OF": _multi_value("array_offset_of", 2),
     "MV_ORDINAL_OF": _multi_value("array_ordinal_of", 2),
     "MV_APPEND": _multi_value("array_append", 2),
@@ -547,8 +558,11 @@ SCALARS: Final[dict[str, Function]] = {
     "MV_CONCAT": _multi_value("array_concat", 2),
     "MV_TO_STRING": _multi_value("array_to_string", 2),
     "MV_SLICE": _multi_value("array_slice", 2, 3),
-    "MV_FILTER_ONLY": _filtered("IS NOT NULL"),
-    "MV_FILTER_NONE": _filtered("IS NULL"),
+    "MV_FILTER_ONLY": _filtered("list_position({}, kept) IS NOT NULL"),
+    "MV_FILTER_NONE": _filtered("list_position({}, kept) IS NULL"),
+    "MV_FILTER_REGEX": _filtered("regexp_full_match(kept, {})", STRING),
+    "MV_FILTER_PREFIX": _filtered("starts_with(kept, {})", STRING),
+    "ARRAY_SLICE": _native("array_slice", 2, 3),
     "STRING_TO_MV": Function(_split, 2, 2),
     "SCALAR_IN_ARRAY": Function(_scalar_in_array, 2, 2),
     "JSON_KEYS": _native("json_keys", 2),

@@ -9,6 +9,7 @@ from typing import Any, Final
 from sqlglot import exp
 
 from corral.timeline.columns import text
+from corral.timeline.expressions.multi_value import REFUSAL, is_multi_value
 from corral.timeline.expressions.periods import parse_period
 from corral.timeline.expressions.scope import MISSING, Value, ValueType
 from corral.timeline.expressions.values import as_condition, as_string, cast, common_type, comparable, plain
@@ -156,9 +157,10 @@ def _in(expressions: Expressions, node: exp.In) -> Value:
     query = node.args.get("query")
     if query is not None:
         subquery = expressions.subquery(query.unnest(), expressions.names).sql
-        if isinstance(node.this, exp.Tuple):
-            return Value(f"({_tuple(expressions, node.this).sql} IN ({subquery}))", BOOLEAN)
-        return Value(f"({expressions.value(node.this).sql} IN ({subquery}))", BOOLEAN)
+        sought = _tuple(expressions, node.this) if isinstance(node.this, exp.Tuple) else expressions.value(node.this)
+        if is_multi_value(sought.sql):
+            raise UnsupportedError(REFUSAL)
+        return Value(f"({sought.sql} IN ({subquery}))", BOOLEAN)
     if isinstance(node.this, exp.Tuple):
         listed = ", ".join(_tuple(expressions, each).sql for each in node.expressions)
         return Value(f"({_tuple(expressions, node.this).sql} IN ({listed}))", BOOLEAN)

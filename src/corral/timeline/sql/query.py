@@ -9,7 +9,7 @@ from sqlglot import exp
 
 from corral.timeline.catalog import UnknownDataSetError
 from corral.timeline.columns import quote
-from corral.timeline.expressions.multi_value import REFUSAL, Explosion, is_multi_value
+from corral.timeline.expressions.multi_value import REFUSAL, Explosion, is_multi_value, or_null
 from corral.timeline.expressions.scope import Value, ValueType, column_value
 from corral.timeline.expressions.values import ARRAYS, SKETCHES, as_result, cast, estimated
 from corral.timeline.sketch_steps import find_refusal
@@ -354,8 +354,10 @@ def _unnested(
     expressions: Expressions, node: exp.Unnest, alias: str | None, columns: Sequence[str]
 ) -> tuple[str, Relation]:
     array = expressions.value(node.expressions[0])
-    if is_multi_value(array.sql):
-        array = cast(array, ValueType.STRINGS)
+    argument = node.expressions[0]
+    is_converted = isinstance(argument, exp.Anonymous) and argument.name.upper() == "MV_TO_ARRAY"
+    if is_converted or (is_multi_value(array.sql) and array.type not in ARRAYS):
+        array = Value(or_null(cast(array, ValueType.STRINGS).sql), ValueType.STRINGS)
     if array.type not in ARRAYS:
         raise PlanError("UNNEST needs an array; MV_TO_ARRAY makes one from a text")
     table, name = quote(alias or "_"), columns[0] if columns else "EXPR$0"

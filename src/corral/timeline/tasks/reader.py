@@ -161,16 +161,20 @@ class Reader:
         """Check that records came from the bound logs. False if the task is stopped before a broker confirms it."""
         from confluent_kafka import KafkaException
 
+        limit_s = time.monotonic() + TIMEOUT_S
         while True:
             try:
                 current = self._fetch_identities(topics)
-                break
             except KafkaException as error:
                 if not _is_away(error):
                     raise
-                if self._stopped.is_set():
-                    return False
                 log.warning("%s: %s", self._address, error.args[0].str())
+            else:
+                # A broker that has just started may not know the topic yet.
+                if len(current) == len(topics) or time.monotonic() >= limit_s:
+                    break
+            if self._stopped.wait(_WAIT_S):
+                return False
         for topic in topics:
             conflict = self.identities[topic].conflict(current.get(topic), self._address)
             if conflict is not None:
@@ -300,11 +304,13 @@ class Reader:
                 f"{place[0]}-{place[1]} of {self._address} ends at {end}, but the data set is at {position}. "
                 "If the topic was created again, delete the data set, or set resetOffsetAutomatically"
             )
-        log.warning("%s-%d: the records from %d to %d are gone", *place, position, first - 1)
-        self.positions[place] = first
+        # A new leader can have the offset that the former one refused. Beginning again would count records twice.
+        if not first <= position <= end:
+            log.warning("%s-%d does not have offset %d: continuing at %d", *place, position, first)
+            self.positions[place] = first
         self._ends.pop(place, None)
         self._consumer.incremental_unassign([TopicPartition(*place)])
-        self._consumer.incremental_assign([TopicPartition(*place, first)])
+        self._consumer.incremental_assign([TopicPartition(*place, self.positions[place])])
 
     def offsets(self) -> dict[str, dict[int, int]]:
         """The positions, for a manifest."""

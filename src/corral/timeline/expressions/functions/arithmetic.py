@@ -46,7 +46,12 @@ def _safe_divide(arguments: Arguments) -> Value:
     left, right = as_number(arguments[0]), as_number(arguments[1])
     kind = common_type([left.type, right.type])
     sign = "//" if kind is LONG else "/"
-    return Value(f"({cast(left, kind).sql} {sign} nullif({cast(right, kind).sql}, 0))", kind)
+    dividend, divisor = cast(left, kind).sql, cast(right, kind).sql
+    quotient = f"({dividend} {sign} nullif({divisor}, 0))"
+    # For Druid 0.0 / 0.0 is 0.
+    return Value(
+        quotient if kind is LONG else f"(CASE WHEN {dividend} = 0 AND {divisor} = 0 THEN 0 ELSE {quotient} END)", kind
+    )
 
 
 def _pi(_arguments: Arguments) -> Value:

@@ -112,7 +112,11 @@ def _array_set_add_all(arguments: Arguments) -> Value:
 
 
 def _array_to_string(arguments: Arguments) -> Value:
-    return Value(f"array_to_string({_array_of(arguments).sql}, {as_string(arguments[1])})", STRING)
+    array = _array_of(arguments).sql
+    # Druid writes a null element as the word, unless it is the only one.
+    texts = f"list_transform({array}, lambda element: coalesce(CAST(element AS VARCHAR), 'null'))"
+    joined = f"coalesce(array_to_string({texts}, {as_string(arguments[1])}), '')"
+    return Value(f"(CASE WHEN len({array}) <> 1 OR ({array})[1] IS NOT NULL THEN {joined} END)", STRING)
 
 
 ARRAY_FUNCTIONS: Final[dict[str, Function]] = {

@@ -141,15 +141,22 @@ def _element_lists(elements: Sequence[Any], path: Sequence[str], size: int) -> I
 
 
 def _join(results: list[Any], more: list[Any], path: Sequence[str]) -> None:
-    """Append results. A topic or group that was split becomes one element again."""
-    if path and results and more and _differ_only_in(results[-1], more[0], path[0]):
-        _join(getattr(results[-1], path[0]), getattr(more[0], path[0]), path[1:])
-        more = more[1:]
+    """Append results. A topic or group that was split becomes one element again.
+
+    If one of its pieces has failed, it fails as a whole: a consumer would take a missing offset for none committed.
+    """
+    if path and results and more and _differ_only_in(results[-1], more[0], (path[0], "error_code", "error_message")):
+        last, (first, *more) = results[-1], more
+        code = getattr(last, "error_code", 0)
+        if code == getattr(first, "error_code", 0):
+            _join(getattr(last, path[0]), getattr(first, path[0]), path[1:])
+        elif not code:
+            results[-1] = first
     results += more
 
 
-def _differ_only_in(one: Struct, other: Struct, field: str) -> bool:
-    return all(getattr(one, name) == getattr(other, name) for name in one._fields if name != field)
+def _differ_only_in(one: Struct, other: Struct, fields: Sequence[str]) -> bool:
+    return all(getattr(one, name) == getattr(other, name) for name in one._fields if name not in fields)
 
 
 async def handle_in_pieces(

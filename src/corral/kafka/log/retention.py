@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from itertools import zip_longest
+from itertools import islice, zip_longest
 from typing import Final, NamedTuple
 
 from corral.kafka.log.files import LOG
@@ -24,8 +24,8 @@ class Expired(NamedTuple):
     reason: str
 
 
-def expired_segments(log: PartitionLog, now_ms: int) -> list[Expired]:
-    """The oldest segments that retention removes.
+def expired_segments(log: PartitionLog, now_ms: int, limit: int | None = None) -> list[Expired]:
+    """The oldest segments that retention removes, at most ``limit``.
 
     A segment stays while it has records above the high watermark. Compacted topics lose only the segments before their
     start, unless their policy is ``compact,delete``. A segment that is in tiered storage, too, is removed by the
@@ -36,13 +36,13 @@ def expired_segments(log: PartitionLog, now_ms: int) -> list[Expired]:
     segments = list(log.segments)
     size = log.size
     expired = []
-    for segment, following in zip_longest(segments, segments[1:]):
+    for segment, following in islice(zip_longest(segments, segments[1:]), limit):
         end = following.base_offset if following is not None else log.end_offset
         if end > log.high_watermark or (following is None and not segment.size):
             break
         size -= segment.size
         is_copied = end <= log.copied_end
-        if following is not None and end <= log.start_offset:
+        if end <= log.start_offset:
             reason = f"the log starts at offset {log.start_offset}"
         elif deletes and 0 <= config.retention_bytes <= size:
             reason = f"the later segments have {size} bytes, and retention.bytes={config.retention_bytes}"
@@ -72,10 +72,10 @@ def _age_above(segment: Segment, retention_ms: int, now_ms: int) -> int:
     return now_ms - timestamp if timestamp is not None and now_ms - timestamp > retention_ms else 0
 
 
-def retain(log: PartitionLog, now_ms: int) -> int:
-    """Delete the segments that have expired. Returns their number. Raises StorageError, OSError."""
+def retain(log: PartitionLog, now_ms: int, limit: int | None = None) -> int:
+    """Delete the segments that have expired, at most ``limit``. Returns their number. Raises StorageError, OSError."""
     log.check_timestamps()
-    expired = expired_segments(log, now_ms)
+    expired = expired_segments(log, now_ms, limit)
     if expired:
         if expired[-1].segment is log.segments[-1]:
             log.roll(now_ms)
@@ -89,7 +89,8 @@ def retain(log: PartitionLog, now_ms: int) -> int:
                 reason,
             )
         log.delete_segments([each.segment for each in expired])
-    _warn_of_future(log, now_ms)
+    if len(expired) != limit:
+        _warn_of_future(log, now_ms)
     return len(expired)
 
 

@@ -56,6 +56,8 @@ _PROGRESS_MS: Final = 5_000
 """Between two messages about a long recovery."""
 _CHECK_MS: Final = 1_000
 """How exactly ``flush.ms``, ``file.delete.delay.ms`` and the rate of moves are kept."""
+_SEGMENTS_PER_STEP: Final = 4
+"""Retention deletes this many segments in one step. Each has up to five files to rename."""
 _RETRY_S: Final = 0.5
 """Pause before a job is repeated that lacked file descriptors or memory."""
 _KEPT: Final = "The broker never deletes it. `corral recover` makes a topic of it again"
@@ -365,7 +367,10 @@ class LogManager:
 
     def managed(self) -> Iterator[tuple[TopicPartition, PartitionLog]]:
         """The logs that retention and compaction may change: see :attr:`is_known`. All others stay as they are."""
-        return ((key, opened) for key, opened in self if self._logs.get(key) is opened and self.is_known(*key))
+        return ((key, opened) for key, opened in self if self._is_managed(key, opened))
+
+    def _is_managed(self, key: TopicPartition, opened: PartitionLog) -> bool:
+        return self._logs.get(key) is opened and self.is_known(*key)
 
     def find(self, topic: str, partition: int) -> PartitionLog | None:
         """The log of a partition, if there is one in a directory that works."""
@@ -695,14 +700,26 @@ class LogManager:
 
     def _retain(self) -> Steps:
         now_ms = self._machine.clock.wall_ms()
-        for _, each in self.managed():
-            if each.end_offset > each.start_offset:
-                try:
-                    if retain(each, now_ms) and self.on_shortened is not None:
-                        self.on_shortened(each)
-                except (StorageError, OSError) as error:
-                    self.log_failed(each.directory, as_storage_error(error, each.directory))
+        for key, opened in self.managed():
+            while self._delete_expired(opened, now_ms) == _SEGMENTS_PER_STEP:
+                yield
+                if not self._is_managed(key, opened):
+                    break
             yield
+
+    def _delete_expired(self, opened: PartitionLog, now_ms: int) -> int:
+        """One step of retention. Returns the number of deleted segments."""
+        # Not the start offset: after DeleteRecords up to the end, the files still hold the records.
+        if opened.end_offset == opened.first_stored_offset:
+            return 0
+        try:
+            count = retain(opened, now_ms, _SEGMENTS_PER_STEP)
+        except (StorageError, OSError) as error:
+            self.log_failed(opened.directory, as_storage_error(error, opened.directory))
+            return 0
+        if count and self.on_shortened is not None:
+            self.on_shortened(opened)
+        return count
 
     def _expire_producers(self) -> Steps:
         now_ms = self._machine.clock.wall_ms()

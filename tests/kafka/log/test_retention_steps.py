@@ -1,0 +1,59 @@
+"""The scheduled retention frees the files of deleted records, and takes turns within a long log."""
+
+import asyncio
+from pathlib import Path
+
+from corral.kafka.log.config import LogConfig
+from corral.kafka.log.dirs.manager import ManagerSettings
+from corral.system.host import Machine
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
+from tests.support.kafka.record_batches import batch, everything
+
+
+def started(directory: Path, clock: HandClock, segments: int):
+    """A manager whose retention is due, and its log with one record in each segment."""
+    settings = ManagerSettings(log_retention_check_interval_ms=10, log_initial_task_delay_ms=0)
+    config = LogConfig(segment_bytes=100, retention_ms=-1)
+    manager = opened(directory, machine=Machine(clock=clock), settings=settings, config_of=lambda _: config)
+    manager.start(asyncio.get_running_loop())
+    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+    for _ in range(segments):
+        log.append(batch(b"old"), leader_epoch=0, now_ms=0)
+    log.advance_high_watermark(segments)
+    clock.now_ms += 10
+    return manager, log
+
+
+def test_deleting_all_records_frees_their_files(tmp_path: Path) -> None:
+    async def run() -> None:
+        manager, log = started(tmp_path, HandClock(), 3)
+        log.delete_before(3)
+        manager.advance()
+        assert [path.stat().st_size for path in (tmp_path / "t-0").glob("*.log")] == [0]
+        log.append(batch(b"new"), leader_epoch=0, now_ms=0)
+        manager.close()
+        manager = opened(tmp_path)
+        assert everything(manager.find("t", 0)) == [(3, b"new")]
+        manager.close()
+
+    asyncio.run(run())
+
+
+def test_many_segments_go_in_turns_and_only_while_the_topic_is_known(tmp_path: Path) -> None:
+    async def run() -> None:
+        clock = HandClock()
+        manager, log = started(tmp_path, clock, 101)
+        log.delete_before(100)
+        manager.advance()
+        first = log.first_stored_offset
+        assert 0 < first < 100
+        manager.is_known = lambda *_: False
+        manager.advance()
+        assert log.first_stored_offset == first
+        manager.is_known = lambda *_: True
+        clock.now_ms += 10
+        manager.advance()
+        assert log.first_stored_offset == 100
+        manager.abandon()
+
+    asyncio.run(run())

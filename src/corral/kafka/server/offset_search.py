@@ -10,7 +10,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from corral.kafka.server.handlers.log_offsets import Time, list_offsets
+from corral.kafka.server.handlers.log_offsets import list_offsets
 from corral.kafka.server.requests.request import Request
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ _CONSUMER = -1
 _VERSION = 7
 
 
-async def find_offset(broker: Broker, topic: str, partition: int, time: Time) -> int | None:
+async def find_offset(broker: Broker, topic: str, partition: int, time: int) -> int | None:
     """What ListOffsets answers to a consumer; None if the leader cannot be asked now."""
     wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(partition_index=partition, timestamp=time)])
     request = ListOffsetsRequest(replica_id=_CONSUMER, topics=[wanted])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING
 
 from corral.client import ClientClosedError, KeeperError
@@ -15,6 +15,7 @@ from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
 from corral.kafka.server.group_configs import group_entity
+from corral.kafka.server.offset_search import find_offset
 from corral.kafka.server.share_state_store import ShareStateStore
 from corral.kafka.server.timer import Timer
 from corral.system.timers import Timers
@@ -41,7 +42,7 @@ class ShareGroups:
         """Those of all brokers. Set by the start, as is ``readers``."""
         self.readers: ShareReaders
         self.sessions = ShareSessions(broker.config.groups.group_share_max_share_sessions)
-        self._refreshing: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
 
     def _find_partition(self, key: ShareKey) -> Partition | None:
         return self._broker.replicas.find(self._broker.metadata.topic_name(key.topic_id) or "", key.partition)
@@ -58,6 +59,7 @@ class ShareGroups:
             self._find_partition,
             broker.clock.wall_ms,
             self._refresh_settings,
+            self._find_since,
         )
         JournalLoader(SHARE_GROUPS, broker.replicas, self.states, broker.loop.call_soon, broker.clock)
         broker.replicas.on_leadership.append(self.readers.leadership_changed)
@@ -66,7 +68,7 @@ class ShareGroups:
         """Let nothing happen any more."""
         self.store.close()
         self._timer.stop()
-        for task in self._refreshing:
+        for task in self._tasks:
             task.cancel()
 
     def _refresh_settings(self, group_id: str, done: Callable[[ErrorCode], None]) -> None:
@@ -78,9 +80,18 @@ class ShareGroups:
             else:
                 done(ErrorCode.NONE)
 
-        task = asyncio.get_running_loop().create_task(refresh())
-        self._refreshing.add(task)
-        task.add_done_callback(self._refreshing.discard)
+        self._spawn(refresh())
+
+    def _find_since(self, partition: Partition, timestamp: int, done: Callable[[int | None], None]) -> None:
+        async def find() -> None:
+            done(await find_offset(self._broker, partition.topic, partition.index, timestamp))
+
+        self._spawn(find())
+
+    def _spawn(self, work: Coroutine[None, None, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def disconnected(self, connection: object) -> None:
         """A client is gone: other members may have its records at once."""

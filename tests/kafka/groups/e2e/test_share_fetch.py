@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import threading
+import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from corral.kafka.log import time_search
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
@@ -17,6 +22,9 @@ from corral.kafka.protocol.messages.share_groups import (
     DescribeShareGroupOffsetsRequestGroup,
     ShareGroupHeartbeatRequest,
 )
+from corral.kafka.records.compression import Codec
+from tests.support.kafka.batch_requests import request_of
+from tests.support.kafka.odd_batches import packed, record
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
 from tests.support.kafka.share_worker import Worker, acquired
 
@@ -102,3 +110,43 @@ def test_a_group_begins_where_an_administrator_says(tmp_path: Path) -> None:
 
     run(set_offsets())
     run(read_offsets())
+
+
+@pytest.mark.parametrize(("duration", "first"), [("PT3H", 1), ("PT1S", 3), ("P36500D", 0)])
+def test_a_group_begins_at_a_time_without_heavy_work_on_the_event_loop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, duration: str, first: int
+) -> None:
+    hour_ago_ms = time.time_ns() // 1_000_000 - 3_600_000
+    heavy = packed(record(0, value=bytes(10 << 20)), record(1), codec=Codec.ZSTD, base_timestamp=hour_ago_ms)
+    real = time_search.decompress_view
+
+    def decompress(*arguments: Any) -> Any:
+        data = real(*arguments)
+        assert len(data) < 10 << 20 or threading.current_thread() is not threading.main_thread()
+        return data
+
+    monkeypatch.setattr(time_search, "decompress_view", decompress)
+
+    async def test() -> None:
+        small = {"offsets_topic_num_partitions": 1, "share_coordinator_state_topic_num_partitions": 1}
+        async with running_broker(tmp_path, **small) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t", retention_ms=-1)
+            for batch in (packed(record(0), base_timestamp=1000), heavy):
+                await client.ask(request_of(batch), 9)
+            settings = {"share.auto.offset.reset": f"by_duration:{duration}"}
+            await services.broker.member.entity_configs.write("groups/g", settings)
+            worker = Worker(client, "a", services.broker.metadata.topic_id("t"))
+            join = ShareGroupHeartbeatRequest(group_id="g", member_id="a", subscribed_topic_names=["t"])
+            await client.ask(FindCoordinatorRequest(key="g"), 1)
+            while (await client.ask(join, 1)).error_code:  # until the coordinator is ready
+                await asyncio.sleep(0.01)
+            states = services.broker.share_groups.states
+            while not states.all_keys():
+                await worker.fetch(0, max_wait_ms=10)
+            await worker.fetch(-1)
+            await client.produce("t", b"new")
+            while not (ranges := acquired(await worker.fetch(0, max_wait_ms=10))):
+                await asyncio.sleep(0.01)
+            assert ranges[0][0] == first
+
+    run(test())

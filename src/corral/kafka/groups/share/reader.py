@@ -279,14 +279,19 @@ class ShareReaders:
         find_partition: Callable[[ShareKey], Partition | None],
         wall_ms: Callable[[], int],
         refresh_settings: Callable[[str, Callable[[ErrorCode], None]], None],
+        find_since: Callable[[Partition, int, Callable[[int | None], None]], None],
     ) -> None:
-        """``refresh_settings`` reads the settings of a group again, and then calls the function."""
+        """``refresh_settings`` reads the settings of a group again, and then calls the function.
+
+        ``find_since`` calls it with what ListOffsets returns for a time, or with None after an error.
+        """
         self._states = states
         self._settings = settings
         self._timers = timers
         self._find_partition = find_partition
         self._wall_ms = wall_ms
         self._refresh_settings = refresh_settings
+        self._find_since = find_since
         self._readers: dict[ShareKey, ShareReader] = {}
 
     def find(self, key: ShareKey) -> ShareReader | None:
@@ -336,17 +341,13 @@ class ShareReaders:
         def refreshed(error: ErrorCode) -> None:
             if error:
                 reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            elif self._settings.text(group_id, "share.auto.offset.reset").startswith(BY_DURATION):
-                # Otherwise the look-up by time would read all unchecked segments on the event loop.
-                reader.partition.log.check_timestamps(initialize)
             else:
-                initialize()
+                self._find_first_offset(group_id, reader.partition, initialize)
 
-        def initialize() -> None:
-            if reader.partition.is_closed:
+        def initialize(start_offset: int | None) -> None:
+            if start_offset is None or reader.partition.is_closed:
                 reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             else:
-                start_offset = self._first_offset(reader.key, reader.partition)
                 self._states.initialize(reader.key, 0, start_offset, initialized)
 
         def initialized(error: ErrorCode) -> None:
@@ -357,17 +358,16 @@ class ShareReaders:
 
         self._states.read(reader.key, reader.leader_epoch, found)
 
-    def _first_offset(self, key: ShareKey, partition: Partition) -> int:
-        """Where a group begins that has not read the partition before."""
-        reset = self._settings.text(key.group_id, "share.auto.offset.reset")
-        if reset == EARLIEST:
-            return partition.start_offset
+    def _find_first_offset(self, group_id: str, partition: Partition, done: Callable[[int | None], None]) -> None:
+        """Call ``done`` with where a group begins that has not read the partition before; None if it has to retry."""
+        reset = self._settings.text(group_id, "share.auto.offset.reset")
+        # Records that arrive during a look-up must not be skipped.
+        end_offset = partition.high_watermark
         if reset.startswith(BY_DURATION):
-            since_ms = self._wall_ms() - parse_duration(reset.removeprefix(BY_DURATION))
-            found = partition.log.offset_for_time(since_ms, partition.high_watermark)
-            if found is not None:
-                return found.offset
-        return partition.high_watermark
+            since_ms = max(self._wall_ms() - parse_duration(reset.removeprefix(BY_DURATION)), 0)
+            self._find_since(partition, since_ms, lambda offset: done(end_offset if offset == -1 else offset))
+        else:
+            done(partition.start_offset if reset == EARLIEST else end_offset)
 
     def close(self, key: ShareKey) -> None:
         """Stop serving a group in a partition, because its state is changed or another broker leads."""

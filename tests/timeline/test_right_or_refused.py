@@ -11,9 +11,15 @@ import pytest
 
 from corral.timeline import manifest, sketch_format
 from corral.timeline.catalog import Catalog
+from corral.timeline.columns import Column, ColumnType
+from corral.timeline.database import Database
 from corral.timeline.engine import connect
 from corral.timeline.errors import SpecificationError, TimelineError
+from corral.timeline.rollup.roller import Roller
 from corral.timeline.rollup.times import explain_unreadable, read_time
+from corral.timeline.sql.statement import prepare, run
+from corral.timeline.storage import DataSet
+from tests.support.timeline_data import make_data_set
 from tests.support.timeline_messages import Sent, druid, sent, short, store, stored_rows
 
 
@@ -27,6 +33,34 @@ def test_each_record_has_its_own_types(tmp_path):
     counts, problems = store(tmp_path, given, [sent(*records, {"a": 2**63 - 1, "b": 2**63 - 1})])
     rows = [("14", "2", 1, 1), ("2.5", "1.5", 0, 0), ("n/an/a", None, 0, 0), (None, "1", 0, 0)]
     assert (stored_rows(tmp_path), problems, counts.processedWithError) == (rows, ["plus cannot be computed"], 1)
+
+
+def test_no_kind_of_value_stops_the_task(tmp_path):
+    values = [None, 1, 1.5, "x", True, [1], ["x", "y"], {"k": 1}]
+    given = short(
+        where="__time > 0 && (a != b || isnull(a) || isnull(b) || a == b)",
+        fields={"plus": "a + b", "parsed": "timestamp(nvl(a, 'x'))"},
+        dimensions=["plus", "parsed"],
+    )
+    counts, problems = store(tmp_path, given, [sent(*({"a": a, "b": b} for a in values for b in values))])
+    assert counts.processed + counts.processedWithError + counts.thrownAway == 64
+    assert set(problems) == {"plus cannot be computed"}
+    assert stored_rows(tmp_path, "SELECT plus", "WHERE plus = '2.5'") == [("2.5",)]
+
+
+def test_columns_of_a_released_data_set_continue(tmp_path):
+    """Version d506e1c stored discovered doubles as such, and lists as JSON text in a plain string column."""
+    given = short(dimensions="all")
+    columns = (*given.columns(), Column("size", ColumnType.DOUBLE), Column("tags", ColumnType.STRING))
+    make_data_set(tmp_path, "clicks", [{"__time": "2026-01-01", "count": 1, "size": 1.5, "tags": '["a"]'}], columns)
+    with DataSet(tmp_path / "clicks") as data_set, connect(threads=1) as connection:
+        roller = Roller(given, connection, columns)
+        roller.add(sent({"size": 2, "tags": ["a", "b"]}), 0)
+        data_set.commit(data_set.write(connection, "pending", columns=roller.columns), columns=roller.columns)
+    with Database(tmp_path) as database:
+        statement = prepare(database, "SELECT SUM(size) FROM clicks WHERE tags = 'a'", now_ms=0)
+        with run(database, statement) as result:
+            assert list(result) == [(3.5,)]
 
 
 def test_numbers_in_csv(tmp_path):

@@ -9,17 +9,17 @@ from __future__ import annotations
 from itertools import product
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+import duckdb
+
 from corral.timeline.columns import TIME, text
 from corral.timeline.expressions.filters import translate_filter
 from corral.timeline.expressions.language import translate
 from corral.timeline.expressions.scope import Literals, Value, ValueType
 from corral.timeline.expressions.values import as_string
-from corral.timeline.rollup.kinds import KIND_OF_TYPE, Kind, is_array, kind_of, value_of
+from corral.timeline.rollup.kinds import ARRAY_KINDS, KIND_OF_TYPE, Kind, is_array, kind_of, value_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
-
-    import duckdb
 
     from corral.timeline.specification.model import Path, Specification, Transform
 
@@ -194,12 +194,23 @@ class FieldTable:
         names = _names_in(self._given, translator)
         signature = f"concat({', '.join([text(''), *(fields[name].kind for name in names)])})"
         rows = self._connection.execute(f"SELECT DISTINCT {signature} FROM fields").fetchall()
-        branches = []
+        branches = {}
         for (kinds,) in sorted({*rows, (Kind.NULL * len(names),)}):
             values = {name: value_of(fields[name].text, Kind(kind)) for name, kind in zip(names, kinds, strict=True)}
             scope = Literals({TIME: self.time} | _BOOLEANS | values)
-            branches.append(f"WHEN '{kinds}' THEN TRY({translator(scope)})")
-        return f"CASE {signature} {' '.join(branches)} END"
+            branches[kinds] = f"TRY({translator(scope)})"
+        whens = [f"WHEN '{kinds}' THEN {sql}" for kinds, sql in branches.items() if self._is_valid(kinds, sql)]
+        return f"CASE {signature} {' '.join(whens)} END"
+
+    def _is_valid(self, kinds: str, sql: str) -> bool:
+        """False if DuckDB has no operation for these kinds, such as a sum of arrays. That must not stop the task."""
+        if {*ARRAY_KINDS, Kind.OBJECT}.isdisjoint(kinds):
+            return True
+        try:
+            self._connection.execute(f"SELECT {sql} FROM fields LIMIT 0")
+        except (duckdb.BinderException, duckdb.ConversionException):
+            return False
+        return True
 
     def kinds(self, fields: Sequence[Field]) -> list[set[Kind]]:
         """The kinds of value that each field has in the batch, without null."""

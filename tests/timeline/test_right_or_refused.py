@@ -93,6 +93,13 @@ def test_names_of_dimensions_do_not_meet_internal_ones(tmp_path):
     assert stored_rows(tmp_path / "events") == stored_rows(tmp_path / "changes") == [(*names, 1)]
 
 
+def test_odd_keys_are_discovered(tmp_path):
+    keys = ["*", 'a"b', "a\\b", "it's", "a.b", "0", "$", "[0]", " padded", "é"]
+    record = {key: key for key in [*keys, "", " row", " input 0", "p.__time"]}
+    store(tmp_path, short(dimensions="all", measures={"n": "count", "p": "last(p)"}), [sent(record)])
+    assert stored_rows(tmp_path, 'SELECT * EXCLUDE (__time, p, "p.__time")') == [(1, *keys)]
+
+
 def test_druids_lists_and_schema_discovery(tmp_path):
     dimensions = ["tags", {"name": "once", "multiValueHandling": "SORTED_SET"}, {"name": "size", "type": "auto"}]
     given = druid(

@@ -122,6 +122,7 @@ class FieldTable:
         """For each transform, SQL that is true if it failed, and its name."""
         self.time = Value("CAST(NULL AS TIMESTAMP)", ValueType.TIME)
         """What ``__time`` means in expressions."""
+        self._kinds: dict[Field, set[Kind]] = {}
         self._extract(paths, typed, kafka)
 
     def _extract(self, paths: Mapping[str, Sequence[Path]], typed: Collection[str], kafka: Collection[str]) -> None:
@@ -214,14 +215,22 @@ class FieldTable:
 
     def kinds(self, fields: Sequence[Field]) -> list[set[Kind]]:
         """The kinds of value that each field has in the batch, without null."""
-        if not fields:
-            return []
-        selected = ", ".join(f"list(DISTINCT {field.kind}) FILTER (readable)" for field in fields)
-        [row] = self._connection.execute(f"SELECT {selected} FROM fields").fetchall()
-        return [set(map(Kind, kinds or ())) - {Kind.NULL} for kinds in row]
+        unknown = [field for field in fields if field not in self._kinds]
+        if unknown:
+            signature = f"concat({', '.join(field.kind for field in unknown)})"
+            rows = self._connection.execute(f"SELECT DISTINCT {signature} FROM fields WHERE readable").fetchall()
+            for index, field in enumerate(unknown):
+                self._kinds[field] = set(map(Kind, {kinds[index] for (kinds,) in rows})) - {Kind.NULL}
+        return [self._kinds[field] for field in fields]
+
+    def has_arrays(self, field: Field) -> bool:
+        """Whether a record of the batch has an array in a field."""
+        return not self.kinds([field])[0].isdisjoint(ARRAY_KINDS)
 
     def has_several_values(self, field: Field) -> bool:
         """Whether a record of the batch has an array with more than one element in a field."""
+        if not self.has_arrays(field):
+            return False
         is_long = f"CASE WHEN {is_array(field.kind)} THEN TRY(json_array_length({field.text})) > 1 END"
         return bool(self._connection.execute(f"SELECT 1 FROM fields WHERE {is_long} LIMIT 1").fetchall())
 

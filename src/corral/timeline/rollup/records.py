@@ -104,11 +104,12 @@ class Records:
 
     def _dimension(self, column: Column, field: Field) -> str:
         """The value as the files store it."""
+        has_arrays = self._table.has_arrays(field)
         if column.is_auto and not self._given.is_short:
             # Druid's auto columns have 1 and 0 for booleans.
             flag = f"CAST(CAST({field.text} = 'true' AS INTEGER) AS VARCHAR)"
             field = field._replace(text=f"CASE WHEN {field.kind} = '{Kind.BOOLEAN}' THEN {flag} ELSE {field.text} END")
-        if column.type is ColumnType.STRING:
+        if column.type is ColumnType.STRING and has_arrays:
             values = split_values(field.text)
             ordering = self._given.orderings.get(column.name, Ordering.ARRAY if self._given.is_short else None)
             if ordering is Ordering.SORTED_SET:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import logging
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, quote, stored_types
@@ -12,22 +11,18 @@ from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.manifest import FieldReport
 from corral.timeline.rollup import row_state
 from corral.timeline.rollup.batch import Loader, Message, Problem
-from corral.timeline.rollup.discovery import keeps_objects, list_keys, widen
-from corral.timeline.rollup.fields import Field, FieldTable, names_in_filters, names_in_transforms, paths_of
+from corral.timeline.rollup.discovery import Dimensions
+from corral.timeline.rollup.fields import FieldTable, names_in_filters, names_in_transforms, paths_of
 from corral.timeline.rollup.grouping import as_stored, first_or_last, group, merge_rows
-from corral.timeline.rollup.kinds import ARRAY_KINDS, Kind
 from corral.timeline.rollup.missing import update_report
 from corral.timeline.rollup.records import MOMENT, Records, dimension_of, input_of, time_from, time_of
 from corral.timeline.specification.model import Function, Specification
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     import duckdb
 
-log = logging.getLogger("corral.timeline")
-
-_DISCOVERED_MAX: Final = 1000
 _PROBLEMS_MAX: Final = 1000
 """Of one batch, with their reasons. All are counted."""
 _ROW: Final = " row"
@@ -76,7 +71,7 @@ class Roller:
         self.columns = tuple(columns)
         self.report = FieldReport()
         """Which fields of the specification records have had."""
-        self._is_full = False
+        self._dimensions = Dimensions(specification)
         in_transforms, in_filters = names_in_transforms(specification), names_in_filters(specification)
         self._in_expressions = {*in_transforms, *in_filters}
         named = [specification.time.field, *(column.name for column in specification.dimensions), *in_filters]
@@ -86,7 +81,7 @@ class Roller:
         self._names = list(dict.fromkeys([*(name for name in named if name not in computed), *in_transforms]))
         """The fields that the specification reads from records."""
         envelope = specification.envelope
-        self._kafka = {name for name in self._names if envelope and envelope.has(name)} | {*self._found_in_kafka()}
+        self._kafka = {name for name in self._names if envelope and envelope.has(name)} | {*self._dimensions.from_kafka}
         key_format = None if envelope is None else envelope.key_format
         self._loader = Loader(
             connection,
@@ -99,13 +94,6 @@ class Roller:
         types = stored_types(self.columns)
         connection.execute(f"CREATE TABLE pending ({', '.join(f'{quote(name)} {types[name]}' for name in types)})")
         self.row_state = row_state.RowState(connection, self.columns) if specification.reads_changes else None
-
-    def _found_in_kafka(self) -> list[str]:
-        """The fields of Kafka that become dimensions by themselves. Headers must be named."""
-        given, envelope = self._given, self._given.envelope
-        if envelope is None or not (given.discovers and envelope.is_discovered):
-            return []
-        return sorted({envelope.timestamp, envelope.topic, envelope.key} - given.excluded)
 
     def add(self, messages: Sequence[Message], now_ms: int) -> Rolled:
         """Add messages to the pending rows."""
@@ -167,7 +155,7 @@ class Roller:
     def _select_records(self) -> tuple[str, list[str]]:
         """The SELECT for the batch, and the names of its dimensions. Columns are added and widened on the way."""
         given = self._given
-        spellings = self._discover_names() if given.discovers else {}
+        spellings = self._dimensions.discover(self._connection, self.columns) if given.discovers else {}
         found = [name for names in spellings.values() for name in names]
         paths = {name: paths_of(given, name) for name in [*self._names, *found]}
         typed = [column.name for column in given.dimensions if column.is_auto or column.type is ColumnType.JSON]
@@ -181,53 +169,10 @@ class Roller:
         optional = {TIME, given.time.field} if given.time.missing is not None else {TIME}
         expected = [name for name in self._names if name not in optional]
         self.report = update_report(self.report, expected, table, self._connection)
-        dimensions = self._update_dimensions(table, spellings)
+        columns, dimensions = self._dimensions.fit(self.columns, table, spellings)
+        if columns != self.columns:
+            self._change_columns(columns)
         return Records(given, table).select(dimensions, time_field), [column.name for column in dimensions]
-
-    def _discover_names(self) -> dict[str, list[str]]:
-        """The fields that are dimensions without being named. DuckDB's columns ignore case, so spellings share one."""
-        given = self._given
-        taken = {column.name.lower() for column in given.columns()}
-        taken |= {column.name.lower() for column in self.columns if column.merge is not None}
-        known = {column.name.lower(): column.name for column in self.columns}
-        spellings: dict[str, set[str]] = {}
-        computed = [transform.name for transform in given.transforms]
-        for name in [*list_keys(self._connection), *given.paths, *computed, *self._found_in_kafka()]:
-            if name in given.excluded or name.lower() in taken:
-                continue
-            if name.lower() in known or len(known) < _DISCOVERED_MAX:
-                spellings.setdefault(known.setdefault(name.lower(), name), set()).add(name)
-            elif not self._is_full:
-                self._is_full = True
-                log.warning("%s has %d columns: %s and later fields are not stored", given.name, len(known), name)
-        return {name: sorted(names) for name, names in spellings.items()}
-
-    def _update_dimensions(self, table: FieldTable, spellings: Mapping[str, Sequence[str]]) -> dict[Column, Field]:
-        """The dimensions that the batch fills, with types that hold its values."""
-        given = self._given
-        fields = {column.name: table.fields[column.name] for column in given.dimensions}
-        for name, names in spellings.items():
-            has_value = f"NOT IN ('{Kind.NULL}', '{Kind.NULL if keeps_objects(given) else Kind.OBJECT}')"
-            choices = [table.fields[each] for each in names]
-            texts = " ".join(f"WHEN {each.kind} {has_value} THEN {each.text}" for each in choices)
-            kinds = " ".join(f"WHEN {each.kind} {has_value} THEN {each.kind}" for each in choices)
-            fields[name] = Field(f"CASE {texts} END", f"CASE {kinds} ELSE '{Kind.NULL}' END")
-        auto = {column.name for column in given.dimensions if column.is_auto}
-        auto |= spellings.keys() if given.types_discovered else set()
-        columns = {column.name: column for column in self.columns}
-        for name, found in zip(fields, table.kinds(list(fields.values())), strict=True):
-            if not found:
-                continue
-            new = Column(name, ColumnType.LONG, is_auto=True) if name in auto else Column(name, ColumnType.STRING)
-            column = columns.get(name, new)
-            if name in auto:
-                column = widen(given, column, found)
-            if column.type is ColumnType.STRING and found.intersection(ARRAY_KINDS) and not column.is_multi_value:
-                column = column._replace(is_multi_value=table.has_several_values(fields[name]))
-            columns[name] = column
-        if tuple(columns.values()) != self.columns:
-            self._change_columns(tuple(columns.values()))
-        return {columns[name]: field for name, field in fields.items() if name in columns}
 
     def _in_time(self, now_ms: int) -> str:
         """The condition that a record is neither too old nor too far in the future."""

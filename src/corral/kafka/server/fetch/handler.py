@@ -154,7 +154,13 @@ class _Fetch:
     def _abandon(self) -> None:
         """Send no results."""
         self._stop()
+        self._release()
+
+    def _release(self) -> None:
+        """Break the reference cycles. They would keep positions and open files until garbage is collected."""
         self._answer.on_lost = None
+        if not self._session.session_id:
+            self._session.discard()
 
     def _stop(self) -> None:
         """Wait for nothing any more."""
@@ -184,9 +190,12 @@ class _Fetch:
         response = fetch_codec.build_response(
             self._head, results, self._version, throttle_ms=throttle_ms, session_id=session.session_id
         )
-        # ``on_lost`` is a reference cycle. It would keep the response, and its open files, until garbage is collected.
-        self._answer.on_lost = None
-        self._answer.send(response, throttle_ms)
+        self._release()
+        if len(response) > _TURN_PARTITIONS:
+            # Sending the records of many partitions takes as long as building the response.
+            self._broker.loop.call_soon(self._answer.send, response, throttle_ms)
+        else:
+            self._answer.send(response, throttle_ms)
 
     def _begin(self) -> None:
         self._results: list[tuple[Position, FetchedPartition]] = []

@@ -181,6 +181,10 @@ class FetchSession:
         for each in self.positions.values():
             each.unwatch()
 
+    def discard(self) -> None:
+        """Let go of the positions of a closed session. They refer back to it, and full collections are rare."""
+        self.positions, self.due, self.woken = {}, {}, {}
+
 
 class FetchSessions:
     """All sessions of a broker: at most ``slots``."""
@@ -234,6 +238,8 @@ class FetchSessions:
         if session is not None:
             self._partitions -= len(session.positions)
             session.close()
+            if session.request is None:
+                session.discard()
 
     def _begin(self, request: FetchData, *, may_stay: bool) -> FetchSession:
         now_ms = self._clock.monotonic_ms()

@@ -14,6 +14,7 @@ import click
 
 from corral.cli.files.options import report_storage_errors
 from corral.cli.messaging.client_properties import translate_client_properties
+from corral.system.extras import install_hint
 from corral.system.settings.redaction import redact_url
 from corral.timeline import DEFAULT_FOLDER
 
@@ -52,7 +53,7 @@ def with_data(command: Callable[..., Any]) -> Callable[..., Any]:
             from corral.timeline.storage import DataSet  # noqa: F401 - for the message
         except ImportError as error:
             raise click.ClickException(
-                f"{error.name} is missing: install it with pip install 'corral[timeline]'"
+                f"{error.name} is missing: install it with {install_hint('timeline')}"
             ) from error
         with report_storage_errors():
             try:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.sasl.exchange import AuthenticationError
+from corral.system.extras import install_hint
 
 if TYPE_CHECKING:
     from corral.sasl.jaas import LoginModule
@@ -167,7 +168,7 @@ def _library() -> Any:
     try:
         import gssapi
     except (ImportError, OSError) as error:
-        raise KerberosError(f"Kerberos needs another library; try: pip install 'corral[kerberos]' ({error})") from None
+        raise KerberosError(f"Kerberos needs another library; try: {install_hint('kerberos')} ({error})") from None
     return gssapi
 
 

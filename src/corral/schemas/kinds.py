@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from corral.schemas.protobuf_imports import CONFLUENT_FILES, google_type_folders
 from corral.schemas.protobuf_values import View, to_dict
+from corral.system.extras import install_hint
 
 _COMPILE_S: Final = 30.0
 
@@ -56,7 +57,7 @@ def make_avro(text: str, named: dict[str, Any] | None = None) -> Schema:
     try:
         import fastavro
     except ImportError:
-        raise SchemaError("Avro needs a library: pip install 'corral[schemas]'") from None
+        raise SchemaError(f"Avro needs a library: {install_hint('schemas')}") from None
     try:
         # Registries accept a default of the wrong type, and reading with the writer's schema uses no default.
         parsed = fastavro.parse_schema(json.loads(text), named_schemas=named, _ignore_default_error=True)
@@ -92,7 +93,7 @@ def make_protobuf_of_descriptors(
         from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
         from google.protobuf.message import DecodeError
     except ImportError:
-        raise SchemaError("Protobuf needs libraries: pip install 'corral[schemas]'") from None
+        raise SchemaError(f"Protobuf needs libraries: {install_hint('schemas')}") from None
     try:
         described = descriptor_pb2.FileDescriptorSet.FromString(compiled)
         pool = descriptor_pool.DescriptorPool()
@@ -141,7 +142,7 @@ def _compile(files: dict[str, str], main: str, imports: Path | None) -> bytes:
     try:
         import grpc_tools
     except ImportError:
-        raise SchemaError("schemas of Protobuf need a compiler: pip install 'corral[schemas]'") from None
+        raise SchemaError(f"schemas of Protobuf need a compiler: {install_hint('schemas')}") from None
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         for file, text in (CONFLUENT_FILES | files).items():

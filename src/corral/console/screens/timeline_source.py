@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.system.extras import install_hint
 from corral.system.http.client import fetch
 from corral.system.settings.redaction import redact_url
 from corral.timeline import DEFAULT_FOLDER
@@ -53,7 +54,7 @@ def open_source(setting: str | None) -> Iterator[Source]:
         from corral.timeline.database import Database
         from corral.timeline.errors import TimelineError
     except ImportError as error:
-        raise UnavailableError(f"{error.name} is missing: pip install 'corral[timeline]'") from None
+        raise UnavailableError(f"{error.name} is missing: {install_hint('timeline')}") from None
     if not Path(place).is_dir():
         raise UnavailableError(f"there is no folder {redact_url(place)}: see --timeline and console.timeline")
     try:

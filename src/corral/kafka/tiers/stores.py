@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple, Protocol
 from urllib.parse import unquote, urlsplit
 
 from corral.system.disk.filesystem import REAL, sync_path
+from corral.system.extras import install_hint
 from corral.system.settings.redaction import redact_text
 
 if TYPE_CHECKING:
@@ -90,7 +91,7 @@ def check_location(location: str) -> None:
         if not parts.netloc:
             raise ValueError("a bucket is written as s3://BUCKET/PREFIX")
         if importlib.util.find_spec("boto3") is None:
-            raise ValueError("object stores need a library: pip install 'corral[s3]'")
+            raise ValueError(f"object stores need a library: {install_hint('s3')}")
     else:
         raise ValueError("accepted are file:///FOLDER and s3://BUCKET/PREFIX")
 

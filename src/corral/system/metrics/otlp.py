@@ -14,6 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
+from corral.system.extras import install_hint
 from corral.system.metrics.exposition import COUNTER, GAUGE, Metric, Sample
 from corral.system.settings.redaction import REDACTED, redact_text
 from corral.system.turns import in_turns
@@ -58,7 +59,7 @@ class MetricsPush:
         try:
             import opentelemetry.exporter.otlp.proto.http.metric_exporter  # noqa: F401
         except ImportError:
-            log.warning("metrics are not sent to OpenTelemetry: install corral[otel]")
+            log.warning("metrics are not sent to OpenTelemetry; its libraries are missing: %s", install_hint("otel"))
             return
         self._task = asyncio.get_running_loop().create_task(self._run(), name="otlp")
 

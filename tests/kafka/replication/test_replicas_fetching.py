@@ -194,7 +194,7 @@ def test_a_leader_that_is_away_or_has_forgotten_the_session_is_followed_again(cl
     cluster.loop.run(1500)
     assert_equal(cluster, 1, 2)
     for session in tuple(cluster.brokers[1].fetch_sessions._sessions):
-        cluster.brokers[1].fetch_sessions._end(session)
+        cluster.brokers[1].fetch_sessions.end(session)
     write(cluster, 1, b"b")
     cluster.loop.run(1500)
     assert_equal(cluster, 1, 2)

@@ -250,7 +250,8 @@ class Fetcher:
         self._fetch()
 
     def _forget_session(self) -> None:
-        self._session_id = self._session_epoch = 0
+        # The old id with epoch 0 makes the leader close that session (KIP-227). Its cache is limited.
+        self._session_epoch = 0
         self._changed.clear()
         self._forgotten.clear()
 

@@ -101,7 +101,7 @@ class _Fetch:
         if self._broker.tiers is not None and any(position.reads_store for position, _ in self._results):
             wait_ms = max(wait_ms, self._broker.tiers.settings.remote_fetch_max_wait_ms)
         self._timer = self._broker.loop.call_later(wait_ms / 1000, self._finish)
-        self._answer.on_lost = self._abandon
+        self._answer.on_lost = self._lose
         for position, _ in self._results:
             position.watch()
             if session.is_follower and position.is_behind:
@@ -150,6 +150,11 @@ class _Fetch:
         self._abandon()
         code = ErrorCode.INVALID_FETCH_SESSION_EPOCH
         self._answer.send(fetch_codec.build_response(self._head, (), self._version, error_code=code))
+
+    def _lose(self) -> None:
+        """The connection is gone. Without this response the client cannot continue its session."""
+        self._abandon()
+        self._broker.fetch_sessions.end(self._session.session_id)
 
     def _abandon(self) -> None:
         """Send no results."""
@@ -212,7 +217,7 @@ class _Fetch:
         if len(due) > _TURN_PARTITIONS:
             session.woken.clear()
             session.request = self
-            self._answer.on_lost = self._abandon
+            self._answer.on_lost = self._lose
             self._is_reading = True
             self._read_in_turns(list(due), then)
             return

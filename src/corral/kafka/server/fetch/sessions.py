@@ -210,7 +210,7 @@ class FetchSessions:
         session_id, epoch = request.session_id, request.session_epoch
         if epoch in (_FULL, _ALONE):
             if session_id != NO_SESSION:
-                self._end(session_id)
+                self.end(session_id)
             return ErrorCode.NONE, self._begin(request, may_stay=epoch == _FULL)
         session = self._sessions.get(session_id)
         if session is None:
@@ -229,11 +229,12 @@ class FetchSessions:
         if (count > before or request.forgotten) and (
             count > ELEMENTS_MAX or self._partitions > CACHED_PARTITIONS_MAX or _has_long_name(request)
         ):
-            self._end(session_id)
+            self.end(session_id)
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND, None
         return ErrorCode.NONE, session
 
-    def _end(self, session_id: int) -> None:
+    def end(self, session_id: int) -> None:
+        """Remove a session from the cache, if it is there."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
             self._partitions -= len(session.positions)
@@ -261,7 +262,7 @@ class FetchSessions:
                 oldest = next(consumers, None) if is_follower else None
             if oldest is None:
                 return NO_SESSION
-            self._end(oldest.session_id)
+            self.end(oldest.session_id)
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = self._random.randrange(1, _EPOCH_MAX)

@@ -17,7 +17,7 @@ from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.quotas.throttling import PRODUCED_BYTES
 from corral.kafka.records.batch import CODEC_MASK, HEADER_BYTES, LENGTH_END, MAGIC, TRANSACTIONAL
-from corral.kafka.records.budget import Budget, OverBudgetError
+from corral.kafka.records.budget import TURN_NS, Budget, OverBudgetError
 from corral.kafka.records.compression import Codec
 from corral.kafka.replication.partition import ALL_REPLICAS, Partition
 from corral.kafka.security.acls import Operation, ResourceType
@@ -54,6 +54,8 @@ _LEAST_LENGTH: Final = 14
 """The length of the smallest message of the oldest format."""
 _PARTITION_NS: Final = 100_000
 """Cost of one partition of a request, apart from its records."""
+_TURN_PARTITIONS_MAX: Final = TURN_NS // _PARTITION_NS + 1
+"""No turn appends more batches: those that the budget allows, after one that a thread has checked."""
 REQUEST_DECOMPRESSED_BYTES_MAX: Final = 1 << 30
 """Once the batches of a request have expanded to this size, its other compressed batches are refused."""
 _TOO_MUCH: Final = (
@@ -178,7 +180,8 @@ class _Produce:
                 with self._closing_on_error():
                     self._write(refused)
 
-        remaining = request.partitions[len(self._results) :]
+        done = len(self._results)
+        remaining = request.partitions[done : done + _TURN_PARTITIONS_MAX] if done else request.partitions
         if self._denied:
             remaining = [each for each in remaining if (_topic(broker, each), each.partition) not in self._denied]
         admit_batches(broker, request._replace(partitions=remaining), self._version, write)

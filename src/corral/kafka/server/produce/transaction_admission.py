@@ -98,7 +98,7 @@ class TransactionAdmission:
             if not adds:
                 # In the first protocol the next transaction may have the same epoch, so that the log cannot tell a late
                 # record from one of the next transaction.
-                refused |= {each: ErrorCode.INVALID_TXN_STATE for each in unknown if (each, producer[0]) in ended}
+                refused |= {each: ErrorCode.INVALID_TXN_STATE for each in partitions if (each, producer[0]) in ended}
             done(refused)
 
         if adds:
@@ -205,10 +205,15 @@ def admit_batches(broker: Broker, request: ProduceData, version: int, done: Call
     """Call ``done`` with the partitions that must not take their batch, each with the error for the producer."""
     producers: set[Producer] = set()
     partitions = []
+    # These are not verified, so they stay refused if this broker becomes their leader before the coordinator responds.
+    elsewhere: dict[TopicPartition, ErrorCode] = {}
     for each in request.partitions:
         topic = each.topic or broker.metadata.topic_name(each.topic_id) or ""
         partition = broker.replicas.find(topic, each.partition)
-        if partition is None or not partition.is_leader or each.batch is None or len(each.batch) < HEADER_BYTES:
+        if partition is None or not partition.is_leader:
+            elsewhere[topic, each.partition] = ErrorCode.NOT_LEADER_OR_FOLLOWER
+            continue
+        if each.batch is None or len(each.batch) < HEADER_BYTES:
             continue
         header = BatchHeader.at(each.batch)
         if header.is_transactional:
@@ -223,7 +228,7 @@ def admit_batches(broker: Broker, request: ProduceData, version: int, done: Call
             request.transactional_id,
             producers.pop(),
             partitions,
-            lambda refused: done({each: _for_producer(code, version) for each, code in refused.items()}),
+            lambda refused: done(elsewhere | {each: _for_producer(code, version) for each, code in refused.items()}),
             adds=version >= ADDS_PARTITIONS,
         )
 

@@ -134,6 +134,21 @@ def test_everything_arrives_in_order(
     run(test())
 
 
+def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path) -> None:
+    async def test() -> None:
+        made = connections(tmp_path, Echo)
+        served, client = await anext(made)
+        secured = served.transport.get_extra_info("ssl_object")
+        engine = secured._sslobj
+        client.close()
+        await served.lost.wait()
+        for owner in (served.transport, secured):
+            assert engine not in vars(owner).values()
+        await made.aclose()
+
+    asyncio.run(test())
+
+
 def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Path) -> None:
     async def main() -> None:
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

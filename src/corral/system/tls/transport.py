@@ -400,3 +400,5 @@ class TlsTransport(asyncio.Transport):
             self._protocol.connection_lost(error)
         finally:
             self._secured.close()
+            # OpenSSL's 30 KB must not wait for a full garbage collection, which does not count such memory.
+            self._engine = None

@@ -11,38 +11,32 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from bench import (
+from bench import tls
+from bench.harness import machine
+from bench.harness.bench import PLACEMENTS, Bench, say
+from bench.harness.errors import BenchError
+from bench.harness.million import Million
+from bench.harness.processes import lift_file_limit
+from bench.harness.report import Section
+from bench.harness.sides import REPOSITORY, sides_named
+from bench.kafka import compaction, controller, messaging, messaging_cluster, messaging_size, moving, stalls
+from bench.zookeeper import (
     children,
     clients,
-    compaction,
-    controller,
     ensemble,
     ensemble_memory,
     failover,
     failures,
     handover,
     idle,
-    machine,
     memory,
-    messaging,
-    messaging_cluster,
-    messaging_size,
-    moving,
     restart,
     resync,
     snapshot,
-    stalls,
     startup,
     throughput,
-    tls,
     watchers,
 )
-from bench.bench import PLACEMENTS, Bench, say
-from bench.errors import BenchError
-from bench.million import Million
-from bench.processes import lift_file_limit
-from bench.report import Section
-from bench.sides import REPOSITORY, sides_named
 
 _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "throughput": lambda bench, _: throughput.measure(bench),

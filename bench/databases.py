@@ -20,9 +20,9 @@ from typing import Protocol
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK, REPOSITORY, STOP_LIMIT_S
 
-from bench.bench import say
-from bench.processes import cpu_seconds
-from bench.report import Section, Table, number, one_to, to_one
+from bench.harness.bench import say
+from bench.harness.processes import cpu_seconds
+from bench.harness.report import Section, Table, number, one_to, to_one
 
 _LIMIT_S = 120.0
 _COLUMNS = "id INT PRIMARY KEY AUTO_INCREMENT, name VARCHAR(40), price DECIMAL(10, 2), at DATETIME(3)"

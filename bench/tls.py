@@ -2,13 +2,13 @@
 
 from pathlib import Path
 
-from bench import messaging
-from bench.bench import Bench
-from bench.programs import Figures
-from bench.report import Section
-from bench.server import free_ports
-from bench.sides import Side
-from bench.throughput import WORKS, Work, compare, load
+from bench.harness.bench import Bench
+from bench.harness.programs import Figures
+from bench.harness.report import Section
+from bench.harness.server import free_ports
+from bench.harness.sides import Side
+from bench.kafka import messaging
+from bench.zookeeper.throughput import WORKS, Work, compare, load
 from corral.system.tls.certificate_authority import Authority
 
 _CERTIFICATE = "server.pem"

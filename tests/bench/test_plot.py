@@ -5,7 +5,7 @@ from __future__ import annotations
 from xml.etree import ElementTree
 
 import pytest
-from bench.plot import Line, Mark, Plot, svg, ticks
+from bench.harness.plot import Line, Mark, Plot, svg, ticks
 
 SVG = "{http://www.w3.org/2000/svg}"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from bench.processes import memory_of
+from bench.harness.processes import memory_of
 
 
 def test_own_pages_are_part_of_the_proportional_and_those_of_the_resident() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 import pytest
-from bench.series import Event, Sample, as_csv, longest_without, mean_rate, samples_of
+from bench.harness.series import Event, Sample, as_csv, longest_without, mean_rate, samples_of
 
 LINES = (
     "at_us=100500000 reads=70 writes=30 errors=0 standing=5",

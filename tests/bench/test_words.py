@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.words import mode_in, values_in
+from bench.harness.words import mode_in, values_in
 
 
 def test_the_mode_is_found_in_srvr() -> None:

@@ -10,9 +10,9 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 import pytest
-from bench.errors import BenchError
-from bench.probe import framed
-from bench.writer import Acknowledged, Writer
+from bench.harness.errors import BenchError
+from bench.harness.probe import framed
+from bench.harness.writer import Acknowledged, Writer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -1,0 +1,1 @@
+"""What all measurements share: the two sides, their processes, load programs, tables and plots."""

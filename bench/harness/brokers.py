@@ -1,0 +1,236 @@
+"""The two brokers that are compared: each a child process with the same properties, beside one coordination service."""
+
+import re
+import socket
+import subprocess
+import sys
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TypeVar
+
+from bench.harness.bench import Bench
+from bench.harness.errors import BenchError
+from bench.harness.server import ENVIRONMENT, free_ports
+from bench.harness.sides import REPOSITORY, Corral, java
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
+from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from corral.kafka.protocol.messages.topics import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
+from corral.kafka.protocol.schema import Message
+from corral.kafka.records.batch import Record, build_batch
+
+_LIMIT_S = 300.0
+_STOP_LIMIT_S = 120.0
+_PAUSE_S = 0.005
+
+
+class BrokerSide(ABC):
+    """One of the brokers compared."""
+
+    name: str
+
+    @abstractmethod
+    def command(self, properties: Path) -> list[str]:
+        """The command line that runs the broker in the foreground."""
+
+
+class CorralBroker(BrokerSide):
+    name = "Corral"
+
+    def command(self, properties: Path) -> list[str]:
+        return [sys.executable, "-m", "corral", "broker", "--log-level", "warning", str(properties)]
+
+
+class ApacheBroker(BrokerSide):
+    name = "Apache"
+
+    def __init__(self, heap_mib: int) -> None:
+        self._heap_mib = heap_mib
+
+    def command(self, properties: Path) -> list[str]:
+        class_path = f"{REPOSITORY / '.peers' / 'kafka'}/*"
+        return [java(), f"-Xmx{self._heap_mib}m", "-XX:+UseG1GC", "-cp", class_path, "kafka.Kafka", str(properties)]
+
+
+class Broker:
+    """One broker on a directory of its own. It can be started more than once."""
+
+    process: subprocess.Popen[bytes]
+
+    def __init__(self, side: BrokerSide, directory: Path, broker_id: int, port: int, properties: str) -> None:
+        self.port = port
+        self.secure_address = f"127.0.0.1:{free_ports(1)[0]}"
+        """For TLS, if the properties have a certificate."""
+        self.ready_after_s = 0.0
+        """Seconds from the last start of the process to its first answer."""
+        self._side = side
+        self._directory = directory
+        self._properties = directory / f"{broker_id}.properties"
+        self._output = directory / f"output-{broker_id}"
+        self.log_directory = directory / f"logs-{broker_id}"
+        self._begun_s = 0.0
+        secure = f",SSL://{self.secure_address}" if "ssl.keystore" in properties else ""
+        self._properties.write_text(
+            f"broker.id={broker_id}\n"
+            f"listeners=PLAINTEXT://127.0.0.1:{port}{secure}\n"
+            f"log.dirs={self.log_directory}\n"
+            f"{properties}"
+        )
+
+    @property
+    def address(self) -> str:
+        return f"127.0.0.1:{self.port}"
+
+    def start(self) -> None:
+        """Start the process. Call :meth:`wait_until_answering` next."""
+        self._begun_s = time.monotonic()
+        command = self._side.command(self._properties)
+        with self._output.open("ab") as output:
+            self.process = subprocess.Popen(command, stdout=output, stderr=output, cwd=self._directory, env=ENVIRONMENT)
+
+    def wait_until_answering(self) -> None:
+        """Return when the broker has answered a request."""
+        while time.monotonic() < self._begun_s + _LIMIT_S:
+            if self.process.poll() is not None:
+                raise BenchError(f"the broker ended with status {self.process.returncode}:\n{self._last_words()}")
+            try:
+                ask(self.port, ApiVersionsRequest(), 0, ApiVersionsResponse)
+            except OSError:
+                time.sleep(_PAUSE_S)
+            else:
+                self.ready_after_s = time.monotonic() - self._begun_s
+                return
+        raise BenchError(f"the broker has not answered after {_LIMIT_S:g} s:\n{self._last_words()}")
+
+    def _last_words(self) -> str:
+        return self._output.read_text()[-2000:]
+
+    def stop(self) -> None:
+        """Wait for a clean end after SIGTERM."""
+        self.process.terminate()
+        try:
+            self.process.wait(_STOP_LIMIT_S)
+        except subprocess.TimeoutExpired:
+            self.kill()
+
+    def kill(self) -> None:
+        """End the process at once."""
+        self.process.kill()
+        self.process.wait()
+
+    def accepts(self, topic: str, partition: int) -> bool:
+        """Send one record, and return whether it was acknowledged."""
+        batch = build_batch([Record(0, int(time.time() * 1000), None, b"next", ())])
+        data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=partition, records=batch)])
+        answer = ask(self.port, ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[data]), 8, ProduceResponse)
+        return not answer.responses[0].partition_responses[0].error_code
+
+    def create_topic(self, name: str, partitions: int, replicas: int = 1, **configs: str) -> None:
+        """Create a topic and return when all its partitions have a leader. ``configs`` have underscores for dots."""
+        topic = CreatableTopic(
+            name=name,
+            num_partitions=partitions,
+            replication_factor=replicas,
+            configs=[CreatableTopicConfig(name=key.replace("_", "."), value=value) for key, value in configs.items()],
+        )
+        self.create_topics([topic])
+
+    def create_topics(self, topics: list[CreatableTopic]) -> None:
+        """Create topics and return when all their partitions have a leader."""
+
+        def create() -> CreateTopicsResponse | None:
+            answer = ask(self.port, CreateTopicsRequest(topics=topics, timeout_ms=300_000), 4, CreateTopicsResponse)
+            # A broker that has just begun to answer may not know yet that it can have replicas.
+            is_early = any(each.error_code == ErrorCode.INVALID_REPLICATION_FACTOR for each in answer.topics)
+            return None if is_early else answer
+
+        for each in until(create).topics:
+            if each.error_code:
+                raise BenchError(f"topic {each.name} was not created: error {each.error_code}")
+
+
+@contextmanager
+def running_broker(bench: Bench, side: BrokerSide, settings: str = "") -> Iterator[Broker]:
+    """The side's broker on an empty directory, beside a coordination service that is Corral's for both sides.
+
+    ``settings`` are further properties.
+    """
+    with running_brokers(bench, side, 1, settings) as (broker,):
+        yield broker
+
+
+@contextmanager
+def running_brokers(bench: Bench, side: BrokerSide, count: int, settings: str = "") -> Iterator[list[Broker]]:
+    """As :func:`running_broker`, several brokers with ids from 1 on."""
+    with bench.server(Corral()) as coordination, bench.directory() as directory:
+        properties = (
+            f"zookeeper.connect={coordination.address}\n"
+            f"offsets.topic.replication.factor={count}\n"
+            f"transaction.state.log.replication.factor={count}\n"
+            "transaction.state.log.min.isr=1\n"
+            f"group.initial.rebalance.delay.ms=0\n{settings}"
+        )
+        brokers = [
+            Broker(side, directory, broker_id, port, properties) for broker_id, port in enumerate(free_ports(count), 1)
+        ]
+        started = []
+        try:
+            for broker in brokers:
+                broker.start()
+                started.append(broker)
+            for broker in brokers:
+                broker.wait_until_answering()
+            yield brokers
+        finally:
+            for broker in started:
+                broker.process.terminate()
+            for broker in started:
+                broker.stop()
+
+
+_Found = TypeVar("_Found")
+
+
+def until(find: Callable[[], _Found | None]) -> _Found:
+    """Ask until there is an answer."""
+    deadline_s = time.monotonic() + _LIMIT_S
+    while time.monotonic() < deadline_s:
+        try:
+            found = find()
+        except (OSError, IndexError):
+            found = None
+        if found:
+            return found
+        time.sleep(_PAUSE_S)
+    raise BenchError(f"the brokers were not ready after {_LIMIT_S:g} s")
+
+
+_Answer = TypeVar("_Answer", bound=Message)
+
+
+def ask(port: int, request: Message, version: int, answer: type[_Answer]) -> _Answer:
+    """Send one request of a version that is not flexible, on a connection of its own."""
+    head = request.API_KEY.to_bytes(2) + version.to_bytes(2) + bytes(4) + b"\0\5bench"
+    body = head + bytes(request.encode(version))
+    connecting = socket.create_connection(("127.0.0.1", port), timeout=_LIMIT_S)
+    with connecting as connection, connection.makefile("rb") as stream:
+        connection.sendall(len(body).to_bytes(4) + body)
+        size = int.from_bytes(stream.read(4))
+        data = stream.read(size)
+        if not size or len(data) < size:
+            raise OSError("the broker has closed the connection")
+    return answer.decode(data, version, 4)
+
+
+def version_of_apache() -> str:
+    """The version of Apache's broker, from its jar."""
+    (jar,) = (REPOSITORY / ".peers" / "kafka").glob("kafka_2.13-*.jar")
+    return re.sub(r"^kafka_2\.13-|\.jar$", "", jar.name)

@@ -1,0 +1,1 @@
+"""Measurements of the coordination service and its clients."""

@@ -1,0 +1,28 @@
+"""Operations a second, CPU per operation and latency of three servers as one, the load spread over all of them."""
+
+from bench.harness.bench import Bench
+from bench.harness.programs import Figures
+from bench.harness.report import Section
+from bench.harness.sides import Side
+from bench.zookeeper.throughput import Work, compare, load
+
+MEMBERS = 3
+WORKS = (
+    Work("writes-30x32", "writes, fsynced, 30 connections x 32 in flight", "-c 30 -p 32 -r 0"),
+    Work("writes-30x1", "writes, fsynced, 30 x 1", "-c 30 -p 1 -r 0"),
+    Work("reads-30x32", "reads, 30 x 32", "-c 30 -p 32 -r 100"),
+    Work("mixed-30x8", "70 % reads, 30 x 8", "-c 30 -p 8 -r 70"),
+)
+
+
+def measure(bench: Bench) -> list[Section]:
+    servers = (
+        f"each on {MEMBERS} newly started servers as one ensemble and empty directories, the connections spread over "
+        "them; CPU is that of all servers together"
+    )
+    return [compare(bench, "Throughput of an ensemble", servers, WORKS, lambda side, work: _one(bench, side, work))]
+
+
+def _one(bench: Bench, side: Side, work: Work) -> Figures:
+    with bench.ensemble(side, MEMBERS) as members:
+        return load(bench, members.addresses, work, members.pids)

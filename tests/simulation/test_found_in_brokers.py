@@ -25,7 +25,7 @@ from corral.kafka.protocol.messages.consumer_groups import (
 from corral.kafka.protocol.schema import Message
 from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.replication.partition import Partition
-from corral.kafka.server.handlers.controller_messages import obey
+from corral.kafka.server.handlers.controller_messages import ControllerMessageHandlers
 from corral.simulation.kafka.client import TopicPlan
 from corral.simulation.kafka.consumers import SESSION_TIMEOUT_S, Member, Ownership
 from corral.simulation.kafka.elections import Elections
@@ -110,8 +110,8 @@ def test_messages_for_the_process_before_are_not_obeyed() -> None:
     calls: list = []
     replies: list = []
     controller = SimpleNamespace(broker_epoch=-1, when_registered=calls.append)
-    broker = SimpleNamespace(member=SimpleNamespace(controller=controller))
-    obey(broker, SimpleNamespace(message=LeaderAndIsrRequest(broker_epoch=5), reply=replies.append))
+    handlers = ControllerMessageHandlers(controller, controller_messages=None)
+    handlers.handle(SimpleNamespace(message=LeaderAndIsrRequest(broker_epoch=5), reply=replies.append))
     assert replies == []
     controller.broker_epoch = 6
     calls[0]()

@@ -10,7 +10,7 @@ from corral.kafka.controller.topics import TopicError
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.records.batch import BatchHeader, read_records
-from corral.testing.broker_program import FailingDispatcher, Failure
+from corral.testing.broker_program import FailingBroker, Failure
 from corral.testing.errors import ServerError
 
 if TYPE_CHECKING:
@@ -173,4 +173,4 @@ def _broker(program: BrokerProgram) -> Broker:
 
 
 def _failures(program: BrokerProgram) -> dict[int, deque[Failure]]:
-    return cast("FailingDispatcher", _broker(program).dispatcher).failures
+    return cast("FailingBroker", _broker(program)).failures

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import Reader, skip_tags
-from corral.kafka.server.requests.dispatch import Dispatcher, load_handlers
+from corral.kafka.server.broker import Broker
 from corral.services import Services
 from corral.system.disk.filesystem import FileSystem
 from corral.system.host import Machine
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.client import Client
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.server.network.connection import Answer, Connection
     from corral.zookeeper.server.config import ServerConfig
@@ -49,22 +48,41 @@ class UnsyncedFiles(FileSystem):
         """Do nothing."""
 
 
-class FailingDispatcher(Dispatcher):
+class FailingBroker(Broker):
     """Lets chosen requests of clients fail before the broker acts on them."""
 
-    def __init__(self, broker: Broker) -> None:
-        super().__init__(broker, load_handlers())
+    def __init__(self, config: BrokerConfig, zookeeper: Client, machine: Machine | None) -> None:
+        super().__init__(config, zookeeper, machine)
         self.failures: dict[int, deque[Failure]] = {}
         """The next failures of each kind of request, by API key."""
-        network = broker.config.network
+        network = config.network
         self._spared = network.inter_broker_listener if len(network.addresses) > 1 else None
         """The listener for other brokers, whose requests do not fail."""
 
-    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
-        """See :class:`~corral.kafka.server.requests.dispatch.Dispatcher`."""
+    async def start(self) -> None:
+        """Start, and step between the listeners and the handlers."""
+        await super().start()
+        server = self.socket_server
+        produce_again, produce_run = server.produce_again, server.produce_run
+
+        def produce_again_unless_failing(
+            connection: Connection, data: memoryview, start: int, end: int
+        ) -> bytes | Answer | None:
+            return None if self.failures.get(_PRODUCE) else produce_again(connection, data, start, end)
+
+        def produce_run_unless_failing(
+            connection: Connection, data: memoryview, position: int, end: int
+        ) -> tuple[int, bytes | None]:
+            return (position, None) if self.failures.get(_PRODUCE) else produce_run(connection, data, position, end)
+
+        server.dispatch = self._dispatch
+        server.produce_again = produce_again_unless_failing
+        server.produce_run = produce_run_unless_failing
+
+    def _dispatch(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
         failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= _HEADER_BYTES else None
         if not failures or answer.connection.listener == self._spared:
-            super().handle(answer, data, start, end)
+            self.dispatcher.handle(answer, data, start, end)
             return
         failure = failures.popleft()
         if failure.error is not None:
@@ -108,26 +126,4 @@ class BrokerProgram(Services):
 
     def make_broker(self, zookeeper: Client) -> Broker:
         """A broker whose requests can fail."""
-        broker = super().make_broker(zookeeper)
-        broker.dispatcher = dispatcher = FailingDispatcher(broker)
-        produce_again = broker.produce_again
-
-        def produce_again_or_fail(
-            connection: Connection, data: memoryview, start: int, end: int
-        ) -> bytes | Answer | None:
-            """Leave the request to the dispatcher if it is to fail."""
-            return None if dispatcher.failures.get(_PRODUCE) else produce_again(connection, data, start, end)
-
-        produce_run = broker.produce_run
-
-        def produce_run_unless_failing(
-            connection: Connection, data: memoryview, position: int, end: int
-        ) -> tuple[int, bytes | None]:
-            """As above."""
-            if dispatcher.failures.get(_PRODUCE):
-                return position, None
-            return produce_run(connection, data, position, end)
-
-        broker.produce_again = produce_again_or_fail
-        broker.produce_run = produce_run_unless_failing
-        return broker
+        return FailingBroker(self.config, zookeeper, self._machine)

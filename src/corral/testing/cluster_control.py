@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from corral.kafka.replication.coordinators import coordinator_partition
-from corral.kafka.server.handlers.find_coordinator import create_internal_topic
 from corral.testing.errors import ServerError
 
 if TYPE_CHECKING:
@@ -53,7 +52,7 @@ async def coordinator_place(program: BrokerProgram, topic: str, key: str) -> tup
     """The partition whose leader coordinates a group or transactional id. Creates its topic if it is missing."""
     broker = _broker(program)
     if not broker.metadata.partition_count(topic):
-        error = await create_internal_topic(broker, topic)
+        error = await broker.coordinator_topics.create(topic)
         if error:
             raise ServerError(f"there is no coordinator: {error.name}")
     return topic, coordinator_partition(key, broker.metadata.partition_count(topic))

@@ -19,8 +19,6 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.replication.quotas import ReplicationQuotaSettings
 from corral.kafka.replication.settings import RACK_AWARE
-from corral.kafka.server.handlers.delete_records import delete_records
-from corral.kafka.server.handlers.log_offsets import list_offsets
 from tests.support.kafka.record_batches import batch, everything
 from tests.support.kafka.replica_cluster import ReplicaCluster
 
@@ -337,7 +335,7 @@ def test_a_follower_serves_consumers_up_to_its_high_watermark(cluster: ReplicaCl
 def list_latest(cluster: ReplicaCluster, timestamp: int = -1, version: int = 7) -> tuple[int, int]:
     wanted = ListOffsetsPartition(partition_index=0, timestamp=timestamp)
     topics = [ListOffsetsTopic(name="t", partitions=[wanted])]
-    (answer,) = cluster.brokers[1].ask(list_offsets, ListOffsetsRequest(replica_id=-1, topics=topics), version)
+    (answer,) = cluster.brokers[1].ask(ListOffsetsRequest(replica_id=-1, topics=topics), version)
     result = answer.topics[0].partitions[0]
     return result.error_code, result.offset
 
@@ -367,7 +365,7 @@ def delete(cluster: ReplicaCluster) -> Callable[[int], list[tuple[int, int]]]:
     def ask(offset: int) -> list[tuple[int, int]]:
         wanted = DeleteRecordsPartition(partition_index=0, offset=offset)
         topics = [DeleteRecordsTopic(name="t", partitions=[wanted])]
-        return cluster.brokers[1].ask(delete_records, DeleteRecordsRequest(topics=topics, timeout_ms=3000), 2)
+        return cluster.brokers[1].ask(DeleteRecordsRequest(topics=topics, timeout_ms=3000), 2)
 
     return ask
 

@@ -7,7 +7,6 @@ from typing import NamedTuple
 import pytest
 
 from corral.kafka.metadata.znodes import ZnodeDataError
-from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitRequest,
@@ -29,8 +28,8 @@ from corral.kafka.security.acls import (
 )
 from corral.kafka.security.authorizer import ACL_AUTHORIZER, Authorizer, AuthorizerSettings
 from corral.kafka.server.config.reading import read
+from corral.kafka.server.handlers.table import REQUESTS
 from corral.kafka.server.requests.authorization import CHECKS, NEEDS, OPEN, PARTS
-from corral.kafka.server.requests.dispatch import load_handlers
 from corral.kafka.server.requests.refusals import refuse_all
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import Entry as Setting
@@ -261,14 +260,13 @@ def test_settings_name_what_is_accepted() -> None:
 
 def test_each_request_has_its_rights() -> None:
     """Whoever adds a request has to say who may make it."""
-    requests = {APIS[key].request for key in load_handlers()}
-    assert requests <= {*NEEDS, *PARTS, *CHECKS, *OPEN}
+    assert set(REQUESTS) <= {*NEEDS, *PARTS, *CHECKS, *OPEN}
 
 
 def test_each_refusal_can_be_sent() -> None:
-    for key in load_handlers():
-        for version in APIS[key].request.VERSIONS:
-            refuse_all(APIS[key].request(), version, ErrorCode.CLUSTER_AUTHORIZATION_FAILED).encode(version)
+    for request in REQUESTS:
+        for version in request.VERSIONS:
+            refuse_all(request(), version, ErrorCode.CLUSTER_AUTHORIZATION_FAILED).encode(version)
 
 
 def test_refusals_name_each_part() -> None:

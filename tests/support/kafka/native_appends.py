@@ -56,7 +56,7 @@ class Producer:
             each.leader_epoch = 0
             each.replicas = each.isr = (1,)
         topics = {"t": dict(enumerate(self.partitions))}
-        self.broker: Any = SimpleNamespace(
+        self.context: Any = SimpleNamespace(
             throttling=SimpleNamespace(is_active=False),
             authorizer=None,
             replicas=SimpleNamespace(topics=topics, find=lambda topic, index: topics.get(topic, {}).get(index)),
@@ -81,12 +81,12 @@ class Producer:
         data = memoryview(bytearray(sent))
         position, answers = 0, b""
         while len(sent) - position >= 4:
-            done, answer = produce.produce_run(self.broker, self.connection, data, position, len(sent))
+            done, answer = produce.produce_run(self.context, self.connection, data, position, len(sent))
             position, answers = done, answers + (answer or b"")
             size = int.from_bytes(sent[position : position + 4])
             if not 12 < size <= len(sent) - position - 4 or sent[position + 4 : position + 6] != b"\0\0":
                 break
-            again = produce.produce_again(self.broker, self.connection, data, position + 4, position + 4 + size)
+            again = produce.produce_again(self.context, self.connection, data, position + 4, position + 4 + size)
             if not isinstance(again, bytes):
                 break
             answers += again

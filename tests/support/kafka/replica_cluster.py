@@ -20,13 +20,13 @@ from corral.kafka.protocol.messages.brokers import (
     LeaderAndIsrTopicState,
 )
 from corral.kafka.protocol.messages.data import (
+    DeleteRecordsRequest,
     FetchPartition,
     FetchPartitionData,
     FetchRequest,
     FetchResponse,
     FetchTopic,
 )
-from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.protocol.schema import Message
 from corral.kafka.quotas.throttling import Throttling
 from corral.kafka.replication.fetch_messages import FetchAnswer
@@ -38,7 +38,8 @@ from corral.kafka.replication.settings import RACK_AWARE, ReplicationSettings
 from corral.kafka.server.config.model import BrokerConfig
 from corral.kafka.server.fetch.handler import fetch
 from corral.kafka.server.fetch.sessions import FetchSessions
-from corral.kafka.server.handlers.log_offsets import list_offsets
+from corral.kafka.server.handlers.delete_records import DeleteRecordsHandlers
+from corral.kafka.server.handlers.log_offsets import LogOffsetHandlers
 from corral.kafka.server.metrics.requests import RequestMetrics
 from corral.kafka.server.metrics.traffic import Traffic
 from tests.support.zookeeper.in_process import ManualClock
@@ -101,14 +102,14 @@ class ManualLoop:
 
 
 class Broker:
-    """What handlers of Fetch and ListOffsets find in a real broker."""
+    """The replicas of a broker. It also serves as the ``FetchContext``."""
 
     def __init__(self, cluster: ReplicaCluster, broker_id: int, settings: ReplicationSettings) -> None:
         self.node_id = broker_id
         self.directory = cluster.directory / str(broker_id)
         self.clock = cluster.clock
         self.loop = cluster.loop
-        self.config = BrokerConfig(replication=settings)
+        self.fetch_max_bytes = BrokerConfig().fetch.fetch_max_bytes
         self.metadata = cluster.metadata
         self.authorizer = None
         self.tiers = None
@@ -144,9 +145,6 @@ class Broker:
         if self.recovered_high_watermark is not None:
             opened.advance_high_watermark(self.recovered_high_watermark)
         return opened
-
-    def absence_error(self, topic: str, partition: int, topic_id: bytes = NO_UUID) -> ErrorCode:
-        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def partition(self, topic: str = "t", index: int = 0) -> Partition:
         found = self.replicas.find(topic, index)
@@ -196,10 +194,15 @@ class Broker:
         self.handle(bytes(request.encode(FETCH_VERSION)), done)
         return answers
 
-    def ask(self, handler: Callable[..., None], message: Message, version: int) -> list[Any]:
-        """Call a handler. Its answer, now or later, is in the list."""
+    def ask(self, message: Message, version: int) -> list[Any]:
+        """Handle DeleteRecords or ListOffsets. The response, now or later, is in the list."""
+        parts = self.loop, self.metadata, self.replicas, self.tiers
+        if isinstance(message, DeleteRecordsRequest):
+            handler = DeleteRecordsHandlers(*parts).delete_records
+        else:
+            handler = LogOffsetHandlers(None, *parts).list_offsets
         answers: list[Any] = []
-        handler(self, SimpleNamespace(message=message, version=version, reply=answers.append))
+        handler(SimpleNamespace(message=message, version=version, reply=answers.append))
         return answers
 
     def stop(self) -> None:
@@ -289,7 +292,7 @@ class Links:
         target = self._cluster.brokers.get(broker_id)
         answers: list[Message] = []
         if target is not None and self._cluster.is_connected(self._sender, broker_id):
-            list_offsets(target, SimpleNamespace(message=request, version=LIST_VERSION, reply=answers.append))  # type: ignore[arg-type]
+            answers += target.ask(request, LIST_VERSION)
         return answers[0] if answers else None
 
 
@@ -303,7 +306,9 @@ class ReplicaCluster:
         self.loop = ManualLoop(self.clock)
         self.log_config = LogConfig(**log_config)
         self.brokers: dict[int, Broker] = {}
-        self.metadata = SimpleNamespace(brokers={}, topic_name=lambda topic_id: "t", is_alive=self.brokers.__contains__)
+        self.metadata = SimpleNamespace(
+            brokers={}, topic_name=lambda topic_id: "t", partition=lambda *_: None, is_alive=self.brokers.__contains__
+        )
         self.cut: set[frozenset[int]] = set()
         """Pairs of brokers that do not reach each other."""
         self.wishes: list[tuple[int, Partition]] = []

@@ -2,7 +2,8 @@
 
 member = ClusterMember(zookeeper, settings, static, clock=clock, random=random)
 await member.prepare(broker_id, stored_broker_id, stored_cluster_id)   # then open the logs and the listeners
-await member.join(endpoints, rack, send)                               # then answer requests
+member.create_controller(endpoints, rack, send)                        # then accept the controller's requests
+await member.join()                                                    # then serve clients
 await member.leave()                                                   # then close the client
 """
 
@@ -60,7 +61,7 @@ class ClusterMember:
         self.topic_configs: TopicConfigs
         """Set by :meth:`prepare`."""
         self.controller: Controller
-        """Set by :meth:`join`, as is ``topics``."""
+        """Set by :meth:`create_controller`, as is ``topics``."""
         self.topics: Topics
         self._clock = clock
         self._random = random
@@ -111,8 +112,8 @@ class ClusterMember:
         await self.entity_configs.start()
         self.entity_configs.on_change(self.topic_configs.replace)
 
-    async def join(self, endpoints: Sequence[Endpoint], rack: str | None, send: Send) -> None:
-        """Register the broker and take part in elections. Raises DuplicateBrokerError, ConnectionLoss."""
+    def create_controller(self, endpoints: Sequence[Endpoint], rack: str | None, send: Send) -> None:
+        """Build ``controller`` and ``topics``. They do nothing before :meth:`join`."""
         registration = Registration(self.broker_id, tuple(endpoints), rack, (NEW_TRANSACTIONS,))
         self.controller = Controller(
             self.zookeeper,
@@ -131,6 +132,9 @@ class ClusterMember:
             self._internal_topics,
             self._random,
         )
+
+    async def join(self) -> None:
+        """Register the broker and take part in elections. Raises DuplicateBrokerError, ConnectionLoss."""
         await self.controller.start()
 
     def live_broker(self, broker_id: int) -> LiveBroker | None:

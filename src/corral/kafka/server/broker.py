@@ -1,14 +1,15 @@
-"""One broker: what handlers of requests find in one place, and its start and stop."""
+"""Builds, starts and stops the parts of a broker. No part knows :class:`Broker`: each gets the parts that it uses.
+
+Parts are built as soon as what they need exists: the settings, then the event loop, then the broker's id and its logs.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import functools
 import logging
-import socket
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -21,90 +22,94 @@ from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
 from corral.kafka.log.checkpoints import read_identities
 from corral.kafka.log.dirs.manager import LogManager
-from corral.kafka.metadata.cache import COMPLETE, deleted_topics
 from corral.kafka.metadata.internal_topics import OFFSETS, fill_in_share_state
-from corral.kafka.metadata.producer_ids import ProducerIds
 from corral.kafka.metadata.registration import propose_cluster_id
 from corral.kafka.metadata.znodes import Endpoint
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.brokers import (
-    LeaderAndIsrRequest,
-    StopReplicaRequest,
-    UpdateMetadataRequest,
-    UpdateMetadataResponse,
-)
-from corral.kafka.protocol.messages.cluster import ApiVersionsRequest
-from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.protocol.schema import Message
 from corral.kafka.quotas.throttling import Throttling
 from corral.kafka.replication.fetcher import Fetchers
+from corral.kafka.replication.isr_expiry import IsrExpiry
 from corral.kafka.replication.isr_requests import IsrRequests
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
-from corral.kafka.replication.partition import Partition
 from corral.kafka.replication.quotas import ReplicationQuotas
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.security.acl_store import AclStore
-from corral.kafka.security.authorizer import Authorizer, RefusedHandshakes, note_refused_client
+from corral.kafka.security.authorizer import Authorizer
 from corral.kafka.security.delegation_tokens import DelegationTokens
-from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.model import BrokerConfig
-from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
-from corral.kafka.server.config.tls import principal_rules_of
-from corral.kafka.server.dynamic_configs import DynamicConfigs, Reconfiguration
+from corral.kafka.server.controller_messages import ControllerMessages
+from corral.kafka.server.coordinator_topics import CoordinatorTopics
+from corral.kafka.server.dynamic_configs import DynamicConfigs
+from corral.kafka.server.fetch.context import FetchContext
 from corral.kafka.server.fetch.sessions import FetchSessions
-from corral.kafka.server.group_configs import group_entity
+from corral.kafka.server.group_configs import GroupConfigs, group_entity
+from corral.kafka.server.handlers.acls import AclHandlers
+from corral.kafka.server.handlers.alter_configs import AlterConfigsHandlers
+from corral.kafka.server.handlers.api_versions import ApiVersionsHandlers
+from corral.kafka.server.handlers.configs import DescribeConfigsHandlers
+from corral.kafka.server.handlers.consumer_groups import ConsumerGroupHandlers
+from corral.kafka.server.handlers.controller_messages import ControllerMessageHandlers
+from corral.kafka.server.handlers.controller_requests import ControllerHandlers
+from corral.kafka.server.handlers.delegation_tokens import DelegationTokenHandlers
+from corral.kafka.server.handlers.delete_records import DeleteRecordsHandlers
+from corral.kafka.server.handlers.find_coordinator import FindCoordinatorHandlers
+from corral.kafka.server.handlers.groups import GroupHandlers
+from corral.kafka.server.handlers.log_dirs import LogDirHandlers
+from corral.kafka.server.handlers.log_offsets import LogOffsetHandlers
+from corral.kafka.server.handlers.metadata import MetadataHandlers
+from corral.kafka.server.handlers.offsets import OffsetHandlers
+from corral.kafka.server.handlers.quotas import QuotaHandlers
+from corral.kafka.server.handlers.sasl import SaslHandlers
+from corral.kafka.server.handlers.security import ScramHandlers
+from corral.kafka.server.handlers.share_fetch import ShareFetchHandlers
+from corral.kafka.server.handlers.share_groups import ShareGroupHandlers
+from corral.kafka.server.handlers.share_state import ShareStateHandlers
+from corral.kafka.server.handlers.streams_groups import StreamsGroupHandlers
+from corral.kafka.server.handlers.table import VERSIONS, bind_handlers
+from corral.kafka.server.handlers.topics import TopicHandlers
+from corral.kafka.server.handlers.transactions import TransactionHandlers
 from corral.kafka.server.log_ownership import LogOwnership
 from corral.kafka.server.metrics.requests import RequestMetrics
 from corral.kafka.server.metrics.traffic import Traffic
-from corral.kafka.server.network.authentication import Logins
-from corral.kafka.server.network.connection import Answer, Connection, ProduceAgain, ProduceRun
 from corral.kafka.server.network.connection_rates import ConnectionRates
 from corral.kafka.server.network.connections import Connections
-from corral.kafka.server.network.listener_security import ListenerSecurity
-from corral.kafka.server.network.receive_buffers import ReceiveBuffers
+from corral.kafka.server.network.socket_server import SocketServer
+from corral.kafka.server.offset_search import OffsetSearch
 from corral.kafka.server.produce.batch_work import BatchWork
+from corral.kafka.server.produce.context import ProduceContext
 from corral.kafka.server.produce.handler import produce_again, produce_run
-from corral.kafka.server.produce.transaction_admission import TransactionAdmission
-from corral.kafka.server.requests.dispatch import Dispatcher, load_handlers
+from corral.kafka.server.reconfiguration import Reconfigurer
+from corral.kafka.server.requests.dispatch import Dispatcher
+from corral.kafka.server.requests.request import Handler
 from corral.kafka.server.self_fencing import Isolation
 from corral.kafka.server.share_groups import ShareGroups
-from corral.kafka.server.shutdown import hand_over
+from corral.kafka.server.shutdown import ControlledShutdown
 from corral.kafka.server.timer import Timer
-from corral.kafka.server.transactions import start_transactions
-from corral.kafka.transactions.coordinator import TransactionCoordinator
+from corral.kafka.server.transactions import Transactions
 from corral.system.errors import StorageError
 from corral.system.host import Machine
-from corral.system.net.listeners import Listener, close_listeners, listen
 from corral.system.repeated_warnings import Complaints
-from corral.system.tls.contexts import subject_name
 
 if TYPE_CHECKING:
+    from corral.kafka.log.config import LogConfig
     from corral.kafka.tiers.contents import StoredTopic
     from corral.kafka.tiers.tiers import Tiers
-    from corral.system.tls.handshakes import Handshakes
 
 log = logging.getLogger(__name__)
 
-_BACKLOG_MIN: Final = 1024
-"""Clients that connect while the queue of a listener is full try again after a second, and a long queue is free."""
-_DURING_START: Final = frozenset(
-    {api.API_KEY for api in (LeaderAndIsrRequest, UpdateMetadataRequest, StopReplicaRequest, ApiVersionsRequest)}
-)
-"""What the controller sends. Other requests wait until the broker knows its cluster."""
-_ISR_CHECKS_AT_ONCE: Final = 200
-"""Partitions whose replicas are checked between two turns of the event loop: less than a millisecond of work."""
 _JOIN_WAIT_MS: Final = 10_000
 """How long a start waits until the controller has announced this broker."""
 
 
 class Broker:
-    """The parts of a running broker."""
+    """The parts are plain attributes. Those that the constructor does not build exist once :meth:`start` returns."""
 
     def __init__(self, config: BrokerConfig, zookeeper: Client, machine: Machine | None = None) -> None:
         """``zookeeper`` must be connected before the start, and closed after the stop."""
         machine = machine or Machine()
         self.config = config
+        self.zookeeper = zookeeper
         self.clock = machine.clock
         self.stopped = asyncio.Event()
         self.is_started = False
@@ -122,7 +127,7 @@ class Broker:
         self.metadata = self.member.metadata
         self.logs = LogManager(
             config.storage.directories,
-            config_of=lambda topic: self.member.topic_configs[topic],
+            config_of=self._log_config,
             on_failure=self._directory_failed,
             settings=config.logs,
             machine=machine,
@@ -144,13 +149,6 @@ class Broker:
             lambda group_id: self.member.entity_configs[group_entity(group_id)],
         )
         self._group_timer = Timer(self.groups.timers, self.clock)
-        self.share_groups = ShareGroups(self)
-        self.transactions: TransactionCoordinator
-        """Set by the start, as are the next two."""
-        self.transaction_admission: TransactionAdmission
-        self.producer_ids: ProducerIds
-        self.isr_requests: IsrRequests
-        """Set by the start."""
         self.fetch_sessions = FetchSessions(
             config.fetch.max_incremental_fetch_session_cache_slots, self.clock, machine.chance
         )
@@ -163,45 +161,13 @@ class Broker:
         """None if everybody may do everything."""
         has_tokens = bool(config.tokens.secret_key)
         self.tokens = DelegationTokens(zookeeper, config.tokens, self.clock) if has_tokens else None
-        self.nonce = machine.nonce
-        """Returns a new text of 40 hexadecimal digits that nobody can guess."""
-        self.dispatcher = Dispatcher(self, load_handlers())
-        self.produce_again: ProduceAgain = functools.partial(produce_again, self)
-        self.produce_run: ProduceRun = functools.partial(produce_run, self)
-        self.buffers = ReceiveBuffers()
-        self.request_bytes_max = config.network.socket_request_max_bytes
         self._machine = machine
-        self._advertised = config.network.advertised_addresses
-        self._tier_settings = config.tiers
-        self.endpoints: tuple[Endpoint, ...] = ()
-        """The addresses that Metadata responses contain, once the broker has started."""
-        self._listeners: dict[str, Listener] = {}
-        self._early: list[tuple[Answer, bytes]] | None = []
-        """Requests that arrived before the controller had announced this broker; None afterwards."""
         self.complaints = Complaints(self.clock)
         self._connection_rates = ConnectionRates(config.quotas, self.clock)
         self.connections = Connections(config.network, self.complaints, self._connection_rates)
-        self._refused_handshakes = RefusedHandshakes(self.clock)
-        self.security = ListenerSecurity(config)
-        self.dynamic_configs = DynamicConfigs(config, self.member.entity_configs, self.security, self._reconfigure)
-        self._principal_rules = {
-            address.listener: parse_rules(principal_rules_of(address.listener, config.tls, config.texts))
-            for address in config.network.addresses
-        }
-        self._logins = {
-            address.listener: Logins(
-                mechanisms,
-                config.authentication,
-                self.member.entity_configs,
-                self._handle_login,
-                self.complaints,
-                machine,
-                self.tokens,
-            )
-            for address in config.network.addresses
-            if (mechanisms := config.mechanisms(address.listener))
-        }
-        """By listener, where clients have to log in."""
+        self.socket_server = SocketServer(
+            config, machine, self.complaints, self.connections, self.member.entity_configs, self.tokens
+        )
 
     @property
     def node_id(self) -> int:
@@ -211,20 +177,12 @@ class Broker:
     @property
     def port(self) -> int:
         """The port of the first listener."""
-        return next(iter(self._listeners.values())).port
+        return self.socket_server.port
 
-    def now_ms(self) -> int:
-        """Milliseconds since the epoch."""
-        return self.clock.wall_ms()
-
-    def absence_error(self, topic: str, partition: int, topic_id: bytes = NO_UUID) -> ErrorCode:
-        """Why this broker has no replica of a partition. ``topic`` is empty if no topic has the id."""
-        if not topic and topic_id != NO_UUID:
-            return ErrorCode.UNKNOWN_TOPIC_ID
-        if self.replicas.is_offline(topic, partition):
-            return ErrorCode.KAFKA_STORAGE_ERROR
-        is_elsewhere = self.metadata.partition(topic, partition) is not None
-        return ErrorCode.NOT_LEADER_OR_FOLLOWER if is_elsewhere else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    @property
+    def endpoints(self) -> tuple[Endpoint, ...]:
+        """The addresses that Metadata responses contain, once the broker has started."""
+        return self.socket_server.endpoints
 
     async def start(self) -> None:
         """Return once clients can connect. Raises StorageError, OSError, ConfigError."""
@@ -233,20 +191,14 @@ class Broker:
         JournalLoader(OFFSETS, self.replicas, self.groups, self.loop.call_soon, self.clock)
         self.groups.timers.on_earlier_deadline = self._group_timer.update
         self.metadata.on_update(self.groups.topics_changed)
-        self.share_groups.start()
-        config = self.config
-        backlog = max(config.network.socket_listen_backlog_size, _BACKLOG_MIN)
         try:
-            for address in config.network.addresses:
-                listener = await listen(self._machine, address.host, address.port, backlog=backlog)
-                self._listeners[address.listener] = listener
-            for logins in self._logins.values():
-                await logins.start()
+            await self.socket_server.bind()
+            await self._read_cluster()
+            await self._start_storage()
             await self._join()
         except BaseException:
-            await close_listeners(tuple(self._listeners.values()))
-            for logins in self._logins.values():
-                await logins.stop()
+            await self.socket_server.close_listeners()
+            await self.socket_server.stop_authentication()
             self.logs.abandon()
             raise
         self.is_started = True
@@ -261,12 +213,12 @@ class Broker:
             return None if endpoint is None else (endpoint.host, endpoint.port)
 
         def identity() -> tuple[int, int]:
-            return self.node_id, self.member.controller.broker_epoch
+            return self.node_id, self.controller.broker_epoch
 
         client_id = f"broker-{self.config.broker_id}"
         mechanism = self.config.own_mechanism()
         login = None if mechanism is None else make_authenticator(mechanism, self._machine)
-        tls = self.security.to_brokers
+        tls = self.socket_server.security.to_brokers
         self.links = Links(address, client_id, settings.replica_socket_timeout_ms / 1000, login, tls)
         self.deliveries = Deliveries(
             self.member.live_broker,
@@ -295,73 +247,25 @@ class Broker:
             self.clock,
             self.loop.call_later,
         )
-        self.member.zookeeper.on_state(self.isolation.state_changed)
-        self._schedule_isr_check()
-
-    def _schedule_isr_check(self) -> None:
-        """Look now and then for replicas that do not keep up."""
-        lag_max_ms = self.config.replication.replica_lag_time_max_ms
-        self._isr_check: asyncio.Handle = self.loop.call_later(lag_max_ms / 2000, self._check_isr, None)
-
-    def _check_isr(self, partitions: Iterator[Partition] | None) -> None:
-        """Check some partitions, and the rest of them after what clients have sent meanwhile."""
-        if partitions is None:
-            partitions = iter(self.replicas)
-        lag_max_ms = self.config.replication.replica_lag_time_max_ms
-        now_ms = self.clock.monotonic_ms()
-        checked = 0
-        for partition in islice(partitions, _ISR_CHECKS_AT_ONCE):
-            checked += 1
-            if partition.drop_laggards(now_ms, lag_max_ms):
-                self.isr_requests.submit(partition)
-        if checked == _ISR_CHECKS_AT_ONCE:
-            self._isr_check = self.loop.call_soon(self._check_isr, partitions)
-        else:
-            self._schedule_isr_check()
-
-    async def _join(self) -> None:
-        """Become a member of the cluster, and serve clients."""
-        await self._open_logs()
-        self._end_transactions = start_transactions(self, self.config.transactions)
-        self.endpoints = self._find_endpoints()
-        for name, listener in self._listeners.items():
-            await listener.serve(lambda name=name: Connection(self, name), self._handshakes(name))  # type: ignore[misc]
-        await self.member.join(self.endpoints, self.config.broker_rack, self.send_to_broker)
-        await self.member.topics.wait_until(lambda: self.metadata.is_alive(self.node_id), _JOIN_WAIT_MS)
-        await self.member.peers.settled()
-        self.producer_ids.stock_up()
-        early, self._early = self._early or [], None
-        # advertised.listeners may have changed since the registration began.
-        self.member.controller.advertise(self.endpoints)
-        for answer, data in early:
-            if not answer.connection.is_closed:
-                self.dispatcher.handle(answer, memoryview(data), 0, len(data))
-
-    def _handshakes(self, listener: str) -> Handshakes | None:
-        """What secures the connections of a listener."""
-        contexts = self.security.of(listener)
-        if contexts is None:
-            return None
-        # Imported here because most brokers start sooner without it.
-        from corral.system.tls.handshakes import Handshakes
-
-        # Brokers notice the end of others by connections on which they send nothing.
-        max_idle_ms = self.config.network.connections_max_idle_ms
-        max_idle_s = max_idle_ms / 1000 if max_idle_ms >= 0 else None
-        return Handshakes(
-            contexts,
-            self.complaints,
-            max_idle_s=max_idle_s,
-            note_refusal=lambda host, reason: self._refused_handshakes.note(host, listener, reason),
+        self.zookeeper.on_state(self.isolation.state_changed)
+        self._isr_expiry = IsrExpiry(
+            self.replicas, self.isr_requests, settings.replica_lag_time_max_ms, self.clock, self.loop
         )
 
-    async def _open_logs(self) -> None:
-        """Find the ids of broker and cluster, and open the logs. That takes long after a crash."""
+    async def _read_cluster(self) -> None:
+        """Find the ids of broker and cluster, and read dynamic settings, ACLs and delegation tokens."""
         config = self.config
+        self._reconfigurer = Reconfigurer(
+            self.fetchers, self.logs, self.replication_quotas, self.socket_server, self._log_config, config.tiers
+        )
+        # Built before the settings are read, because it resolves the references in them.
+        self.dynamic_configs = DynamicConfigs(
+            config, self.member.entity_configs, self.socket_server.security, self._reconfigurer.configure_broker
+        )
         identities = read_identities(config.storage.directories)
         stored = next(filter(None, identities), None)
         if config.cluster_id is not None and stored is None:
-            await propose_cluster_id(self.member.zookeeper, config.cluster_id)
+            await propose_cluster_id(self.zookeeper, config.cluster_id)
         await self.member.prepare(
             config.broker_id,
             stored.broker_id if stored else None,
@@ -380,21 +284,49 @@ class Broker:
         if None in identities:
             configs = self.member.topic_configs
             await wait_for_other_leaders(
-                self.member.zookeeper,
+                self.zookeeper,
                 self.node_id,
                 config.storage.directories,
                 lambda topic: configs[topic].unclean_leader_election_enable,
                 config.zookeeper.zookeeper_session_timeout_ms / 1000,
             )
+
+    async def _start_storage(self) -> None:
+        """Open the logs, which takes long after a crash, and build what follows their leadership."""
+        config, member = self.config, self.member
         await self._machine.run_aside(lambda: self.logs.open(self.node_id, self.member.cluster_id))
-        self._ownership = LogOwnership(self)
+        self.share_groups = ShareGroups(
+            self.clock,
+            member.entity_configs,
+            self.links,
+            self.loop,
+            self.metadata,
+            self.node_id,
+            self.replicas,
+            self.groups.settings,
+            config.groups.group_share_max_share_sessions,
+            # The search is built later, because it needs tiered storage.
+            lambda topic, partition, time: self._offset_search.find_offset(topic, partition, time),  # noqa: PLW0108
+        )
+        self._ownership = LogOwnership(
+            self.complaints,
+            member.entity_configs,
+            self.links,
+            self.logs,
+            self.loop,
+            self.metadata,
+            self.node_id,
+            self.replicas,
+            member.topic_configs,
+            self.zookeeper,
+        )
         if config.tiers.remote_log_storage_system_enable:
             # Imported here because most brokers start sooner without it.
             from corral.kafka.tiers.tiers import Tiers
 
             directory = next(each.path for each in self.logs.directories if each.failure is None)
-            self.tiers = Tiers(
-                self._tier_settings,
+            self.tiers = self._reconfigurer.tiers = Tiers(
+                self._reconfigurer.tier_settings,
                 self.replicas,
                 directory,
                 self._machine,
@@ -402,7 +334,7 @@ class Broker:
                 self.complaints,
                 self._describe_topic,
             )
-            await self.tiers.start(self.logs, self.member.zookeeper)
+            await self.tiers.start(self.logs, self.zookeeper)
         elif any(opened.config.remote_storage_enable for _, opened in self.logs):
             log.error(
                 "topics have tiered storage, but this broker does not (remote.log.storage.system.enable): consumers "
@@ -413,7 +345,7 @@ class Broker:
         self.logs.on_closed = self.replicas.log_closed
         self.logs.on_available = self._request_roles
         self.logs.start(self.loop)
-        self.member.topic_configs.on_change(self._configure_logs)
+        self.member.topic_configs.on_change(self._reconfigurer.configure_topic)
         self.member.entity_configs.on_change(self.throttling.configure)
         self.member.entity_configs.on_change(self._connection_rates.configure)
 
@@ -427,29 +359,130 @@ class Broker:
             self.metadata.partition_count(topic), replicas, self.member.topic_configs.of_topics.get(topic, {})
         )
 
-    def _reconfigure(self, settings: Reconfiguration) -> None:
-        """Follow the dynamic settings of the broker. Those for topics and for TLS go other ways."""
-        self.connections.configure(settings.network, settings.listener_limits)
-        self.logs.settings = settings.logs
-        self.logs.cordoned = settings.storage.cordoned
-        self.fetchers.configure(settings.replication)
-        self.replication_quotas.configure(settings.replication_quotas)
-        self._tier_settings = settings.tiers
-        if self.tiers is not None:
-            self.tiers.configure(settings.tiers)
-        if settings.network.advertised_addresses != self._advertised:
-            self._advertised = settings.network.advertised_addresses
-            self.endpoints = self._find_endpoints()
-            if self._early is None:
-                self.member.controller.advertise(self.endpoints)
+    async def _join(self) -> None:
+        """Become a member of the cluster, and serve clients."""
+        member = self.member
+        self._transactions = Transactions(
+            self.config.transactions,
+            self.clock,
+            self.groups,
+            self.links,
+            self.logs,
+            self.loop,
+            self.metadata,
+            self.node_id,
+            self.replicas,
+            self.zookeeper,
+        )
+        self.transactions = self._transactions.coordinator
+        self._controller_messages = ControllerMessages(
+            self.groups, self.metadata, self._ownership, self.replicas, self.share_groups, self.tiers
+        )
+        member.create_controller(self.endpoints, self.config.broker_rack, self._send_as_controller)
+        self.controller = member.controller
+        self.coordinator_topics = CoordinatorTopics(self.complaints, self.metadata, member.topics)
+        self._log_offsets = LogOffsetHandlers(self.batch_work, self.loop, self.metadata, self.replicas, self.tiers)
+        self._offset_search = OffsetSearch(self.links, self._log_offsets, self.metadata, self.node_id)
+        await self._serve()
+        await member.join()
+        await member.topics.wait_until(lambda: self.metadata.is_alive(self.node_id), _JOIN_WAIT_MS)
+        await member.peers.settled()
+        self._transactions.producer_ids.stock_up()
+        self.socket_server.open_to_clients(self.controller.advertise)
 
-    def _configure_logs(self, changed: str | None) -> None:
-        """Give the logs of a topic its new settings; None: the defaults of all topics have changed."""
-        for (topic, _), opened in self.logs:
-            if changed in (None, topic):
-                opened.config = self.member.topic_configs[topic]
-        if self.tiers is not None:
-            self.tiers.topic_configured(changed)
+    async def _serve(self) -> None:
+        """Connect the listeners to the handlers."""
+        produce = ProduceContext(
+            self.authorizer,
+            self.batch_work,
+            self.clock,
+            self.loop,
+            self.metadata,
+            self.replicas,
+            self.request_times,
+            self.throttling,
+            self.traffic,
+            self._transactions.admission,
+        )
+        fetch = FetchContext(
+            self.authorizer,
+            self.clock,
+            self.fetch_sessions,
+            self.isr_requests,
+            self.loop,
+            self.metadata,
+            self.replicas,
+            self.replication_quotas,
+            self.request_times,
+            self.throttling,
+            self.tiers,
+            self.traffic,
+            self.config.fetch.fetch_max_bytes,
+        )
+        self.dispatcher = Dispatcher(
+            self._build_handlers(),
+            VERSIONS,
+            produce,
+            fetch,
+            self.authorizer,
+            self.clock,
+            self.isolation,
+            self.metadata,
+            self.request_times,
+            self.throttling,
+        )
+        await self.socket_server.serve(
+            self.dispatcher.handle,
+            functools.partial(produce_again, produce),
+            functools.partial(produce_run, produce),
+            self.share_groups.disconnected,
+        )
+
+    def _build_handlers(self) -> dict[int, Handler]:
+        """Give each family of ``handlers/table.py`` the parts that it uses."""
+        authorizer, clock, groups, loop, metadata = self.authorizer, self.clock, self.groups, self.loop, self.metadata
+        member, node_id, share, transactions = self.member, self.node_id, self.share_groups, self._transactions
+        entity_configs, topic_configs, topics = member.entity_configs, member.topic_configs, member.topics
+        group_configs = GroupConfigs(entity_configs, self.config.groups)
+        return bind_handlers(
+            AclHandlers(self.acls, member.peers),
+            AlterConfigsHandlers(self.dynamic_configs, entity_configs, group_configs, metadata, node_id, topic_configs),
+            ApiVersionsHandlers(member.cluster_id, node_id, member.peers, VERSIONS),
+            ConsumerGroupHandlers(authorizer, clock, groups),
+            ControllerHandlers(self.controller, entity_configs, self.links, metadata, topics, self.zookeeper),
+            ControllerMessageHandlers(self.controller, self._controller_messages),
+            DelegationTokenHandlers(authorizer, clock, self.config.network, self._machine.nonce, self.tokens),
+            DeleteRecordsHandlers(loop, metadata, self.replicas, self.tiers),
+            DescribeConfigsHandlers(group_configs, metadata, node_id, topic_configs),
+            FindCoordinatorHandlers(self.coordinator_topics, metadata),
+            GroupHandlers(clock, groups, share.store),
+            LogDirHandlers(self.logs),
+            MetadataHandlers(authorizer, member.cluster_id, self.complaints, metadata, topics),
+            OffsetHandlers(clock, groups, metadata),
+            QuotaHandlers(entity_configs),
+            SaslHandlers(),
+            ScramHandlers(entity_configs),
+            ShareFetchHandlers(authorizer, clock, loop, metadata, share),
+            ShareGroupHandlers(clock, self.coordinator_topics, groups, metadata, self._offset_search, share.store),
+            ShareStateHandlers(share.states),
+            StreamsGroupHandlers(authorizer, clock, groups, loop, topics),
+            TopicHandlers(self.controller, member.settings, metadata, self.throttling, topic_configs, topics),
+            TransactionHandlers(
+                clock,
+                groups,
+                metadata,
+                member.peers,
+                transactions.producer_ids,
+                self.replicas,
+                transactions.admission,
+                transactions.coordinator,
+            ),
+            self._log_offsets,
+            transactions.markers,
+        )
+
+    def _log_config(self, topic: str) -> LogConfig:
+        return self.member.topic_configs[topic]
 
     def _directory_failed(self, path: Path, partitions: Sequence[tuple[str, int]]) -> None:
         """The disk of a log directory has failed. Without another one the broker ends."""
@@ -465,52 +498,25 @@ class Broker:
         """Let the controller send the roles of all replicas again. It learns from the responses which are offline."""
         self._report = self.loop.create_task(self.member.report_failed_directory())
 
-    def _find_endpoints(self) -> tuple[Endpoint, ...]:
-        network = self.config.network
-        endpoints = []
-        for address in self._advertised:
-            host = socket.getfqdn() if address.host in ANY_HOSTS else address.host
-            port = address.port or self._listeners[address.listener].port
-            endpoints.append(Endpoint(address.listener, network.protocol(address.listener), host, port))
-        return tuple(endpoints)
-
-    def send_to_broker(self, broker_id: int, request: Message, done: Callable[[Message | None], None]) -> None:
-        """Deliver a message of the controller."""
-        if broker_id != self.node_id:
+    def _send_as_controller(self, broker_id: int, request: Message, done: Callable[[Message | None], None]) -> None:
+        if broker_id == self.node_id:
+            self._controller_messages.apply(request, done)
+        else:
             self.deliveries.send(broker_id, request, done)
-        elif isinstance(request, LeaderAndIsrRequest):
-            done(self.replicas.apply_leader_and_isr(request))
-        elif isinstance(request, UpdateMetadataRequest):
-            if request.controller_epoch < self.metadata.controller_epoch:
-                done(UpdateMetadataResponse(error_code=ErrorCode.STALE_CONTROLLER_EPOCH))
-                return
-            if request.type == COMPLETE:
-                self.replicas.remove_strays(request.topic_states)
-            deleted = {topic for topic, _ in self.metadata.update(request)}
-            deleted -= self.metadata.topics.keys()
-            if deleted:
-                self.groups.topics_deleted(deleted)
-                self.share_groups.topics_deleted()
-            if self.tiers is not None:
-                topic_ids = {topic.topic_name: topic.topic_id for topic in request.topic_states}
-                self.tiers.metadata_received(topic_ids, deleted_topics(request))
-            if request.type == COMPLETE:
-                self._ownership.review()
-            done(UpdateMetadataResponse())
-        elif isinstance(request, StopReplicaRequest):
-            self._ownership.stop_replicas(request, done)
 
     async def stop(self) -> None:
         """End cleanly, after other brokers have taken over."""
         self.is_started = False
-        await hand_over(self)
+        await ControlledShutdown(
+            self.controller, self.config.controller, self.links, self.metadata, self.node_id, self.zookeeper
+        ).run()
         await self.deliveries.drained()
         await self.member.withdraw()
         await self._leave()
-        await close_listeners(tuple(self._listeners.values()))
+        await self.socket_server.close_listeners()
         self.connections.close_all()
         self.logs.end_work()
-        broker_epoch = self.member.controller.broker_epoch
+        broker_epoch = self.controller.broker_epoch
         # The coordination service may run on the same event loop.
         await self._machine.run_aside(lambda: self.logs.close(broker_epoch))
 
@@ -518,7 +524,7 @@ class Broker:
         """End as if the process were killed: answer no request and write nothing more."""
         for connection in list(self.connections):
             connection.abort()
-        await close_listeners(tuple(self._listeners.values()))
+        await self.socket_server.close_listeners()
         self.connections.close_all()
         await self._leave()
         self.logs.abandon()
@@ -533,50 +539,14 @@ class Broker:
             await self.acls.stop()
         if self.tokens is not None:
             await self.tokens.stop()
-        self.member.zookeeper.off_state(self.isolation.state_changed)
+        self.zookeeper.off_state(self.isolation.state_changed)
         self.isolation.close()
-        self._isr_check.cancel()
+        self._isr_expiry.close()
         self.fetchers.close()
         self.deliveries.close()
         self.links.close()
         self._group_timer.stop()
         self.share_groups.stop()
-        self._end_transactions.close()
-        for logins in self._logins.values():
-            await logins.stop()
+        self._transactions.close()
+        await self.socket_server.stop_authentication()
         self.batch_work.close()
-
-    # What connections call
-
-    def connected(self, connection: Connection) -> bool:
-        """See :class:`~corral.kafka.server.network.connection.Service`."""
-        logins = self._logins.get(connection.listener)
-        certificate = connection.certificate
-        if logins is not None:
-            logins.begin(connection)
-        elif certificate is not None:
-            owner = subject_name(certificate)
-            name = map_name(self._principal_rules[connection.listener], owner)
-            if name is None:
-                host = connection.client_host
-                self.complaints.warn("principal", "%s is disconnected: no rule of %s matches %s", host, KEY, owner)
-                note_refused_client(host, connection.listener, f"no rule of {KEY} matches {owner}")
-                return False
-            connection.principal = f"User:{name}"
-        return self.connections.add(connection)
-
-    def disconnected(self, connection: Connection) -> None:
-        """See :class:`~corral.kafka.server.network.connection.Service`."""
-        self.connections.remove(connection)
-        self.share_groups.disconnected(connection)
-
-    def _handle_login(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
-        """Handle a request of a login at once: other brokers log in before this one knows its cluster."""
-        self.dispatcher.handle(answer, data, start, end)
-
-    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
-        """See :class:`~corral.kafka.server.network.connection.Service`."""
-        if self._early is None or int.from_bytes(data[start : start + 2]) in _DURING_START:
-            self.dispatcher.handle(answer, data, start, end)
-        else:
-            self._early.append((answer, bytes(data[start:end])))

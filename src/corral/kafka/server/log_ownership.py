@@ -26,11 +26,18 @@ from corral.system.errors import StorageError
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping
 
+    from corral.client import Client
+    from corral.kafka.client.links import Links
     from corral.kafka.log.checkpoints import TopicPartition
+    from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.entity_configs import EntityConfigs
+    from corral.kafka.metadata.topic_configs import TopicConfigs
     from corral.kafka.protocol.messages.brokers import StopReplicaRequest, StopReplicaResponse
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.replication.replicas import Replicas
+    from corral.system.repeated_warnings import Complaints
 
 log = logging.getLogger(__name__)
 
@@ -44,30 +51,49 @@ _LEADER_ATTEMPTS: Final = 10
 class LogOwnership:
     """Made when the logs are open, before the controller speaks to the broker."""
 
-    def __init__(self, broker: Broker) -> None:
-        self._broker = broker
-        self._logs = broker.logs
-        self._metadata = broker.metadata
-        self._old_logs = dict(broker.logs)
+    def __init__(
+        self,
+        complaints: Complaints,
+        entity_configs: EntityConfigs,
+        links: Links,
+        logs: LogManager,
+        loop: asyncio.AbstractEventLoop,
+        metadata: MetadataCache,
+        node_id: int,
+        replicas: Replicas,
+        topic_configs: TopicConfigs,
+        zookeeper: Client,
+    ) -> None:
+        self._complaints = complaints
+        self._entity_configs = entity_configs
+        self._links = links
+        self._logs = logs
+        self._loop = loop
+        self._metadata = metadata
+        self._node_id = node_id
+        self._replicas = replicas
+        self._topic_configs = topic_configs
+        self._zookeeper = zookeeper
+        self._old_logs = dict(logs)
         """Logs from before this start, until they get a role. The start has read the settings of their topics."""
         self._configured: dict[str, bytes] = {}
         """The ids of the topics whose settings were read after their creation."""
         self._refreshing: set[tuple[str, bytes]] = set()
         self._reported: set[str] = set()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._review_timer = broker.loop.call_later(_REVIEW_DELAY_S, self.review)
-        broker.logs.is_known = self.is_known
-        broker.replicas.on_leadership.append(self._role_changed)
+        self._review_timer = loop.call_later(_REVIEW_DELAY_S, self.review)
+        logs.is_known = self.is_known
+        replicas.on_leadership.append(self._role_changed)
 
     def close(self) -> None:
         """Stop all work."""
         self._review_timer.cancel()
-        self._broker.replicas.on_leadership.remove(self._role_changed)
+        self._replicas.on_leadership.remove(self._role_changed)
         for task in self._tasks:
             task.cancel()
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._broker.loop.create_task(work)
+        task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -75,18 +101,16 @@ class LogOwnership:
 
     def is_known(self, topic: str, index: int) -> bool:
         """Whether a log is a replica of a topic that exists, and this broker has that topic's own settings."""
-        broker = self._broker
-        partition = broker.replicas.find(topic, index)
+        partition = self._replicas.find(topic, index)
         if partition is None or self._metadata.partition(topic, index) is None:
             return False
         topic_id = partition.topic_id
         if self._metadata.topic_id(topic) not in (topic_id, NO_UUID) or self._configured.get(topic) != topic_id:
             return False
-        entities = f"topics/{topic}", "brokers", "brokers/<default>", f"brokers/{broker.node_id}"
-        member = broker.member
+        entities = f"topics/{topic}", "brokers", "brokers/<default>", f"brokers/{self._node_id}"
         for entity in entities:
-            if entity in member.topic_configs.misread or entity in member.entity_configs.unreadable:
-                broker.complaints.warn(
+            if entity in self._topic_configs.misread or entity in self._entity_configs.unreadable:
+                self._complaints.warn(
                     f"settings of {entity}",
                     "%s keeps all its records, because the settings in /config/%s cannot be read. Set them again",
                     *(topic, entity),
@@ -97,7 +121,7 @@ class LogOwnership:
     def _role_changed(self, partition: Partition) -> None:
         topic, topic_id = partition.topic, partition.topic_id
         if partition.is_closed:
-            if self._broker.replicas.topics.get(topic, {}).keys() <= {partition.index}:
+            if self._replicas.topics.get(topic, {}).keys() <= {partition.index}:
                 self._configured.pop(topic, None)
         elif self._old_logs.pop((topic, partition.index), None) is partition.log:
             self._configured[topic] = topic_id
@@ -108,13 +132,13 @@ class LogOwnership:
     async def _refresh_settings(self, topic: str, topic_id: bytes) -> None:
         """Read the settings of a new topic: the controller's message can overtake the notification about them."""
         try:
-            while self._broker.replicas.topic_name(topic_id) is not None:
+            while self._replicas.topic_name(topic_id) is not None:
                 try:
-                    await self._broker.member.entity_configs.refresh(f"topics/{topic}")
+                    await self._entity_configs.refresh(f"topics/{topic}")
                 except KeeperError:
                     await asyncio.sleep(_RETRY_S)
                     continue
-                if self._broker.replicas.topic_name(topic_id) is not None:
+                if self._replicas.topic_name(topic_id) is not None:
                     self._configured[topic] = topic_id
                 return
         except ClientClosedError:
@@ -130,7 +154,7 @@ class LogOwnership:
         moved = {}
         for key, opened in self._logs:
             state = self._metadata.partition(*key)
-            if state is not None and self._broker.node_id in state.replicas:
+            if state is not None and self._node_id in state.replicas:
                 continue
             self._old_logs.pop(key, None)
             if state is not None and _belongs_to(opened, self._metadata.topic_id(key[0])):
@@ -156,7 +180,7 @@ class LogOwnership:
             for key, opened in moved.items():
                 by_leader[self._metadata.leader(*key)][key] = opened
             for leader, logs in by_leader.items():
-                if not self._metadata.is_alive(leader) or leader == self._broker.node_id:
+                if not self._metadata.is_alive(leader) or leader == self._node_id:
                     continue
                 for key, is_replicated in (await self._ask_leader(leader, logs)).items():
                     self._settle_moved(key, moved.pop(key), is_replicated=is_replicated)
@@ -173,8 +197,8 @@ class LogOwnership:
         for (topic, index), epoch in epochs.items():
             wanted = OffsetForLeaderPartition(partition=index, leader_epoch=epoch)
             topics.setdefault(topic, OffsetForLeaderTopic(topic=topic)).partitions.append(wanted)
-        request = OffsetForLeaderEpochRequest(replica_id=self._broker.node_id, topics=list(topics.values()))
-        response = await self._broker.links.ask(leader, request)
+        request = OffsetForLeaderEpochRequest(replica_id=self._node_id, topics=list(topics.values()))
+        response = await self._links.ask(leader, request)
         results = {}
         for topic_result in response.topics if isinstance(response, OffsetForLeaderEpochResponse) else ():
             for result in topic_result.partitions:
@@ -186,7 +210,7 @@ class LogOwnership:
         return results
 
     def _settle_moved(self, key: TopicPartition, opened: PartitionLog, *, is_replicated: bool) -> None:
-        if self._logs.find(*key) is not opened or self._broker.replicas.find(*key) is not None:
+        if self._logs.find(*key) is not opened or self._replicas.find(*key) is not None:
             return
         if not is_replicated:
             log.warning(
@@ -206,7 +230,7 @@ class LogOwnership:
 
     def stop_replicas(self, request: StopReplicaRequest, done: Callable[[StopReplicaResponse], None]) -> None:
         """Apply StopReplica. It has no topic ids, so a log without a role is first compared with its topic's znode."""
-        replicas = self._broker.replicas
+        replicas = self._replicas
         doubtful = {
             (topic.topic_name, state.partition_index): opened
             for topic in request.topic_states
@@ -230,7 +254,7 @@ class LogOwnership:
             topic_ids = {topic: await self._read_topic_id(topic) for topic in dict.fromkeys(key[0] for key in doubtful)}
         except ClientClosedError:
             return
-        replicas = self._broker.replicas
+        replicas = self._replicas
         for topic in request.topic_states:
             for state in tuple(topic.partition_states):
                 key = topic.topic_name, state.partition_index
@@ -250,7 +274,7 @@ class LogOwnership:
 
     async def _read_topic_id(self, topic: str) -> bytes | None:
         """The id in a topic's znode; None if the znode is missing or cannot be read. Raises ClientClosedError."""
-        zookeeper = self._broker.member.zookeeper
+        zookeeper = self._zookeeper
         while True:
             try:
                 await zookeeper.sync(topic_path(topic))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING
 
 from corral.client import ClientClosedError, KeeperError
@@ -15,14 +15,18 @@ from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
 from corral.kafka.server.group_configs import group_entity
-from corral.kafka.server.offset_search import find_offset
 from corral.kafka.server.share_state_store import ShareStateStore
 from corral.kafka.server.timer import Timer
 from corral.system.timers import Timers
 
 if TYPE_CHECKING:
+    from corral.kafka.client.links import Links
+    from corral.kafka.groups.settings import GroupSettings
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.replication.replicas import Replicas
+    from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)
 
@@ -30,39 +34,42 @@ log = logging.getLogger(__name__)
 class ShareGroups:
     """What the requests of share groups need."""
 
-    def __init__(self, broker: Broker) -> None:
-        self._broker = broker
-        self._timers = Timers()
-        self._timer = Timer(self._timers, broker.clock)
-        journal = TopicJournal(SHARE_GROUPS, broker.replicas, broker.clock)
-        self.states = ShareStates(journal, broker.metadata, broker.clock.wall_ms)
+    def __init__(
+        self,
+        clock: Clock,
+        entity_configs: EntityConfigs,
+        links: Links,
+        loop: asyncio.AbstractEventLoop,
+        metadata: MetadataCache,
+        node_id: int,
+        replicas: Replicas,
+        settings: GroupSettings,
+        sessions_max: int,
+        find_offset: Callable[[str, int, int], Awaitable[int | None]],
+    ) -> None:
+        """Follows the partitions that this broker leads from now on."""
+        self._entity_configs = entity_configs
+        self._find_offset = find_offset
+        self._metadata = metadata
+        self._replicas = replicas
+        timers = Timers()
+        self._timer = Timer(timers, clock)
+        timers.on_earlier_deadline = self._timer.update
+        self.settings = settings
+        self.states = ShareStates(TopicJournal(SHARE_GROUPS, replicas, clock), metadata, clock.wall_ms)
         """Those that this broker keeps."""
-        self.settings = broker.groups.settings
-        self.store: ShareStateStore
-        """Those of all brokers. Set by the start, as is ``readers``."""
-        self.readers: ShareReaders
-        self.sessions = ShareSessions(broker.config.groups.group_share_max_share_sessions)
+        self.store = ShareStateStore(links, loop, metadata, node_id, self.states)
+        """Those of all brokers."""
+        self.readers = ShareReaders(
+            self.store, settings, timers, self._find_partition, clock.wall_ms, self._refresh_settings, self._find_since
+        )
+        self.sessions = ShareSessions(sessions_max)
         self._tasks: set[asyncio.Task[None]] = set()
+        JournalLoader(SHARE_GROUPS, replicas, self.states, loop.call_soon, clock)
+        replicas.on_leadership.append(self.readers.leadership_changed)
 
     def _find_partition(self, key: ShareKey) -> Partition | None:
-        return self._broker.replicas.find(self._broker.metadata.topic_name(key.topic_id) or "", key.partition)
-
-    def start(self) -> None:
-        """Follow the partitions that this broker leads."""
-        broker = self._broker
-        self._timers.on_earlier_deadline = self._timer.update
-        self.store = ShareStateStore(broker, self.states)
-        self.readers = ShareReaders(
-            self.store,
-            self.settings,
-            self._timers,
-            self._find_partition,
-            broker.clock.wall_ms,
-            self._refresh_settings,
-            self._find_since,
-        )
-        JournalLoader(SHARE_GROUPS, broker.replicas, self.states, broker.loop.call_soon, broker.clock)
-        broker.replicas.on_leadership.append(self.readers.leadership_changed)
+        return self._replicas.find(self._metadata.topic_name(key.topic_id) or "", key.partition)
 
     def stop(self) -> None:
         """Let nothing happen any more."""
@@ -74,7 +81,7 @@ class ShareGroups:
     def _refresh_settings(self, group_id: str, done: Callable[[ErrorCode], None]) -> None:
         async def refresh() -> None:
             try:
-                await self._broker.member.entity_configs.refresh(group_entity(group_id))
+                await self._entity_configs.refresh(group_entity(group_id))
             except (KeeperError, ClientClosedError):
                 done(ErrorCode.COORDINATOR_NOT_AVAILABLE)
             else:
@@ -84,7 +91,7 @@ class ShareGroups:
 
     def _find_since(self, partition: Partition, timestamp: int, done: Callable[[int | None], None]) -> None:
         async def find() -> None:
-            done(await find_offset(self._broker, partition.topic, partition.index, timestamp))
+            done(await self._find_offset(partition.topic, partition.index, timestamp))
 
         self._spawn(find())
 
@@ -111,7 +118,7 @@ class ShareGroups:
     def topics_deleted(self) -> None:
         """Forget the states of topics that no longer exist."""
         for key in self.states.all_keys():
-            if self._broker.metadata.topic_name(key.topic_id) is None:
+            if self._metadata.topic_name(key.topic_id) is None:
                 log.info("deleting the state of share group %r for a deleted topic", key.group_id)
                 self.states.delete(key, _ignore)
 

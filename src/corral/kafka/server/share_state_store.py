@@ -16,9 +16,10 @@ from corral.system.backoff import Backoff
 if TYPE_CHECKING:
     import asyncio
 
+    from corral.kafka.client.links import Links
     from corral.kafka.groups.share.partition import StateBatch
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.server.broker import Broker
 
 _RETRY_S: Final = 0.05
 _RETRY_MAX_S: Final = 1.0
@@ -38,11 +39,15 @@ Answered = Callable[[ErrorCode, Any], None]
 class ShareStateStore:
     """Has the methods of :class:`ShareStates` that leaders of partitions need."""
 
-    def __init__(self, broker: Broker, states: ShareStates) -> None:
-        self._broker = broker
+    def __init__(
+        self, links: Links, loop: asyncio.AbstractEventLoop, metadata: MetadataCache, node_id: int, states: ShareStates
+    ) -> None:
+        self._loop = loop
+        self._metadata = metadata
+        self._node_id = node_id
         self._states = states
-        self._requests: GatheredRequests[Any] = GatheredRequests(broker.links.new, _merge)
-        broker.metadata.on_update(lambda: self._requests.keep_only(broker.metadata.is_alive))
+        self._requests: GatheredRequests[Any] = GatheredRequests(links.new, _merge)
+        metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))
         self._is_closed = False
 
     def close(self) -> None:
@@ -124,7 +129,7 @@ class ShareStateStore:
         return (await self._result(key, _beginning(key, state_epoch, start_offset)))[0]
 
     async def _result(self, key: ShareKey, request: Message) -> tuple[ErrorCode, Any]:
-        answered: asyncio.Future[tuple[ErrorCode, Any]] = self._broker.loop.create_future()
+        answered: asyncio.Future[tuple[ErrorCode, Any]] = self._loop.create_future()
 
         def done(error: ErrorCode, result: Any) -> None:
             if not answered.done():
@@ -137,7 +142,7 @@ class ShareStateStore:
 
     def _ask(self, key: ShareKey, request: Message, done: Answered) -> None:
         """Ask the broker that keeps a state, again and again while it is being replaced."""
-        loop = self._broker.loop
+        loop = self._loop
         give_up_at = loop.time() + _PATIENCE_S
         backoff = Backoff(_RETRY_S, _RETRY_MAX_S)
 
@@ -156,9 +161,8 @@ class ShareStateStore:
         attempt()
 
     def _ask_once(self, key: ShareKey, request: Message, answered: Callable[[Message | None], None]) -> None:
-        broker = self._broker
-        coordinator = broker.metadata.leader(SHARE_GROUPS, self._states.partition_of(key))
-        if coordinator == broker.node_id:
+        coordinator = self._metadata.leader(SHARE_GROUPS, self._states.partition_of(key))
+        if coordinator == self._node_id:
             answer_about_states(self._states, request, answered)
         elif coordinator < 0:
             answered(None)

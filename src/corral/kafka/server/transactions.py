@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from corral.kafka.metadata.internal_topics import TRANSACTIONS
@@ -16,7 +15,7 @@ from corral.kafka.protocol.messages.transactions import (
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
 from corral.kafka.server.deleted_topics import DeletedTopics
 from corral.kafka.server.gathered_requests import GatheredRequests
-from corral.kafka.server.handlers.markers import write_markers
+from corral.kafka.server.handlers.markers import MarkerHandlers
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.server.timer import Timer
 from corral.kafka.transactions.coordinator import TransactionCoordinator, TransactionSettings
@@ -24,56 +23,82 @@ from corral.kafka.transactions.markers import MarkerSender
 from corral.system.timers import Timers
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    import asyncio
+
+    from corral.client import Client
+    from corral.kafka.client.links import Links
+    from corral.kafka.groups.coordinator import GroupCoordinator
+    from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.replication.replicas import Replicas
+    from corral.system.clock import Clock
 
 
-def start_transactions(broker: Broker, settings: TransactionSettings) -> ExitStack:
-    """Give a broker its coordinator. What is returned must be closed with the broker."""
-    metadata = broker.metadata
-    markers: GatheredRequests[WritableTxnMarker] = GatheredRequests(
-        broker.links.new, lambda markers: WriteTxnMarkersRequest(markers=list(markers))
-    )
-    metadata.on_update(lambda: markers.keep_only(metadata.is_alive))
+class Transactions:
+    """The coordinator (KIP-98), and what carries its markers and its verifications (KIP-890) between brokers."""
 
-    deleted = DeletedTopics(broker.member.zookeeper)
+    def __init__(
+        self,
+        settings: TransactionSettings,
+        clock: Clock,
+        groups: GroupCoordinator,
+        links: Links,
+        logs: LogManager,
+        loop: asyncio.AbstractEventLoop,
+        metadata: MetadataCache,
+        node_id: int,
+        replicas: Replicas,
+        zookeeper: Client,
+    ) -> None:
+        """The logs must be open: their producer ids are not given out again."""
+        self._metadata = metadata
+        self._node_id = node_id
+        self._requests: GatheredRequests[WritableTxnMarker] = GatheredRequests(
+            links.new, lambda markers: WriteTxnMarkersRequest(markers=list(markers))
+        )
+        metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))
+        self._deleted = DeletedTopics(zookeeper)
+        timers = Timers()
+        self._timer = Timer(timers, clock)
+        timers.on_earlier_deadline = self._timer.update
+        used_id = highest_id(producer_id for _, opened in logs for producer_id, _ in opened.producers)
+        self.producer_ids = ProducerIds(zookeeper, node_id, used_id)
+        self.coordinator = TransactionCoordinator(
+            settings,
+            TopicJournal(TRANSACTIONS, replicas, clock),
+            self.producer_ids,
+            MarkerSender(self._leader_of, self._send, timers),
+            lambda: metadata.partition_count(TRANSACTIONS),
+            timers,
+            clock.wall_ms,
+        )
+        JournalLoader(TRANSACTIONS, replicas, self.coordinator, loop.call_soon, clock)
+        self.admission = TransactionAdmission(clock, links, loop, metadata, node_id, replicas, self.coordinator)
+        self.markers = MarkerHandlers(clock, groups, metadata, replicas, self.admission)
 
-    def leader_of(topic: str, partition: int) -> int | None:
-        state = metadata.partition(topic, partition)
+    def close(self) -> None:
+        """Stop all work."""
+        self.admission.close()
+        self._deleted.close()
+        self._requests.close()
+        self._timer.stop()
+
+    def _leader_of(self, topic: str, partition: int) -> int | None:
+        state = self._metadata.partition(topic, partition)
         if state is None:
-            return None if topic in deleted else -1
-        deleted.announced(topic)
+            return None if topic in self._deleted else -1
+        self._deleted.announced(topic)
         return max(state.leader, -1)
 
-    def send(broker_id: int, marker: WritableTxnMarker, done: Callable[[WriteTxnMarkersResponse | None], None]) -> None:
-        if broker_id == broker.node_id:
-            write_markers(broker, WriteTxnMarkersRequest(markers=[marker]), done)
+    def _send(
+        self, broker_id: int, marker: WritableTxnMarker, done: Callable[[WriteTxnMarkersResponse | None], None]
+    ) -> None:
+        if broker_id == self._node_id:
+            self.markers.write_markers(WriteTxnMarkersRequest(markers=[marker]), done)
         else:
-            markers.send(
+            self._requests.send(
                 broker_id,
                 marker.producer_id,
                 marker,
-                lambda answer: done(answer if isinstance(answer, WriteTxnMarkersResponse) else None),
+                lambda response: done(response if isinstance(response, WriteTxnMarkersResponse) else None),
             )
-
-    timers = Timers()
-    timer = Timer(timers, broker.clock)
-    timers.on_earlier_deadline = timer.update
-    used_id = highest_id(producer_id for _, opened in broker.logs for producer_id, _ in opened.producers)
-    broker.producer_ids = ProducerIds(broker.member.zookeeper, broker.node_id, used_id)
-    broker.transactions = TransactionCoordinator(
-        settings,
-        TopicJournal(TRANSACTIONS, broker.replicas, broker.clock),
-        broker.producer_ids,
-        MarkerSender(leader_of, send, timers),
-        lambda: metadata.partition_count(TRANSACTIONS),
-        timers,
-        broker.clock.wall_ms,
-    )
-    JournalLoader(TRANSACTIONS, broker.replicas, broker.transactions, broker.loop.call_soon, broker.clock)
-    broker.transaction_admission = TransactionAdmission(broker)
-    end = ExitStack()
-    end.callback(timer.stop)
-    end.callback(markers.close)
-    end.callback(deleted.close)
-    end.callback(broker.transaction_admission.close)
-    return end

@@ -10,6 +10,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.partition import READ_COMMITTED
 from corral.kafka.server.fetch.codec import FetchedPartition
 from corral.kafka.server.fetch.nearest_replica import find_nearer_replica
+from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -17,8 +18,8 @@ if TYPE_CHECKING:
 
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.fetch.codec import FetchData, Wanted
+    from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import Position
 
 _AT_LEAST_ONE_SINCE: Final = 3
@@ -28,16 +29,16 @@ _FOLLOWERS_SINCE: Final = 11
 """From this version on, consumers may read from followers."""
 
 
-def find_partition(broker: Broker, position: Position) -> tuple[Partition | None, ErrorCode]:
+def find_partition(context: FetchContext, position: Position) -> tuple[Partition | None, ErrorCode]:
     """The replica that a client asks for, or why there is none."""
     partition = position.partition
     if partition is not None and not partition.is_closed:
         return partition, ErrorCode.NONE
     topic, topic_id, index = position.wanted[:3]
-    name = topic or broker.replicas.topic_name(topic_id) or broker.metadata.topic_name(topic_id) or ""
-    partition = position.partition = broker.replicas.find(name, index)
+    name = topic or context.replicas.topic_name(topic_id) or context.metadata.topic_name(topic_id) or ""
+    partition = position.partition = context.replicas.find(name, index)
     if partition is None:
-        return None, broker.absence_error(name, index, topic_id)
+        return None, missing_replica_error(context.replicas, context.metadata, name, index, topic_id)
     if not topic and partition.topic_id != topic_id:
         position.partition = None
         return None, ErrorCode.INCONSISTENT_TOPIC_ID
@@ -50,12 +51,12 @@ def refuse(wanted: Wanted, code: ErrorCode, aborted: Sequence[tuple[int, int]] |
 
 
 def read_for_consumer(
-    broker: Broker, request: FetchData, version: int, position: Position, left: int, *, is_first: bool
+    context: FetchContext, request: FetchData, version: int, position: Position, left: int, *, is_first: bool
 ) -> FetchedPartition:
     """The records of one partition, at most ``left`` bytes unless they are the first of the answer."""
     position.is_idle = False
     wanted = position.wanted
-    partition, code = find_partition(broker, position)
+    partition, code = find_partition(context, position)
     if partition is None:
         return refuse(wanted, code, aborted=())
     code = partition.reader_error(wanted.leader_epoch, only_leader=version < _FOLLOWERS_SINCE)
@@ -65,7 +66,7 @@ def read_for_consumer(
     log = partition.log
     stable = log.last_stable_offset
     if request.rack:
-        nearer = find_nearer_replica(broker, partition, request.rack, offset)
+        nearer = find_nearer_replica(context.metadata, context.replicas, partition, request.rack, offset)
         if nearer >= 0:
             return FetchedPartition(
                 topic, topic_id, index, 0, log.high_watermark, stable, partition.start_offset, preferred_replica=nearer

@@ -16,22 +16,22 @@ if TYPE_CHECKING:
 
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.quotas import ReplicationQuota
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.fetch.codec import FetchData
+    from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import Position
 
 
 def read_for_follower(
-    broker: Broker, request: FetchData, position: Position, left: int, *, is_first: bool
+    context: FetchContext, request: FetchData, position: Position, left: int, *, is_first: bool
 ) -> FetchedPartition:
     """The records for a follower, up to the end of the log. It has all records before those that it asks for."""
     position.is_idle = False
     wanted = position.wanted
-    partition, code = find_partition(broker, position)
+    partition, code = find_partition(context, position)
     if partition is None:
         return refuse(wanted, code)
     if partition.has_resigned:
-        broker.replicas.follower_asks_again(partition, request.replica_id, wanted.leader_epoch)
+        context.replicas.follower_asks_again(partition, request.replica_id, wanted.leader_epoch)
     code = partition.leader_error(wanted.leader_epoch)
     if code:
         return refuse(wanted, code)
@@ -59,12 +59,12 @@ def read_for_follower(
         if position.has_moved or not is_in_sync:
             position.has_moved = False
             if partition.follower_fetched(
-                request.replica_id, offset, broker.clock.monotonic_ms(), request.replica_epoch, wanted.start_offset
+                request.replica_id, offset, context.clock.monotonic_ms(), request.replica_epoch, wanted.start_offset
             ):
-                broker.isr_requests.submit(partition)
+                context.isr_requests.submit(partition)
         end = log.end_offset
         records = NOTHING
-        if offset < end and (left > 0 or is_first) and (is_in_sync or not _is_held_back(broker, partition)):
+        if offset < end and (left > 0 or is_first) and (is_in_sync or not _is_held_back(context, partition)):
             records = log.read(offset, min(left, wanted.bytes_max), end, at_least_one=is_first)
     except OffsetOutOfRangeError:
         return refuse(wanted, ErrorCode.OFFSET_OUT_OF_RANGE)
@@ -86,8 +86,8 @@ def read_for_follower(
     )
 
 
-def _is_held_back(broker: Broker, partition: Partition) -> bool:
-    quota = broker.replication_quotas.leader
+def _is_held_back(context: FetchContext, partition: Partition) -> bool:
+    quota = context.replication_quotas.leader
     return (
         quota.is_limited
         and partition.is_listed(partition.log.config.leader_replication_throttled_replicas)

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from corral.kafka.security.authorizer import Authorizer
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.fetch.codec import FetchData, FetchedPartition
+    from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import FetchSession, Position
     from corral.kafka.server.network.connection import Answer
 
@@ -28,12 +28,12 @@ _TURN_PARTITIONS: Final = 500
 """Partitions that one request reads in a turn of the event loop. Each takes 10 to 30 µs."""
 
 
-def fetch(broker: Broker, answer: Answer, data: memoryview, position: int, version: int, head: bytes) -> None:
+def fetch(context: FetchContext, answer: Answer, data: memoryview, position: int, version: int, head: bytes) -> None:
     """Handle one request, whose body begins at ``position``. ``head`` is the header of its response."""
     request = fetch_codec.read_request(data, position, version)
     is_follower = request.replica_id >= 0
-    is_refused = is_follower and broker.authorizer is not None and not _may_follow(broker.authorizer, answer)
-    answer.times = times = broker.request_times[FOLLOWER if is_follower and not is_refused else CONSUMER]
+    is_refused = is_follower and context.authorizer is not None and not _may_follow(context.authorizer, answer)
+    answer.times = times = context.request_times[FOLLOWER if is_follower and not is_refused else CONSUMER]
     times.count(version)
     if is_refused:
         # Before a session is opened: a follower's session evicts others, and tells the broker who is alive.
@@ -41,13 +41,13 @@ def fetch(broker: Broker, answer: Answer, data: memoryview, position: int, versi
         refused = [refuse(wanted, code, aborted=()) for wanted in request.partitions]
         answer.send(fetch_codec.build_response(head, refused, version, error_code=0 if refused else code))
         return
-    code, session = broker.fetch_sessions.open(request)
+    code, session = context.fetch_sessions.open(request)
     if session is None:
         answer.send(fetch_codec.build_response(head, (), version, error_code=code))
         return
     if session.request is not None:
         session.request.give_way()
-    _Fetch(broker, answer, version, head, request, session).start()
+    _Fetch(context, answer, version, head, request, session).start()
 
 
 def _may_follow(authorizer: Authorizer, answer: Answer) -> bool:
@@ -59,7 +59,7 @@ class _Fetch:
 
     __slots__ = (
         "_answer",
-        "_broker",
+        "_context",
         "_head",
         "_is_complete",
         "_is_reading",
@@ -74,9 +74,15 @@ class _Fetch:
     )
 
     def __init__(
-        self, broker: Broker, answer: Answer, version: int, head: bytes, request: FetchData, session: FetchSession
+        self,
+        context: FetchContext,
+        answer: Answer,
+        version: int,
+        head: bytes,
+        request: FetchData,
+        session: FetchSession,
     ) -> None:
-        self._broker = broker
+        self._context = context
         self._answer = answer
         self._version = version
         self._head = head
@@ -98,9 +104,9 @@ class _Fetch:
             return
         session.request = self
         wait_ms = self._request.max_wait_ms
-        if self._broker.tiers is not None and any(position.reads_store for position, _ in self._results):
-            wait_ms = max(wait_ms, self._broker.tiers.settings.remote_fetch_max_wait_ms)
-        self._timer = self._broker.loop.call_later(wait_ms / 1000, self._finish)
+        if self._context.tiers is not None and any(position.reads_store for position, _ in self._results):
+            wait_ms = max(wait_ms, self._context.tiers.settings.remote_fetch_max_wait_ms)
+        self._timer = self._context.loop.call_later(wait_ms / 1000, self._finish)
         self._answer.on_lost = self._lose
         for position, _ in self._results:
             position.watch()
@@ -114,7 +120,7 @@ class _Fetch:
         """Look again, after everything that arrived with the new records is handled."""
         if not self._is_woken:
             self._is_woken = True
-            self._broker.loop.call_soon(self._look_again)
+            self._context.loop.call_soon(self._look_again)
 
     def _look_again(self) -> None:
         """Look at what has changed, and at everything else only if that is enough for an answer."""
@@ -154,7 +160,7 @@ class _Fetch:
     def _lose(self) -> None:
         """The connection is gone. Without this response the client cannot continue its session."""
         self._abandon()
-        self._broker.fetch_sessions.end(self._session.session_id)
+        self._context.fetch_sessions.end(self._session.session_id)
 
     def _abandon(self) -> None:
         """Send no results."""
@@ -183,12 +189,12 @@ class _Fetch:
             results = session.select(self._results)
         else:
             results = [result for _, result in self._results]
-        self._broker.traffic.fetched(self._results, is_follower=session.is_follower)
+        self._context.traffic.fetched(self._results, is_follower=session.is_follower)
         throttle_ms = 0
-        quota = self._broker.replication_quotas.leader
+        quota = self._context.replication_quotas.leader
         if quota.is_limited and session.is_follower:
             charge_quota(quota, self._results)
-        throttling = self._broker.throttling
+        throttling = self._context.throttling
         if throttling.is_active and self._request.replica_id < 0:
             connection = self._answer.connection
             throttle_ms = throttling.charge(FETCHED_BYTES, connection.principal, connection.client_id, self._size)
@@ -198,13 +204,13 @@ class _Fetch:
         self._release()
         if len(response) > _TURN_PARTITIONS:
             # Sending the records of many partitions takes as long as building the response.
-            self._broker.loop.call_soon(self._answer.send, response, throttle_ms)
+            self._context.loop.call_soon(self._answer.send, response, throttle_ms)
         else:
             self._answer.send(response, throttle_ms)
 
     def _begin(self) -> None:
         self._results: list[tuple[Position, FetchedPartition]] = []
-        self._left = min(self._request.bytes_max, self._broker.config.fetch.fetch_max_bytes)
+        self._left = min(self._request.bytes_max, self._context.fetch_max_bytes)
         self._size = 0
         self._is_complete = not self._session.positions
         """Whether the client should get the results without more waiting."""
@@ -232,7 +238,7 @@ class _Fetch:
         """Read the next positions. They are watched at once, because they may change before the response."""
         done = len(self._results)
         if done < len(positions):
-            self._timer = self._broker.loop.call_later(0, self._read_in_turns, positions, then)
+            self._timer = self._context.loop.call_later(0, self._read_in_turns, positions, then)
             for position in positions[done : done + _TURN_PARTITIONS]:
                 self._read((position,))
                 position.watch()
@@ -249,14 +255,14 @@ class _Fetch:
         is_follower = request.replica_id >= 0
         for position in positions:
             is_first = not self._size
-            if self._broker.authorizer is not None and not self._may_read(self._broker.authorizer, position):
+            if self._context.authorizer is not None and not self._may_read(self._context.authorizer, position):
                 position.is_idle = False
                 result = refuse(position.wanted, ErrorCode.TOPIC_AUTHORIZATION_FAILED, aborted=())
             elif is_follower:
-                result = read_for_follower(self._broker, request, position, self._left, is_first=is_first)
+                result = read_for_follower(self._context, request, position, self._left, is_first=is_first)
             else:
                 result = read_for_consumer(
-                    self._broker, request, self._version, position, self._left, is_first=is_first
+                    self._context, request, self._version, position, self._left, is_first=is_first
                 )
             if result.records is not NOTHING:
                 size = result.records.size
@@ -282,7 +288,7 @@ class _Fetch:
         subject = self._answer.connection
         if self._request.replica_id >= 0:
             return _may_follow(authorizer, self._answer)
-        topic = position.wanted.topic or self._broker.metadata.topic_name(position.wanted.topic_id)
+        topic = position.wanted.topic or self._context.metadata.topic_name(position.wanted.topic_id)
         return not topic or authorizer.demand(subject, Operation.READ, ResourceType.TOPIC, topic, api="Fetch")
 
 

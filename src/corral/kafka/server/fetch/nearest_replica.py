@@ -4,20 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.kafka.replication.settings import RACK_AWARE
-
 if TYPE_CHECKING:
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.replication.replicas import Replicas
 
 
-def find_nearer_replica(broker: Broker, partition: Partition, rack: str, offset: int) -> int:
+def find_nearer_replica(
+    metadata: MetadataCache, replicas: Replicas, partition: Partition, rack: str, offset: int
+) -> int:
     """The in-sync replica in a rack that has an offset and is ahead of the others; -1 if the leader should serve."""
     followers = partition.followers
-    if followers is None or broker.config.replication.replica_selector_class != RACK_AWARE:
+    if followers is None or not replicas.tells_followers:
         return -1
-    brokers = broker.metadata.brokers
-    own = brokers.get(broker.node_id)
+    brokers = metadata.brokers
+    own = brokers.get(replicas.broker_id)
     if own is not None and own.rack == rack:
         return -1
     best = (-1, 0, -1)

@@ -1,5 +1,10 @@
-"""Handlers of requests, a file for each family.
+"""Request handlers, a file for each family. A family is a class whose fields are the broker's parts that it uses.
 
-Each file has a table ``HANDLERS`` from the class of a request to its handler, which is called with the broker and the
-request. A handler may be a coroutine function. It answers with ``request.reply``, at once or later.
+A handler is a method, or a coroutine method, that responds with ``request.reply``, at once or later. To add one:
+
+1. Declare request and response in ``protocol/messages/``, and list them in ``protocol/apis.py``.
+2. Give the request a row in ``requests/authorization.py``. With an authorizer, a request without one is denied.
+3. Bound its arrays and strings in ``requests/limits.py``; ``requests/splitting.py`` splits a long request.
+4. Write the method in its family. A new family, or a new field, gets its parts in ``Broker._build_handlers``.
+5. Add the row to ``table.py``. ApiVersions then lists the request.
 """

@@ -1,7 +1,8 @@
-"""Requests that list, give and take access rights."""
+"""Requests that list, create and delete ACLs."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.client import BadArgumentsError, KeeperError, RequestTooLargeError
@@ -41,8 +42,8 @@ from corral.kafka.security.acls import (
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
+    from corral.kafka.metadata.peer_features import PeerFeatures
     from corral.kafka.security.acl_store import AclStore
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.requests.request import Request
 
 _NO_AUTHORIZER: Final = "No Authorizer is configured."
@@ -50,108 +51,113 @@ _RANGES_UNSUPPORTED: Final = "Apache's brokers in this cluster would ignore an a
 
 
 class _RefusedError(ValueError):
-    """An access right, or a filter for some, makes no sense."""
+    """An ACL, or a filter for some, makes no sense."""
 
 
-async def describe(broker: Broker, request: Request) -> None:
-    """List the access rights that a filter takes."""
-    message = request.message
-    assert isinstance(message, DescribeAclsRequest)
-    if broker.acls is None:
-        text = "No Authorizer is configured on the broker"
-        request.reply(DescribeAclsResponse(error_code=ErrorCode.SECURITY_DISABLED, error_message=text))
-        return
-    try:
-        wanted = _filter(message)
-    except _RefusedError as error:
-        request.reply(DescribeAclsResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=str(error)))
-        return
-    resources: dict[Pattern, DescribeAclsResource] = {}
-    async for pattern, entry in in_turns(tuple(broker.acls.table.find(wanted)), cost_us=3):
-        if pattern not in resources:
-            resources[pattern] = DescribeAclsResource(
-                resource_type=pattern.resource_type, resource_name=pattern.name, pattern_type=pattern.pattern_type
-            )
-        resources[pattern].acls.append(
-            AclDescription(
-                principal=entry.principal,
-                host=entry.host,
-                operation=entry.operation,
-                permission_type=entry.permission,
-            )
-        )
-    request.reply(DescribeAclsResponse(error_message=None, resources=list(resources.values())))
+@dataclass(frozen=True, slots=True)
+class AclHandlers:
+    """DescribeAcls, CreateAcls and DeleteAcls (KIP-140)."""
 
+    acls: AclStore | None
+    peers: PeerFeatures
 
-async def create(broker: Broker, request: Request) -> None:
-    """Give or deny rights. Each has a result of its own."""
-    message = request.message
-    assert isinstance(message, CreateAclsRequest)
-    if broker.acls is None:
-        result = AclCreationResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_AUTHORIZER)
-        request.reply(CreateAclsResponse(results=[result] * len(message.creations)))
-        return
-    results = [AclCreationResult(error_message=None) for _ in message.creations]
-    await broker.member.peers.settled()
-    # Of the brokers that use ZooKeeper, only Corral's have this feature, and only they evaluate ranges.
-    all_know_ranges = broker.member.peers.have_new_transactions
-    wanted: dict[Pattern, dict[Entry, list[AclCreationResult]]] = {}
-    for creation, result in zip(message.creations, results, strict=True):
+    async def describe(self, request: Request) -> None:
+        """List the ACLs that a filter matches."""
+        message = request.message
+        assert isinstance(message, DescribeAclsRequest)
+        if self.acls is None:
+            text = "No Authorizer is configured on the broker"
+            request.reply(DescribeAclsResponse(error_code=ErrorCode.SECURITY_DISABLED, error_message=text))
+            return
         try:
-            pattern, entry = _parse(creation)
+            wanted = _filter(message)
         except _RefusedError as error:
-            result.error_code, result.error_message = ErrorCode.INVALID_REQUEST, str(error)
-            continue
-        if "/" in entry.host and not all_know_ranges:
-            result.error_code, result.error_message = ErrorCode.UNSUPPORTED_VERSION, _RANGES_UNSUPPORTED
-        else:
-            wanted.setdefault(pattern, {}).setdefault(entry, []).append(result)
-    for pattern, entries in wanted.items():
-        code, text = await _change(broker.acls, pattern, list(entries), is_removal=False)
-        for same in entries.values():
-            for result in same:
-                result.error_code, result.error_message = code, text
-    request.reply(CreateAclsResponse(results=results))
-
-
-async def delete(broker: Broker, request: Request) -> None:
-    """Remove the access rights that filters take. One that several take belongs to the first of them."""
-    message = request.message
-    assert isinstance(message, DeleteAclsRequest)
-    if broker.acls is None:
-        refused = DeleteAclsFilterResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_AUTHORIZER)
-        request.reply(DeleteAclsResponse(filter_results=[refused] * len(message.filters)))
-        return
-    acls = broker.acls
-    results = []
-    found: dict[Pattern, dict[Entry, DeleteAclsFilterResult]] = {}
-    for each in message.filters:
-        result = DeleteAclsFilterResult(error_message=None)
-        results.append(result)
-        try:
-            wanted = _filter(each)
-        except _RefusedError as error:
-            result.error_code, result.error_message = ErrorCode.INVALID_REQUEST, str(error)
-            continue
-        async for pattern, entry in in_turns(tuple(acls.table.find(wanted)), cost_us=3):
-            found.setdefault(pattern, {}).setdefault(entry, result)
-    for pattern, entries in found.items():
-        code, text = await _change(acls, pattern, list(entries), is_removal=True)
-        for entry, result in entries.items():
-            result.matching_acls.append(
-                DeleteAclsMatchingAcl(
-                    error_code=code,
-                    error_message=text,
-                    resource_type=pattern.resource_type,
-                    resource_name=pattern.name,
-                    pattern_type=pattern.pattern_type,
+            request.reply(DescribeAclsResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=str(error)))
+            return
+        resources: dict[Pattern, DescribeAclsResource] = {}
+        async for pattern, entry in in_turns(tuple(self.acls.table.find(wanted)), cost_us=3):
+            if pattern not in resources:
+                resources[pattern] = DescribeAclsResource(
+                    resource_type=pattern.resource_type, resource_name=pattern.name, pattern_type=pattern.pattern_type
+                )
+            resources[pattern].acls.append(
+                AclDescription(
                     principal=entry.principal,
                     host=entry.host,
                     operation=entry.operation,
                     permission_type=entry.permission,
                 )
             )
-    request.reply(DeleteAclsResponse(filter_results=results))
+        request.reply(DescribeAclsResponse(error_message=None, resources=list(resources.values())))
+
+    async def create(self, request: Request) -> None:
+        """Create ACLs. Each has a result of its own."""
+        message = request.message
+        assert isinstance(message, CreateAclsRequest)
+        if self.acls is None:
+            result = AclCreationResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_AUTHORIZER)
+            request.reply(CreateAclsResponse(results=[result] * len(message.creations)))
+            return
+        results = [AclCreationResult(error_message=None) for _ in message.creations]
+        await self.peers.settled()
+        # Of the brokers that use ZooKeeper, only Corral's have this feature, and only they evaluate ranges.
+        all_know_ranges = self.peers.have_new_transactions
+        wanted: dict[Pattern, dict[Entry, list[AclCreationResult]]] = {}
+        for creation, result in zip(message.creations, results, strict=True):
+            try:
+                pattern, entry = _parse(creation)
+            except _RefusedError as error:
+                result.error_code, result.error_message = ErrorCode.INVALID_REQUEST, str(error)
+                continue
+            if "/" in entry.host and not all_know_ranges:
+                result.error_code, result.error_message = ErrorCode.UNSUPPORTED_VERSION, _RANGES_UNSUPPORTED
+            else:
+                wanted.setdefault(pattern, {}).setdefault(entry, []).append(result)
+        for pattern, entries in wanted.items():
+            code, text = await _change(self.acls, pattern, list(entries), is_removal=False)
+            for same in entries.values():
+                for result in same:
+                    result.error_code, result.error_message = code, text
+        request.reply(CreateAclsResponse(results=results))
+
+    async def delete(self, request: Request) -> None:
+        """Remove the ACLs that filters match. One that several match belongs to the first of them."""
+        message = request.message
+        assert isinstance(message, DeleteAclsRequest)
+        if self.acls is None:
+            refused = DeleteAclsFilterResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_AUTHORIZER)
+            request.reply(DeleteAclsResponse(filter_results=[refused] * len(message.filters)))
+            return
+        acls = self.acls
+        results = []
+        found: dict[Pattern, dict[Entry, DeleteAclsFilterResult]] = {}
+        for each in message.filters:
+            result = DeleteAclsFilterResult(error_message=None)
+            results.append(result)
+            try:
+                wanted = _filter(each)
+            except _RefusedError as error:
+                result.error_code, result.error_message = ErrorCode.INVALID_REQUEST, str(error)
+                continue
+            async for pattern, entry in in_turns(tuple(acls.table.find(wanted)), cost_us=3):
+                found.setdefault(pattern, {}).setdefault(entry, result)
+        for pattern, entries in found.items():
+            code, text = await _change(acls, pattern, list(entries), is_removal=True)
+            for entry, result in entries.items():
+                result.matching_acls.append(
+                    DeleteAclsMatchingAcl(
+                        error_code=code,
+                        error_message=text,
+                        resource_type=pattern.resource_type,
+                        resource_name=pattern.name,
+                        pattern_type=pattern.pattern_type,
+                        principal=entry.principal,
+                        host=entry.host,
+                        operation=entry.operation,
+                        permission_type=entry.permission,
+                    )
+                )
+        request.reply(DeleteAclsResponse(filter_results=results))
 
 
 async def _change(
@@ -205,7 +211,7 @@ def _check_resource_name(pattern: Pattern) -> None:
 
 
 def _filter(wanted: DescribeAclsRequest | DeleteAclsFilter) -> Filter:
-    """Which access rights a client means. Raises _RefusedError."""
+    """Which ACLs a client means. Raises _RefusedError."""
     fields = (
         (wanted.resource_type_filter, ResourceType),
         (wanted.pattern_type_filter, PatternType),
@@ -224,10 +230,3 @@ def _filter(wanted: DescribeAclsRequest | DeleteAclsFilter) -> Filter:
         wanted.operation,
         wanted.permission_type,
     )
-
-
-HANDLERS: Final = {
-    DescribeAclsRequest: describe,
-    CreateAclsRequest: create,
-    DeleteAclsRequest: delete,
-}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from corral.client import KeeperError, RequestTooLargeError
@@ -21,13 +22,17 @@ from corral.kafka.protocol.messages.configs import (
     IncrementalAlterConfigsResourceResponse,
     IncrementalAlterConfigsResponse,
 )
-from corral.kafka.server.group_configs import change_group, group_entity
+from corral.kafka.server.group_configs import group_entity
 from corral.kafka.server.handlers.configs import BROKER, CLIENT_METRICS, GROUP, LOGGER, TOPIC, check_broker
 from corral.system.settings.errors import ConfigError
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.entity_configs import EntityConfigs
+    from corral.kafka.metadata.topic_configs import TopicConfigs
+    from corral.kafka.server.dynamic_configs import DynamicConfigs
+    from corral.kafka.server.group_configs import GroupConfigs
     from corral.kafka.server.requests.request import Request
 
 R = TypeVar("R", AlterConfigsResourceResponse, IncrementalAlterConfigsResourceResponse)
@@ -36,137 +41,138 @@ _NAMES: Final = {TOPIC: "TOPIC", BROKER: "BROKER", LOGGER: "BROKER_LOGGER", CLIE
 """The types of resources, as Kafka's messages name them."""
 
 
-async def alter(broker: Broker, request: Request) -> None:
-    """Replace all settings of resources."""
-    assert isinstance(request.message, AlterConfigsRequest)
-    responses = await _alter_all(broker, request.message, AlterConfigsResourceResponse)
-    request.reply(AlterConfigsResponse(responses=responses))
+@dataclass(frozen=True, slots=True)
+class AlterConfigsHandlers:
+    """AlterConfigs (KIP-133) and IncrementalAlterConfigs (KIP-339)."""
 
+    dynamic_configs: DynamicConfigs
+    entity_configs: EntityConfigs
+    group_configs: GroupConfigs
+    metadata: MetadataCache
+    node_id: int
+    topic_configs: TopicConfigs
 
-async def alter_incrementally(broker: Broker, request: Request) -> None:
-    """Change single settings of resources."""
-    assert isinstance(request.message, IncrementalAlterConfigsRequest)
-    responses = await _alter_all(broker, request.message, IncrementalAlterConfigsResourceResponse)
-    request.reply(IncrementalAlterConfigsResponse(responses=responses))
+    async def alter(self, request: Request) -> None:
+        """Replace all settings of resources."""
+        assert isinstance(request.message, AlterConfigsRequest)
+        responses = await self._alter_all(request.message, AlterConfigsResourceResponse)
+        request.reply(AlterConfigsResponse(responses=responses))
 
+    async def alter_incrementally(self, request: Request) -> None:
+        """Change single settings of resources."""
+        assert isinstance(request.message, IncrementalAlterConfigsRequest)
+        responses = await self._alter_all(request.message, IncrementalAlterConfigsResourceResponse)
+        request.reply(IncrementalAlterConfigsResponse(responses=responses))
 
-async def _alter_all(
-    broker: Broker, message: AlterConfigsRequest | IncrementalAlterConfigsRequest, response: type[R]
-) -> list[R]:
-    counts = Counter((each.resource_type, each.resource_name) for each in message.resources)
-    responses = []
-    resources: Sequence[AlterConfigsResource | IncrementalAlterConfigsResource] = message.resources
-    async for resource in in_turns(resources, cost_us=300):
-        kind, name = resource.resource_type, resource.resource_name
-        # Settings of a request that replaces all of them have no operation.
-        changes = [
-            Change(each.name, getattr(each, "config_operation", Operation.SET), each.value) for each in resource.configs
-        ]
-        code, text = await _alter(
-            broker,
-            kind,
-            name,
-            changes,
-            is_unique=counts[kind, name] == 1,
-            is_replacement=isinstance(message, AlterConfigsRequest),
-            validate_only=message.validate_only,
-        )
-        responses.append(response(error_code=code, error_message=text, resource_type=kind, resource_name=name))
-    return responses
+    async def _alter_all(
+        self, message: AlterConfigsRequest | IncrementalAlterConfigsRequest, response: type[R]
+    ) -> list[R]:
+        counts = Counter((each.resource_type, each.resource_name) for each in message.resources)
+        responses = []
+        resources: Sequence[AlterConfigsResource | IncrementalAlterConfigsResource] = message.resources
+        async for resource in in_turns(resources, cost_us=300):
+            kind, name = resource.resource_type, resource.resource_name
+            # Settings of a request that replaces all of them have no operation.
+            changes = [
+                Change(each.name, getattr(each, "config_operation", Operation.SET), each.value)
+                for each in resource.configs
+            ]
+            code, text = await self._alter(
+                kind,
+                name,
+                changes,
+                is_unique=counts[kind, name] == 1,
+                is_replacement=isinstance(message, AlterConfigsRequest),
+                validate_only=message.validate_only,
+            )
+            responses.append(response(error_code=code, error_message=text, resource_type=kind, resource_name=name))
+        return responses
 
+    async def _alter(
+        self,
+        kind: int,
+        name: str,
+        changes: Sequence[Change],
+        *,
+        is_unique: bool,
+        is_replacement: bool,
+        validate_only: bool,
+    ) -> tuple[ErrorCode, str | None]:
+        configs = self.entity_configs
+        try:
+            async with configs.changing:
+                known = self._known_entity(kind, name)
+                if known and not is_replacement:
+                    # Another broker may have changed other settings a moment ago, which must stay.
+                    await configs.refresh(known)
+                entity, config = self._changed(kind, name, changes, is_unique=is_unique, is_replacement=is_replacement)
+                if not validate_only:
+                    await configs.write(entity, config)
+        except ChangeError as error:
+            return error.code, str(error)
+        except RequestTooLargeError as error:
+            return ErrorCode.INVALID_CONFIG, f"The configuration does not fit into a znode: {error}"
+        except KeeperError as error:
+            return ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}"
+        return ErrorCode.NONE, None
 
-async def _alter(
-    broker: Broker,
-    kind: int,
-    name: str,
-    changes: Sequence[Change],
-    *,
-    is_unique: bool,
-    is_replacement: bool,
-    validate_only: bool,
-) -> tuple[ErrorCode, str | None]:
-    configs = broker.member.entity_configs
-    try:
-        async with configs.changing:
-            known = _known_entity(broker, kind, name)
-            if known and not is_replacement:
-                # Another broker may have changed other settings a moment ago, which must stay.
-                await configs.refresh(known)
-            entity, config = _changed(broker, kind, name, changes, is_unique=is_unique, is_replacement=is_replacement)
-            if not validate_only:
-                await configs.write(entity, config)
-    except ChangeError as error:
-        return error.code, str(error)
-    except RequestTooLargeError as error:
-        return ErrorCode.INVALID_CONFIG, f"The configuration does not fit into a znode: {error}"
-    except KeeperError as error:
-        return ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}"
-    return ErrorCode.NONE, None
+    def _known_entity(self, kind: int, name: str) -> str | None:
+        if kind == TOPIC and name in self.metadata.topics:
+            return f"topics/{name}"
+        if kind == BROKER and name in ("", str(self.node_id)):
+            return f"brokers/{name or DEFAULT_ENTITY}"
+        return group_entity(name) if kind == GROUP and name else None
 
+    def _changed(
+        self, kind: int, name: str, changes: Sequence[Change], *, is_unique: bool, is_replacement: bool
+    ) -> tuple[str, dict[str, str]]:
+        """The entity of a resource, and its settings after the changes. Raises ChangeError."""
+        if not is_unique:
+            raise ChangeError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once")
+        if kind == TOPIC:
+            return self._changed_topic(name, changes, is_replacement=is_replacement)
+        if kind == BROKER:
+            return self._changed_broker(name, changes, is_replacement=is_replacement)
+        if kind == GROUP:
+            return self.group_configs.change_group(name, changes, is_replacement=is_replacement)
+        if kind == LOGGER:
+            raise ChangeError(ErrorCode.INVALID_CONFIG, "Corral's log levels are set when the broker starts")
+        if kind in _NAMES:
+            message = f"AlterConfigs is only supported for topics and brokers, but resource type is {_NAMES[kind]}"
+            raise ChangeError(ErrorCode.INVALID_REQUEST, message)
+        raise ChangeError(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
 
-def _known_entity(broker: Broker, kind: int, name: str) -> str | None:
-    if kind == TOPIC and name in broker.metadata.topics:
-        return f"topics/{name}"
-    if kind == BROKER and name in ("", str(broker.node_id)):
-        return f"brokers/{name or DEFAULT_ENTITY}"
-    return group_entity(name) if kind == GROUP and name else None
+    def _changed_topic(
+        self, name: str, changes: Sequence[Change], *, is_replacement: bool
+    ) -> tuple[str, dict[str, str]]:
+        if not name:
+            raise ChangeError(ErrorCode.INVALID_REQUEST, "Default topic resources are not allowed.")
+        if name not in self.metadata.topics:
+            raise ChangeError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
+        configs, entity = self.topic_configs, f"topics/{name}"
 
+        def inherited(key: str) -> str:
+            return text_of(getattr(configs.defaults, key.replace(".", "_")))
 
-def _changed(
-    broker: Broker, kind: int, name: str, changes: Sequence[Change], *, is_unique: bool, is_replacement: bool
-) -> tuple[str, dict[str, str]]:
-    """The entity of a resource, and its settings after the changes. Raises ChangeError."""
-    if not is_unique:
-        raise ChangeError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once")
-    if kind == TOPIC:
-        return _changed_topic(broker, name, changes, is_replacement=is_replacement)
-    if kind == BROKER:
-        return _changed_broker(broker, name, changes, is_replacement=is_replacement)
-    if kind == GROUP:
-        return change_group(broker, name, changes, is_replacement=is_replacement)
-    if kind == LOGGER:
-        raise ChangeError(ErrorCode.INVALID_CONFIG, "Corral's log levels are set when the broker starts")
-    if kind in _NAMES:
-        message = f"AlterConfigs is only supported for topics and brokers, but resource type is {_NAMES[kind]}"
-        raise ChangeError(ErrorCode.INVALID_REQUEST, message)
-    raise ChangeError(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
+        def is_list(key: str) -> bool:
+            return key in TOPIC_KEYS and TOPIC_KEYS[key].type is ConfigType.LIST
 
+        current = {} if is_replacement else self.entity_configs[entity]
+        config = apply_changes(current, changes, is_list, inherited)
+        try:
+            configs.check(config, name)
+        except ConfigError as error:
+            if any(key not in TOPIC_KEYS for key in error.keys):
+                raise ChangeError(ErrorCode.INVALID_CONFIG, str(error)) from None
+            resource = f"ConfigResource(type=TOPIC, name='{name}')"
+            message = f"Invalid config value for resource {resource}: {error}"
+            raise ChangeError(ErrorCode.INVALID_CONFIG, message) from None
+        return entity, config
 
-def _changed_topic(
-    broker: Broker, name: str, changes: Sequence[Change], *, is_replacement: bool
-) -> tuple[str, dict[str, str]]:
-    if not name:
-        raise ChangeError(ErrorCode.INVALID_REQUEST, "Default topic resources are not allowed.")
-    if name not in broker.metadata.topics:
-        raise ChangeError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
-    configs, entity = broker.member.topic_configs, f"topics/{name}"
-
-    def inherited(key: str) -> str:
-        return text_of(getattr(configs.defaults, key.replace(".", "_")))
-
-    def is_list(key: str) -> bool:
-        return key in TOPIC_KEYS and TOPIC_KEYS[key].type is ConfigType.LIST
-
-    current = {} if is_replacement else broker.member.entity_configs[entity]
-    config = apply_changes(current, changes, is_list, inherited)
-    try:
-        configs.check(config, name)
-    except ConfigError as error:
-        if any(key not in TOPIC_KEYS for key in error.keys):
-            raise ChangeError(ErrorCode.INVALID_CONFIG, str(error)) from None
-        resource = f"ConfigResource(type=TOPIC, name='{name}')"
-        message = f"Invalid config value for resource {resource}: {error}"
-        raise ChangeError(ErrorCode.INVALID_CONFIG, message) from None
-    return entity, config
-
-
-def _changed_broker(
-    broker: Broker, name: str, changes: Sequence[Change], *, is_replacement: bool
-) -> tuple[str, dict[str, str]]:
-    if name:
-        check_broker(broker, name, "Node id must be an integer, but it is: ", "expected {}")
-    entity = f"brokers/{broker.node_id if name else DEFAULT_ENTITY}"
-    return entity, broker.dynamic_configs.change(entity, changes, is_replacement=is_replacement)
-
-
-HANDLERS: Final = {AlterConfigsRequest: alter, IncrementalAlterConfigsRequest: alter_incrementally}
+    def _changed_broker(
+        self, name: str, changes: Sequence[Change], *, is_replacement: bool
+    ) -> tuple[str, dict[str, str]]:
+        if name:
+            check_broker(self.node_id, name, "Node id must be an integer, but it is: ", "expected {}")
+        entity = f"brokers/{self.node_id if name else DEFAULT_ENTITY}"
+        return entity, self.dynamic_configs.change(entity, changes, is_replacement=is_replacement)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.metadata.peer_features import NEW_TRANSACTIONS
@@ -20,7 +21,9 @@ from corral.kafka.protocol.messages.cluster import (
 from corral.kafka.server.features import FEATURES
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    from collections.abc import Mapping
+
+    from corral.kafka.metadata.peer_features import PeerFeatures
     from corral.kafka.server.requests.request import Request
 
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
@@ -29,77 +32,83 @@ _LEVEL_0_SINCE: Final = 4
 _ONE_RESULT_SINCE: Final = 2
 
 
-def api_versions(broker: Broker, request: Request) -> None:
-    """List the requests that this broker answers."""
-    message = request.message
-    assert isinstance(message, ApiVersionsRequest)
-    if request.version >= _NAMES_SOFTWARE_SINCE and not (
-        _SOFTWARE.fullmatch(message.client_software_name) and _SOFTWARE.fullmatch(message.client_software_version)
-    ):
-        request.reply(ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST))
-        return
-    expected = message.cluster_id, message.node_id
-    if expected != (None, -1):
-        code = ErrorCode.NONE
-        if None in expected or -1 in expected:
-            code = ErrorCode.INVALID_REQUEST
-        elif expected != (broker.member.cluster_id, broker.node_id):
-            code = ErrorCode.REBOOTSTRAP_REQUIRED  # the address belonged to another broker before
-        if code:
-            request.reply(ApiVersionsResponse(error_code=code))
+@dataclass(frozen=True, slots=True)
+class ApiVersionsHandlers:
+    """ApiVersions (KIP-35) and UpdateFeatures (KIP-584)."""
+
+    cluster_id: str
+    node_id: int
+    peers: PeerFeatures
+    versions: Mapping[int, range]
+    _encoded: dict[int, tuple[tuple[int, bool], bytes]] = field(default_factory=dict, init=False)
+    """Responses to ApiVersions by version: each connection begins with this request."""
+
+    def api_versions(self, request: Request) -> None:
+        """List the requests that this broker answers."""
+        message = request.message
+        assert isinstance(message, ApiVersionsRequest)
+        if request.version >= _NAMES_SOFTWARE_SINCE and not (
+            _SOFTWARE.fullmatch(message.client_software_name) and _SOFTWARE.fullmatch(message.client_software_version)
+        ):
+            request.reply(ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST))
             return
-    peers, encoded = broker.member.peers, broker.dispatcher.encoded_versions
-    state = peers.epoch, peers.have_new_transactions
-    known = encoded.get(request.version)
-    if known is None or known[0] != state:
-        known = encoded[request.version] = state, bytes(_response(broker, request.version).encode(request.version))
-    request.reply(known[1])
+        expected = message.cluster_id, message.node_id
+        if expected != (None, -1):
+            code = ErrorCode.NONE
+            if None in expected or -1 in expected:
+                code = ErrorCode.INVALID_REQUEST
+            elif expected != (self.cluster_id, self.node_id):
+                code = ErrorCode.REBOOTSTRAP_REQUIRED  # the address belonged to another broker before
+            if code:
+                request.reply(ApiVersionsResponse(error_code=code))
+                return
+        peers, encoded = self.peers, self._encoded
+        state = peers.epoch, peers.have_new_transactions
+        known = encoded.get(request.version)
+        if known is None or known[0] != state:
+            known = encoded[request.version] = state, bytes(self._response(request.version).encode(request.version))
+        request.reply(known[1])
 
+    def _response(self, version: int) -> ApiVersionsResponse:
+        return ApiVersionsResponse(
+            api_keys=[
+                ApiVersion(api_key=key, min_version=versions[0], max_version=versions[-1])
+                for key, versions in self.versions.items()
+            ],
+            # Clients before version 4 take a range that begins at 0 for an error.
+            supported_features=[
+                ApiVersionsSupportedFeatureKey(name=each.name, min_version=each.minimum, max_version=each.maximum)
+                for each in FEATURES
+                if each.minimum > 0 or version >= _LEVEL_0_SINCE
+            ],
+            finalized_features_epoch=self.peers.epoch,
+            finalized_features=[
+                FinalizedFeatureKey(name=each.name, min_version_level=each.level, max_version_level=each.level)
+                for each in FEATURES
+                if each.name != NEW_TRANSACTIONS[0] or self.peers.have_new_transactions
+            ],
+        )
 
-def _response(broker: Broker, version: int) -> ApiVersionsResponse:
-    return ApiVersionsResponse(
-        api_keys=[
-            ApiVersion(api_key=key, min_version=versions[0], max_version=versions[-1])
-            for key, versions in broker.dispatcher.versions.items()
-        ],
-        # Clients before version 4 take a range that begins at 0 for an error.
-        supported_features=[
-            ApiVersionsSupportedFeatureKey(name=each.name, min_version=each.minimum, max_version=each.maximum)
-            for each in FEATURES
-            if each.minimum > 0 or version >= _LEVEL_0_SINCE
-        ],
-        finalized_features_epoch=broker.member.peers.epoch,
-        finalized_features=[
-            FinalizedFeatureKey(name=each.name, min_version_level=each.level, max_version_level=each.level)
-            for each in FEATURES
-            if each.name != NEW_TRANSACTIONS[0] or broker.member.peers.have_new_transactions
-        ],
-    )
-
-
-def update_features(_: Broker, request: Request) -> None:
-    """Accept the levels that are in force, and refuse others."""
-    message = request.message
-    assert isinstance(message, UpdateFeaturesRequest)
-    levels = {each.name: each.level for each in FEATURES}
-    results = []
-    for wanted in message.feature_updates:
-        result = UpdatableFeatureResult(feature=wanted.feature, error_message=None)
-        results.append(result)
-        if wanted.feature not in levels:
-            result.error_code = ErrorCode.INVALID_REQUEST
-            result.error_message = (
-                "Could not apply finalized feature update because the provided feature is not supported."
-            )
-        elif wanted.max_version_level != levels[wanted.feature]:
-            result.error_code = ErrorCode.FEATURE_UPDATE_FAILED
-            result.error_message = f"{wanted.feature} has level {levels[wanted.feature]}, which cannot be changed."
-    failed = next((each for each in results if each.error_code), None)
-    if request.version >= _ONE_RESULT_SINCE and failed is not None:
-        response = UpdateFeaturesResponse(error_code=failed.error_code, error_message=failed.error_message)
-    else:
-        response = UpdateFeaturesResponse(error_message=None, results=results)
-    request.reply(response)
-
-
-HANDLERS: Final = {ApiVersionsRequest: api_versions, UpdateFeaturesRequest: update_features}
+    def update_features(self, request: Request) -> None:
+        """Accept the levels that are in force, and refuse others."""
+        message = request.message
+        assert isinstance(message, UpdateFeaturesRequest)
+        levels = {each.name: each.level for each in FEATURES}
+        results = []
+        for wanted in message.feature_updates:
+            result = UpdatableFeatureResult(feature=wanted.feature, error_message=None)
+            results.append(result)
+            if wanted.feature not in levels:
+                result.error_code = ErrorCode.INVALID_REQUEST
+                result.error_message = (
+                    "Could not apply finalized feature update because the provided feature is not supported."
+                )
+            elif wanted.max_version_level != levels[wanted.feature]:
+                result.error_code = ErrorCode.FEATURE_UPDATE_FAILED
+                result.error_message = f"{wanted.feature} has level {levels[wanted.feature]}, which cannot be changed."
+        failed = next((each for each in results if each.error_code), None)
+        if request.version >= _ONE_RESULT_SINCE and failed is not None:
+            response = UpdateFeaturesResponse(error_code=failed.error_code, error_message=failed.error_message)
+        else:
+            response = UpdateFeaturesResponse(error_message=None, results=results)
+        request.reply(response)

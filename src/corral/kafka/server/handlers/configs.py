@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.controller.topics import TopicError, check_name
@@ -20,10 +21,11 @@ from corral.kafka.protocol.messages.configs import (
 )
 from corral.kafka.server.config.descriptions import descriptions
 from corral.kafka.server.config_entries import Source, broker_entries, cluster_entries, topic_entries
-from corral.kafka.server.group_configs import configured_groups, group_entries
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.topic_configs import TopicConfigs
+    from corral.kafka.server.group_configs import GroupConfigs
     from corral.kafka.server.requests.request import Request
 
 TOPIC: Final = 2
@@ -35,78 +37,85 @@ GROUP: Final = 32
 _BROKER_ID: Final = re.compile(r"-?[0-9]{1,10}")
 
 
-def describe(broker: Broker, request: Request) -> None:
-    """The settings of resources, with their sources."""
-    message = request.message
-    assert isinstance(message, DescribeConfigsRequest)
-    results = []
-    for resource in message.resources:
-        result = DescribeConfigsResult(resource_type=resource.resource_type, resource_name=resource.resource_name)
-        results.append(result)
-        try:
-            wanted = set(resource.configuration_keys or ())
-            result.configs = [each for each in _entries(broker, resource) if not wanted or each.name in wanted]
-        except ChangeError as error:
-            result.error_code, result.error_message = error.code, str(error)
-        except TopicError as error:
-            result.error_code, result.error_message = error.code, error.message or ""
-        for entry in result.configs:
-            if not message.include_synonyms:
-                entry.synonyms = []
-            if message.include_documentation:
-                entry.documentation = descriptions().get(entry.name)
-            if request.version == 0:  # this version has no sources
-                entry.is_default = entry.config_source == Source.DEFAULT
-    request.reply(DescribeConfigsResponse(results=results))
+@dataclass(frozen=True, slots=True)
+class DescribeConfigsHandlers:
+    """DescribeConfigs (KIP-133) and ListConfigResources (KIP-1142)."""
+
+    group_configs: GroupConfigs
+    metadata: MetadataCache
+    node_id: int
+    topic_configs: TopicConfigs
+
+    def describe(self, request: Request) -> None:
+        """The settings of resources, with their sources."""
+        message = request.message
+        assert isinstance(message, DescribeConfigsRequest)
+        results = []
+        for resource in message.resources:
+            result = DescribeConfigsResult(resource_type=resource.resource_type, resource_name=resource.resource_name)
+            results.append(result)
+            try:
+                wanted = set(resource.configuration_keys or ())
+                result.configs = [each for each in self._entries(resource) if not wanted or each.name in wanted]
+            except ChangeError as error:
+                result.error_code, result.error_message = error.code, str(error)
+            except TopicError as error:
+                result.error_code, result.error_message = error.code, error.message or ""
+            for entry in result.configs:
+                if not message.include_synonyms:
+                    entry.synonyms = []
+                if message.include_documentation:
+                    entry.documentation = descriptions().get(entry.name)
+                if request.version == 0:  # this version has no sources
+                    entry.is_default = entry.config_source == Source.DEFAULT
+        request.reply(DescribeConfigsResponse(results=results))
+
+    def _entries(self, resource: DescribeConfigsResource) -> list[DescribeConfigsResourceResult]:
+        configs, name = self.topic_configs, resource.resource_name
+        if resource.resource_type == TOPIC:
+            check_name(name)
+            if name not in self.metadata.topics:
+                raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            return topic_entries(configs, name)
+        if resource.resource_type == BROKER:
+            if not name:
+                return cluster_entries(configs)
+            check_broker(self.node_id, name, "Broker id must be an integer, but it is: ", "expected {} or empty string")
+            return broker_entries(configs, self.node_id)
+        if resource.resource_type == GROUP:
+            return self.group_configs.group_entries(name)
+        if resource.resource_type == LOGGER:
+            check_broker(self.node_id, name, "Broker id must be an integer, but it is: ", "expected {}")
+            return []
+        raise ChangeError(
+            ErrorCode.INVALID_REQUEST, f"Resources of type {resource.resource_type} have no configuration here"
+        )
+
+    def list_resources(self, request: Request) -> None:
+        """The resources that have settings of their own. Version 0 asks for client metrics, of which there are none."""
+        message = request.message
+        assert isinstance(message, ListConfigResourcesRequest)
+        found = []
+        if request.version > 0:
+            wanted = set(message.resource_types) or {TOPIC, BROKER, LOGGER, CLIENT_METRICS, GROUP}
+            if TOPIC in wanted:
+                found += [ConfigResource(resource_name=name, resource_type=TOPIC) for name in self.metadata.topics]
+            for kind in (BROKER, LOGGER):
+                if kind in wanted:
+                    brokers = self.metadata.brokers
+                    found += [ConfigResource(resource_name=str(each), resource_type=kind) for each in brokers]
+            if GROUP in wanted:
+                found += [
+                    ConfigResource(resource_name=name, resource_type=GROUP)
+                    for name in self.group_configs.configured_groups()
+                ]
+        request.reply(ListConfigResourcesResponse(config_resources=found))
 
 
-def _entries(broker: Broker, resource: DescribeConfigsResource) -> list[DescribeConfigsResourceResult]:
-    configs, name = broker.member.topic_configs, resource.resource_name
-    if resource.resource_type == TOPIC:
-        check_name(name)
-        if name not in broker.metadata.topics:
-            raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        return topic_entries(configs, name)
-    if resource.resource_type == BROKER:
-        if not name:
-            return cluster_entries(configs)
-        check_broker(broker, name, "Broker id must be an integer, but it is: ", "expected {} or empty string")
-        return broker_entries(configs, broker.node_id)
-    if resource.resource_type == GROUP:
-        return group_entries(broker, name)
-    if resource.resource_type == LOGGER:
-        check_broker(broker, name, "Broker id must be an integer, but it is: ", "expected {}")
-        return []
-    raise ChangeError(
-        ErrorCode.INVALID_REQUEST, f"Resources of type {resource.resource_type} have no configuration here"
-    )
-
-
-def check_broker(broker: Broker, name: str, not_a_number: str, expected: str) -> None:
+def check_broker(node_id: int, name: str, not_a_number: str, expected: str) -> None:
     """Raise ChangeError unless ``name`` is the id of this broker. The other arguments are parts of the messages."""
     if not _BROKER_ID.fullmatch(name):
         raise ChangeError(ErrorCode.INVALID_REQUEST, not_a_number + name)
-    if int(name) != broker.node_id:
-        message = f"Unexpected broker id, {expected.format(broker.node_id)}, but received {name}"
+    if int(name) != node_id:
+        message = f"Unexpected broker id, {expected.format(node_id)}, but received {name}"
         raise ChangeError(ErrorCode.INVALID_REQUEST, message)
-
-
-def list_resources(broker: Broker, request: Request) -> None:
-    """The resources that have settings of their own. Version 0 asks for client metrics, of which there are none."""
-    message = request.message
-    assert isinstance(message, ListConfigResourcesRequest)
-    found = []
-    if request.version > 0:
-        wanted = set(message.resource_types) or {TOPIC, BROKER, LOGGER, CLIENT_METRICS, GROUP}
-        if TOPIC in wanted:
-            found += [ConfigResource(resource_name=name, resource_type=TOPIC) for name in broker.metadata.topics]
-        for kind in (BROKER, LOGGER):
-            if kind in wanted:
-                brokers = broker.metadata.brokers
-                found += [ConfigResource(resource_name=str(each), resource_type=kind) for each in brokers]
-        if GROUP in wanted:
-            found += [ConfigResource(resource_name=name, resource_type=GROUP) for name in configured_groups(broker)]
-    request.reply(ListConfigResourcesResponse(config_resources=found))
-
-
-HANDLERS: Final = {DescribeConfigsRequest: describe, ListConfigResourcesRequest: list_resources}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, cast
 
 from corral.kafka.protocol.errors import ErrorCode
@@ -15,8 +16,9 @@ from corral.kafka.protocol.messages.brokers import (
 )
 
 if TYPE_CHECKING:
+    from corral.kafka.controller.controller import Controller
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.server.controller_messages import ControllerMessages
     from corral.kafka.server.requests.request import Request
 
 _RESPONSES: Final = {
@@ -30,28 +32,32 @@ _GROUPED_SINCE: Final = 5
 """Since this version of LeaderAndIsr, the errors are grouped by topic."""
 
 
-def obey(broker: Broker, request: Request) -> None:
-    """Do what the controller says, unless the message was meant for this broker before its last start."""
-    message = cast("LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest", request.message)
-    controller = broker.member.controller
-    if controller.broker_epoch < 0 <= message.broker_epoch:
-        # Only the registration tells which of the two it is.
-        controller.when_registered(lambda: obey(broker, request))
-        return
-    if -1 < message.broker_epoch < controller.broker_epoch:
-        request.reply(_RESPONSES[type(message)](error_code=ErrorCode.STALE_BROKER_EPOCH))
-        return
+@dataclass(frozen=True, slots=True)
+class ControllerMessageHandlers:
+    """LeaderAndIsr, UpdateMetadata and StopReplica, fenced by the broker epoch (KIP-380)."""
 
-    def done(response: Message | None) -> None:
-        assert response is not None
-        if isinstance(response, LeaderAndIsrResponse):
-            if request.version >= _GROUPED_SINCE:
-                response.partition_errors = []
-            else:
-                response.topics = []
-        request.reply(response)
+    controller: Controller
+    controller_messages: ControllerMessages
 
-    broker.send_to_broker(broker.node_id, message, done)
+    def handle(self, request: Request) -> None:
+        """Do what the controller says, unless the message was meant for this broker before its last start."""
+        message = cast("LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest", request.message)
+        controller = self.controller
+        if controller.broker_epoch < 0 <= message.broker_epoch:
+            # Only the registration tells which of the two it is.
+            controller.when_registered(lambda: self.handle(request))
+            return
+        if -1 < message.broker_epoch < controller.broker_epoch:
+            request.reply(_RESPONSES[type(message)](error_code=ErrorCode.STALE_BROKER_EPOCH))
+            return
 
+        def done(response: Message | None) -> None:
+            assert response is not None
+            if isinstance(response, LeaderAndIsrResponse):
+                if request.version >= _GROUPED_SINCE:
+                    response.partition_errors = []
+                else:
+                    response.topics = []
+            request.reply(response)
 
-HANDLERS: Final = dict.fromkeys(_RESPONSES, obey)
+        self.controller_messages.apply(message, done)

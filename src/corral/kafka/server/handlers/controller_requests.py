@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError
@@ -40,8 +41,13 @@ from corral.kafka.protocol.messages.topics import (
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from corral.client import Client
+    from corral.kafka.client.links import Links
+    from corral.kafka.controller.controller import Controller
     from corral.kafka.controller.log_ends import LogEnds
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.controller.topics import Topics
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.server.requests.request import Request
 
 NOT_CONTROLLER_TEXT: Final = "This is not the correct controller for this cluster."
@@ -59,104 +65,201 @@ _ELECTION_TEXTS: Final = {
 }
 
 
-async def alter_partition(broker: Broker, request: Request) -> None:
-    """A leader wants another set of in-sync replicas."""
-    message = request.message
-    assert isinstance(message, AlterPartitionRequest)
-    try:
-        cluster, response = await broker.member.controller.submit(
-            lambda cluster: propose_isr_changes(cluster, message, request.version)
-        )
-    except NotControllerError:
-        response = AlterPartitionResponse(error_code=ErrorCode.NOT_CONTROLLER)
-    else:
-        complete_response(cluster, message, response)
-    request.reply(response)
+@dataclass(frozen=True, slots=True)
+class ControllerHandlers:
+    """AlterPartition (KIP-497), ElectLeaders (KIP-460), reassignments (KIP-455), and the like."""
 
+    controller: Controller
+    entity_configs: EntityConfigs
+    links: Links
+    metadata: MetadataCache
+    topics: Topics
+    zookeeper: Client
 
-async def controlled_shutdown(broker: Broker, request: Request) -> None:
-    """A broker wants to stop: answer with the partitions that no other broker could take over."""
-    message = request.message
-    assert isinstance(message, ControlledShutdownRequest)
-
-    def stop(cluster: Cluster) -> ErrorCode:
-        live = cluster.brokers.get(message.broker_id)
-        if live is None:
-            return ErrorCode.BROKER_NOT_AVAILABLE
-        if message.broker_epoch not in (-1, live.epoch):
-            return ErrorCode.STALE_BROKER_EPOCH
-        cluster.stop_broker(message.broker_id)
-        return ErrorCode.NONE
-
-    try:
-        cluster, code = await broker.member.controller.submit(stop)
-    except NotControllerError:
-        request.reply(ControlledShutdownResponse(error_code=ErrorCode.STALE_CONTROLLER_EPOCH))
-        return
-    remaining = [] if code else cluster.only_led_by(message.broker_id)
-    request.reply(
-        ControlledShutdownResponse(
-            error_code=code,
-            remaining_partitions=[
-                RemainingPartition(topic_name=topic, partition_index=partition) for topic, partition in remaining
-            ],
-        )
-    )
-
-
-async def allocate_producer_ids(broker: Broker, request: Request) -> None:
-    """Give a broker a block of producer ids."""
-    message = request.message
-    assert isinstance(message, AllocateProducerIdsRequest)
-    if not broker.member.controller.is_active:
-        request.reply(AllocateProducerIdsResponse(error_code=ErrorCode.NOT_CONTROLLER))
-        return
-    try:
-        block = await take_block(broker.member.zookeeper, message.broker_id)
-    except (KeeperError, ZnodeDataError):
-        request.reply(AllocateProducerIdsResponse(error_code=ErrorCode.UNKNOWN_SERVER_ERROR))
-        return
-    request.reply(AllocateProducerIdsResponse(producer_id_start=block.first, producer_id_len=BLOCK_SIZE))
-
-
-async def elect_leaders(broker: Broker, request: Request) -> None:
-    """Make the preferred replica the leader, or any replica of a partition without a leader."""
-    message = request.message
-    assert isinstance(message, ElectLeadersRequest)
-    if message.election_type not in (_PREFERRED, _UNCLEAN):
-        request.reply(ElectLeadersResponse(error_code=ErrorCode.INVALID_REQUEST))
-        return
-    wanted = message.topic_partitions
-    named = [(topic.topic, index) for topic in wanted or () for index in topic.partitions]
-    ends: Mapping[TopicPartition, LogEnds] = {}
-    if message.election_type == _UNCLEAN and broker.member.controller.is_active:
-        ends = await find_log_ends(broker.metadata, broker.links.ask, None if wanted is None else set(named))
-
-    def elect(cluster: Cluster) -> dict[TopicPartition, ErrorCode]:
-        partitions = named
-        if wanted is None:
-            partitions = [(topic.name, index) for topic in cluster.topics.values() for index in topic.partitions]
-        if message.election_type == _PREFERRED:
-            codes = {partition: cluster.elect_preferred(*partition) for partition in partitions}
+    async def alter_partition(self, request: Request) -> None:
+        """A leader wants another set of in-sync replicas."""
+        message = request.message
+        assert isinstance(message, AlterPartitionRequest)
+        try:
+            cluster, response = await self.controller.submit(
+                lambda cluster: propose_isr_changes(cluster, message, request.version)
+            )
+        except NotControllerError:
+            response = AlterPartitionResponse(error_code=ErrorCode.NOT_CONTROLLER)
         else:
-            codes = {partition: cluster.elect_unclean(*partition, ends.get(partition)) for partition in partitions}
-        if wanted is None:
-            return {partition: code for partition, code in codes.items() if code != ErrorCode.ELECTION_NOT_NEEDED}
-        return codes
+            complete_response(cluster, message, response)
+        request.reply(response)
 
-    try:
-        _, codes = await broker.member.controller.submit(elect, is_election=True)
-    except NotControllerError:
-        # Version 0 has no place for an error of the whole request.
-        results = _election_results(dict.fromkeys(named, ErrorCode.NOT_CONTROLLER))
-        code = ErrorCode.NOT_CONTROLLER if request.version else ErrorCode.NONE
-        request.reply(ElectLeadersResponse(error_code=code, replica_election_results=results))
-        return
-    elected = [partition for partition, code in codes.items() if not code]
-    await broker.member.topics.wait_until(
-        lambda: all(broker.metadata.leader(*partition) >= 0 for partition in elected), message.timeout_ms
-    )
-    request.reply(ElectLeadersResponse(replica_election_results=_election_results(codes)))
+    async def controlled_shutdown(self, request: Request) -> None:
+        """A broker wants to stop: answer with the partitions that no other broker could take over."""
+        message = request.message
+        assert isinstance(message, ControlledShutdownRequest)
+
+        def stop(cluster: Cluster) -> ErrorCode:
+            live = cluster.brokers.get(message.broker_id)
+            if live is None:
+                return ErrorCode.BROKER_NOT_AVAILABLE
+            if message.broker_epoch not in (-1, live.epoch):
+                return ErrorCode.STALE_BROKER_EPOCH
+            cluster.stop_broker(message.broker_id)
+            return ErrorCode.NONE
+
+        try:
+            cluster, code = await self.controller.submit(stop)
+        except NotControllerError:
+            request.reply(ControlledShutdownResponse(error_code=ErrorCode.STALE_CONTROLLER_EPOCH))
+            return
+        remaining = [] if code else cluster.only_led_by(message.broker_id)
+        request.reply(
+            ControlledShutdownResponse(
+                error_code=code,
+                remaining_partitions=[
+                    RemainingPartition(topic_name=topic, partition_index=partition) for topic, partition in remaining
+                ],
+            )
+        )
+
+    async def allocate_producer_ids(self, request: Request) -> None:
+        """Give a broker a block of producer ids."""
+        message = request.message
+        assert isinstance(message, AllocateProducerIdsRequest)
+        if not self.controller.is_active:
+            request.reply(AllocateProducerIdsResponse(error_code=ErrorCode.NOT_CONTROLLER))
+            return
+        try:
+            block = await take_block(self.zookeeper, message.broker_id)
+        except (KeeperError, ZnodeDataError):
+            request.reply(AllocateProducerIdsResponse(error_code=ErrorCode.UNKNOWN_SERVER_ERROR))
+            return
+        request.reply(AllocateProducerIdsResponse(producer_id_start=block.first, producer_id_len=BLOCK_SIZE))
+
+    async def elect_leaders(self, request: Request) -> None:
+        """Make the preferred replica the leader, or any replica of a partition without a leader."""
+        message = request.message
+        assert isinstance(message, ElectLeadersRequest)
+        if message.election_type not in (_PREFERRED, _UNCLEAN):
+            request.reply(ElectLeadersResponse(error_code=ErrorCode.INVALID_REQUEST))
+            return
+        wanted = message.topic_partitions
+        named = [(topic.topic, index) for topic in wanted or () for index in topic.partitions]
+        ends: Mapping[TopicPartition, LogEnds] = {}
+        if message.election_type == _UNCLEAN and self.controller.is_active:
+            ends = await find_log_ends(self.metadata, self.links.ask, None if wanted is None else set(named))
+
+        def elect(cluster: Cluster) -> dict[TopicPartition, ErrorCode]:
+            partitions = named
+            if wanted is None:
+                partitions = [(topic.name, index) for topic in cluster.topics.values() for index in topic.partitions]
+            if message.election_type == _PREFERRED:
+                codes = {partition: cluster.elect_preferred(*partition) for partition in partitions}
+            else:
+                codes = {partition: cluster.elect_unclean(*partition, ends.get(partition)) for partition in partitions}
+            if wanted is None:
+                return {partition: code for partition, code in codes.items() if code != ErrorCode.ELECTION_NOT_NEEDED}
+            return codes
+
+        try:
+            _, codes = await self.controller.submit(elect, is_election=True)
+        except NotControllerError:
+            # Version 0 has no place for an error of the whole request.
+            results = _election_results(dict.fromkeys(named, ErrorCode.NOT_CONTROLLER))
+            code = ErrorCode.NOT_CONTROLLER if request.version else ErrorCode.NONE
+            request.reply(ElectLeadersResponse(error_code=code, replica_election_results=results))
+            return
+        elected = [partition for partition, code in codes.items() if not code]
+        await self.topics.wait_until(
+            lambda: all(self.metadata.leader(*partition) >= 0 for partition in elected), message.timeout_ms
+        )
+        request.reply(ElectLeadersResponse(replica_election_results=_election_results(codes)))
+
+    async def alter_reassignments(self, request: Request) -> None:
+        """Begin to move partitions to other brokers, or end that."""
+        message = request.message
+        assert isinstance(message, AlterPartitionReassignmentsRequest)
+
+        def reassign(cluster: Cluster) -> list[ReassignableTopicResponse]:
+            responses = []
+            for topic in message.topics:
+                response = ReassignableTopicResponse(name=topic.name)
+                responses.append(response)
+                for each in topic.partitions:
+                    target = None if each.replicas is None else tuple(each.replicas)
+                    known = cluster.find(topic.name, each.partition_index)
+                    if (
+                        known is not None
+                        and target is not None
+                        and not message.allow_replication_factor_change
+                        and len(target) != len(known.assignment.target)
+                    ):
+                        code = ErrorCode.INVALID_REPLICATION_FACTOR
+                        text: str | None = "The replication factor would change."
+                    elif known is not None and (cordoned := self._cordoned(target, known.assignment.replicas)):
+                        code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
+                        text = f"The reassignment adds broker {cordoned[0]}, but all its log directories are cordoned."
+                    else:
+                        code, text = cluster.reassign(topic.name, each.partition_index, target)
+                    response.partitions.append(
+                        ReassignablePartitionResponse(
+                            partition_index=each.partition_index, error_code=code, error_message=text
+                        )
+                    )
+            return responses
+
+        try:
+            _, responses = await self.controller.submit(reassign)
+        except NotControllerError:
+            request.reply(
+                AlterPartitionReassignmentsResponse(
+                    error_code=ErrorCode.NOT_CONTROLLER, error_message=NOT_CONTROLLER_TEXT
+                )
+            )
+            return
+        request.reply(
+            AlterPartitionReassignmentsResponse(
+                allow_replication_factor_change=message.allow_replication_factor_change,
+                error_message=None,
+                responses=responses,
+            )
+        )
+
+    def _cordoned(self, target: tuple[int, ...] | None, current: tuple[int, ...]) -> list[int]:
+        """The new replicas on brokers that take none (KIP-1066). A cordoned broker may keep those that it has."""
+        configs = self.entity_configs
+        return [each for each in target or () if each not in current and ALL_CORDONED in configs[f"brokers/{each}"]]
+
+    async def list_reassignments(self, request: Request) -> None:
+        """The partitions that are being moved."""
+        message = request.message
+        assert isinstance(message, ListPartitionReassignmentsRequest)
+        wanted = message.topics
+
+        def find(cluster: Cluster) -> list[OngoingTopicReassignment]:
+            if wanted is None:
+                partitions = [(topic.name, index) for topic in cluster.topics.values() for index in topic.partitions]
+            else:
+                partitions = [(topic.name, index) for topic in wanted for index in topic.partition_indexes]
+            topics: dict[str, OngoingTopicReassignment] = {}
+            for name, index in partitions:
+                known = cluster.find(name, index)
+                if known is not None and known.assignment.is_reassigning:
+                    ongoing = OngoingPartitionReassignment(
+                        partition_index=index,
+                        replicas=list(known.assignment.replicas),
+                        adding_replicas=list(known.assignment.adding),
+                        removing_replicas=list(known.assignment.removing),
+                    )
+                    topics.setdefault(name, OngoingTopicReassignment(name=name)).partitions.append(ongoing)
+            return list(topics.values())
+
+        try:
+            _, found = await self.controller.submit(find)
+        except NotControllerError:
+            response = ListPartitionReassignmentsResponse(
+                error_code=ErrorCode.NOT_CONTROLLER, error_message=NOT_CONTROLLER_TEXT
+            )
+        else:
+            response = ListPartitionReassignmentsResponse(error_message=None, topics=found)
+        request.reply(response)
 
 
 def _election_results(codes: dict[TopicPartition, ErrorCode]) -> list[ReplicaElectionResult]:
@@ -166,103 +269,3 @@ def _election_results(codes: dict[TopicPartition, ErrorCode]) -> list[ReplicaEle
         result = ElectLeadersPartitionResult(partition_id=index, error_code=code, error_message=text)
         topics.setdefault(topic, ReplicaElectionResult(topic=topic)).partition_result.append(result)
     return list(topics.values())
-
-
-async def alter_reassignments(broker: Broker, request: Request) -> None:
-    """Begin to move partitions to other brokers, or end that."""
-    message = request.message
-    assert isinstance(message, AlterPartitionReassignmentsRequest)
-
-    def reassign(cluster: Cluster) -> list[ReassignableTopicResponse]:
-        responses = []
-        for topic in message.topics:
-            response = ReassignableTopicResponse(name=topic.name)
-            responses.append(response)
-            for each in topic.partitions:
-                target = None if each.replicas is None else tuple(each.replicas)
-                known = cluster.find(topic.name, each.partition_index)
-                if (
-                    known is not None
-                    and target is not None
-                    and not message.allow_replication_factor_change
-                    and len(target) != len(known.assignment.target)
-                ):
-                    code = ErrorCode.INVALID_REPLICATION_FACTOR
-                    text: str | None = "The replication factor would change."
-                elif known is not None and (cordoned := _cordoned(broker, target, known.assignment.replicas)):
-                    code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
-                    text = f"The reassignment adds broker {cordoned[0]}, but all its log directories are cordoned."
-                else:
-                    code, text = cluster.reassign(topic.name, each.partition_index, target)
-                response.partitions.append(
-                    ReassignablePartitionResponse(
-                        partition_index=each.partition_index, error_code=code, error_message=text
-                    )
-                )
-        return responses
-
-    try:
-        _, responses = await broker.member.controller.submit(reassign)
-    except NotControllerError:
-        request.reply(
-            AlterPartitionReassignmentsResponse(error_code=ErrorCode.NOT_CONTROLLER, error_message=NOT_CONTROLLER_TEXT)
-        )
-        return
-    request.reply(
-        AlterPartitionReassignmentsResponse(
-            allow_replication_factor_change=message.allow_replication_factor_change,
-            error_message=None,
-            responses=responses,
-        )
-    )
-
-
-def _cordoned(broker: Broker, target: tuple[int, ...] | None, current: tuple[int, ...]) -> list[int]:
-    """The new replicas on brokers that take none (KIP-1066). A cordoned broker may keep those that it has."""
-    configs = broker.member.entity_configs
-    return [each for each in target or () if each not in current and ALL_CORDONED in configs[f"brokers/{each}"]]
-
-
-async def list_reassignments(broker: Broker, request: Request) -> None:
-    """The partitions that are being moved."""
-    message = request.message
-    assert isinstance(message, ListPartitionReassignmentsRequest)
-    wanted = message.topics
-
-    def find(cluster: Cluster) -> list[OngoingTopicReassignment]:
-        if wanted is None:
-            partitions = [(topic.name, index) for topic in cluster.topics.values() for index in topic.partitions]
-        else:
-            partitions = [(topic.name, index) for topic in wanted for index in topic.partition_indexes]
-        topics: dict[str, OngoingTopicReassignment] = {}
-        for name, index in partitions:
-            known = cluster.find(name, index)
-            if known is not None and known.assignment.is_reassigning:
-                ongoing = OngoingPartitionReassignment(
-                    partition_index=index,
-                    replicas=list(known.assignment.replicas),
-                    adding_replicas=list(known.assignment.adding),
-                    removing_replicas=list(known.assignment.removing),
-                )
-                topics.setdefault(name, OngoingTopicReassignment(name=name)).partitions.append(ongoing)
-        return list(topics.values())
-
-    try:
-        _, found = await broker.member.controller.submit(find)
-    except NotControllerError:
-        response = ListPartitionReassignmentsResponse(
-            error_code=ErrorCode.NOT_CONTROLLER, error_message=NOT_CONTROLLER_TEXT
-        )
-    else:
-        response = ListPartitionReassignmentsResponse(error_message=None, topics=found)
-    request.reply(response)
-
-
-HANDLERS: Final = {
-    AlterPartitionRequest: alter_partition,
-    ControlledShutdownRequest: controlled_shutdown,
-    AllocateProducerIdsRequest: allocate_producer_ids,
-    ElectLeadersRequest: elect_leaders,
-    AlterPartitionReassignmentsRequest: alter_reassignments,
-    ListPartitionReassignmentsRequest: list_reassignments,
-}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.errors import OffsetOutOfRangeError
@@ -14,16 +15,20 @@ from corral.kafka.protocol.messages.data import (
     DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 )
+from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.kafka.tiers.stores import StoreError
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
+    import asyncio
     from collections.abc import Awaitable, Sequence
 
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.requests.request import Request
     from corral.kafka.tiers.tier import Tier
+    from corral.kafka.tiers.tiers import Tiers
 
 log = logging.getLogger(__name__)
 
@@ -31,36 +36,47 @@ _UP_TO_HIGH_WATERMARK: Final = -1
 """The offset that stands for all records that are replicated."""
 
 
-def delete_records(broker: Broker, request: Request) -> Awaitable[None] | None:
-    """Delete the records before an offset of each partition."""
-    message = request.message
-    assert isinstance(message, DeleteRecordsRequest)
-    response = DeleteRecordsResponse()
-    deletion = _Deletion(broker, request, response)
-    of_store = []
-    for topic in message.topics:
-        results = []
-        for wanted in topic.partitions:
-            result = DeleteRecordsPartitionResult(partition_index=wanted.partition_index, low_watermark=-1)
-            results.append(result)
-            partition = broker.replicas.find(topic.name, wanted.partition_index)
-            if topic.name in INTERNAL_TOPICS:
-                result.error_code = ErrorCode.INVALID_TOPIC_EXCEPTION
-            elif partition is None:
-                result.error_code = broker.absence_error(topic.name, wanted.partition_index)
-            else:
-                offset = partition.high_watermark if wanted.offset == _UP_TO_HIGH_WATERMARK else wanted.offset
-                result.error_code = partition.leader_error() or _refusal(partition, offset)
-                if not result.error_code:
-                    deletion.missing[partition] = offset, result
-                    tier = None if broker.tiers is None else broker.tiers.find(partition)
-                    if tier is not None:
-                        of_store.append((tier, offset))
-        response.topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=results))
-    if of_store:
-        return _delete_in_store(deletion, of_store, message.timeout_ms)
-    deletion.start(message.timeout_ms)
-    return None
+@dataclass(frozen=True, slots=True)
+class DeleteRecordsHandlers:
+    """DeleteRecords (KIP-107)."""
+
+    loop: asyncio.AbstractEventLoop
+    metadata: MetadataCache
+    replicas: Replicas
+    tiers: Tiers | None
+
+    def delete_records(self, request: Request) -> Awaitable[None] | None:
+        """Delete the records before an offset of each partition."""
+        message = request.message
+        assert isinstance(message, DeleteRecordsRequest)
+        response = DeleteRecordsResponse()
+        deletion = _Deletion(self.loop, self.metadata, request, response)
+        of_store = []
+        for topic in message.topics:
+            results = []
+            for wanted in topic.partitions:
+                result = DeleteRecordsPartitionResult(partition_index=wanted.partition_index, low_watermark=-1)
+                results.append(result)
+                partition = self.replicas.find(topic.name, wanted.partition_index)
+                if topic.name in INTERNAL_TOPICS:
+                    result.error_code = ErrorCode.INVALID_TOPIC_EXCEPTION
+                elif partition is None:
+                    result.error_code = missing_replica_error(
+                        self.replicas, self.metadata, topic.name, wanted.partition_index
+                    )
+                else:
+                    offset = partition.high_watermark if wanted.offset == _UP_TO_HIGH_WATERMARK else wanted.offset
+                    result.error_code = partition.leader_error() or _refusal(partition, offset)
+                    if not result.error_code:
+                        deletion.missing[partition] = offset, result
+                        tier = None if self.tiers is None else self.tiers.find(partition)
+                        if tier is not None:
+                            of_store.append((tier, offset))
+            response.topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=results))
+        if of_store:
+            return _delete_in_store(deletion, of_store, message.timeout_ms)
+        deletion.start(message.timeout_ms)
+        return None
 
 
 async def _delete_in_store(deletion: _Deletion, of_store: Sequence[tuple[Tier, int]], timeout_ms: int) -> None:
@@ -95,16 +111,23 @@ def _delete_before(partition: Partition, offset: int) -> ErrorCode:
 class _Deletion:
     """One request that waits for followers."""
 
-    def __init__(self, broker: Broker, request: Request, response: DeleteRecordsResponse) -> None:
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        metadata: MetadataCache,
+        request: Request,
+        response: DeleteRecordsResponse,
+    ) -> None:
         self.missing: dict[Partition, tuple[int, DeleteRecordsPartitionResult]] = {}
         """Partitions with replicas that still have the records before an offset."""
-        self._broker = broker
+        self._loop = loop
+        self._metadata = metadata
         self._request = request
         self._response = response
 
     def start(self, timeout_ms: int) -> None:
         """Answer at once, or wait."""
-        self._timer = self._broker.loop.call_later(max(timeout_ms, 0) / 1000, self._time_out)
+        self._timer = self._loop.call_later(max(timeout_ms, 0) / 1000, self._time_out)
         for partition, (offset, result) in tuple(self.missing.items()):
             result.error_code = _delete_before(partition, offset)
             if result.error_code:
@@ -117,7 +140,7 @@ class _Deletion:
         """See :class:`~corral.kafka.replication.partition.Watcher`."""
         for partition, (offset, result) in tuple(self.missing.items()):
             result.error_code = partition.leader_error()
-            first = partition.first_offset(self._broker.metadata.is_alive)
+            first = partition.first_offset(self._metadata.is_alive)
             if result.error_code or first >= offset:
                 result.low_watermark = -1 if result.error_code else first
                 partition.unwatch(self)
@@ -130,8 +153,5 @@ class _Deletion:
         for partition, (_, result) in self.missing.items():
             partition.unwatch(self)
             result.error_code = ErrorCode.REQUEST_TIMED_OUT
-            result.low_watermark = partition.first_offset(self._broker.metadata.is_alive)
+            result.low_watermark = partition.first_offset(self._metadata.is_alive)
         self._request.reply(self._response)
-
-
-HANDLERS: Final = {DeleteRecordsRequest: delete_records}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.dirs.manager import CordonedError
@@ -24,86 +25,84 @@ from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.log.dirs.directory import LogDirectory
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.server.requests.request import Request
 
 log: Final = logging.getLogger(__name__)
 
 
-async def describe(broker: Broker, request: Request) -> None:
-    """The size of each replica, by directory."""
-    message = request.message
-    assert isinstance(message, DescribeLogDirsRequest)
-    wanted = None
-    if message.topics is not None:
-        wanted = {(topic.topic, index) for topic in message.topics for index in topic.partitions}
-    results = [await _describe(broker, directory, wanted) for directory in broker.logs.directories]
-    request.reply(DescribeLogDirsResponse(results=results))
+@dataclass(frozen=True, slots=True)
+class LogDirHandlers:
+    """DescribeLogDirs and AlterReplicaLogDirs (KIP-113)."""
 
+    logs: LogManager
 
-async def _describe(
-    broker: Broker, directory: LogDirectory, wanted: set[tuple[str, int]] | None
-) -> DescribeLogDirsResult:
-    result = DescribeLogDirsResult(
-        log_dir=str(directory.path.absolute()), is_cordoned=directory.path in broker.logs.cordoned
-    )
-    if directory.failure is not None:
-        result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+    async def describe(self, request: Request) -> None:
+        """The size of each replica, by directory."""
+        message = request.message
+        assert isinstance(message, DescribeLogDirsRequest)
+        wanted = None
+        if message.topics is not None:
+            wanted = {(topic.topic, index) for topic in message.topics for index in topic.partitions}
+        results = [await self._describe(directory, wanted) for directory in self.logs.directories]
+        request.reply(DescribeLogDirsResponse(results=results))
+
+    async def _describe(self, directory: LogDirectory, wanted: set[tuple[str, int]] | None) -> DescribeLogDirsResult:
+        result = DescribeLogDirsResult(
+            log_dir=str(directory.path.absolute()), is_cordoned=directory.path in self.logs.cordoned
+        )
+        if directory.failure is not None:
+            result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+            return result
+        topics: dict[str, DescribeLogDirsTopic] = {}
+        async for topic, index in in_turns(sorted(directory.logs), cost_us=5):
+            opened = directory.logs.get((topic, index))
+            if opened is not None and (wanted is None or (topic, index) in wanted):
+                lag = max(opened.high_watermark - opened.end_offset, 0)
+                size = DescribeLogDirsPartition(partition_index=index, partition_size=opened.size, offset_lag=lag)
+                topics.setdefault(topic, DescribeLogDirsTopic(name=topic)).partitions.append(size)
+        for (topic, index), move in sorted(self.logs.moves.running.items()):
+            if move.target is directory and (wanted is None or (topic, index) in wanted):
+                size = DescribeLogDirsPartition(
+                    partition_index=index,
+                    partition_size=move.copy.size,
+                    offset_lag=max(move.source.end_offset - move.copy.end_offset, 0),
+                    is_future_key=True,
+                )
+                topics.setdefault(topic, DescribeLogDirsTopic(name=topic)).partitions.append(size)
+        result.topics = list(topics.values())
+        try:
+            usage = shutil.disk_usage(directory.path)
+        except OSError:
+            result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+        else:
+            result.total_bytes, result.usable_bytes = usage.total, usage.free
         return result
-    topics: dict[str, DescribeLogDirsTopic] = {}
-    async for topic, index in in_turns(sorted(directory.logs), cost_us=5):
-        opened = directory.logs.get((topic, index))
-        if opened is not None and (wanted is None or (topic, index) in wanted):
-            lag = max(opened.high_watermark - opened.end_offset, 0)
-            size = DescribeLogDirsPartition(partition_index=index, partition_size=opened.size, offset_lag=lag)
-            topics.setdefault(topic, DescribeLogDirsTopic(name=topic)).partitions.append(size)
-    for (topic, index), move in sorted(broker.logs.moves.running.items()):
-        if move.target is directory and (wanted is None or (topic, index) in wanted):
-            size = DescribeLogDirsPartition(
-                partition_index=index,
-                partition_size=move.copy.size,
-                offset_lag=max(move.source.end_offset - move.copy.end_offset, 0),
-                is_future_key=True,
-            )
-            topics.setdefault(topic, DescribeLogDirsTopic(name=topic)).partitions.append(size)
-    result.topics = list(topics.values())
-    try:
-        usage = shutil.disk_usage(directory.path)
-    except OSError:
-        result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-    else:
-        result.total_bytes, result.usable_bytes = usage.total, usage.free
-    return result
 
+    def alter(self, request: Request) -> None:
+        """Begin to move replicas to other directories of this broker. DescribeLogDirs shows how far they are."""
+        message = request.message
+        assert isinstance(message, AlterReplicaLogDirsRequest)
+        results: dict[str, AlterReplicaLogDirTopicResult] = {}
+        for wanted in message.dirs:
+            for topic in wanted.topics:
+                result = results.setdefault(topic.name, AlterReplicaLogDirTopicResult(topic_name=topic.name))
+                for index in topic.partitions:
+                    code = self._move(topic.name, index, wanted.path)
+                    result.partitions.append(AlterReplicaLogDirPartitionResult(partition_index=index, error_code=code))
+        request.reply(AlterReplicaLogDirsResponse(results=list(results.values())))
 
-def alter(broker: Broker, request: Request) -> None:
-    """Begin to move replicas to other directories of this broker. DescribeLogDirs shows how far they are."""
-    message = request.message
-    assert isinstance(message, AlterReplicaLogDirsRequest)
-    results: dict[str, AlterReplicaLogDirTopicResult] = {}
-    for wanted in message.dirs:
-        for topic in wanted.topics:
-            result = results.setdefault(topic.name, AlterReplicaLogDirTopicResult(topic_name=topic.name))
-            for index in topic.partitions:
-                code = _move(broker, topic.name, index, wanted.path)
-                result.partitions.append(AlterReplicaLogDirPartitionResult(partition_index=index, error_code=code))
-    request.reply(AlterReplicaLogDirsResponse(results=list(results.values())))
-
-
-def _move(broker: Broker, topic: str, index: int, path: str) -> ErrorCode:
-    directory = next((each for each in broker.logs.directories if str(each.path.absolute()) == path), None)
-    if directory is None:
-        return ErrorCode.LOG_DIR_NOT_FOUND
-    if directory.failure is not None:
-        return ErrorCode.KAFKA_STORAGE_ERROR
-    try:
-        is_here = broker.logs.move(topic, index, directory)
-    except CordonedError:
-        return ErrorCode.INVALID_REPLICA_ASSIGNMENT
-    except StorageError as error:
-        log.warning("cannot move %s-%d: %s", topic, index, error)
-        return ErrorCode.KAFKA_STORAGE_ERROR
-    return ErrorCode.NONE if is_here else ErrorCode.REPLICA_NOT_AVAILABLE
-
-
-HANDLERS: Final = {DescribeLogDirsRequest: describe, AlterReplicaLogDirsRequest: alter}
+    def _move(self, topic: str, index: int, path: str) -> ErrorCode:
+        directory = next((each for each in self.logs.directories if str(each.path.absolute()) == path), None)
+        if directory is None:
+            return ErrorCode.LOG_DIR_NOT_FOUND
+        if directory.failure is not None:
+            return ErrorCode.KAFKA_STORAGE_ERROR
+        try:
+            is_here = self.logs.move(topic, index, directory)
+        except CordonedError:
+            return ErrorCode.INVALID_REPLICA_ASSIGNMENT
+        except StorageError as error:
+            log.warning("cannot move %s-%d: %s", topic, index, error)
+            return ErrorCode.KAFKA_STORAGE_ERROR
+        return ErrorCode.NONE if is_here else ErrorCode.REPLICA_NOT_AVAILABLE

@@ -6,7 +6,8 @@ import asyncio
 import enum
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.controller.log_ends import DEBUGGER
@@ -23,13 +24,15 @@ from corral.kafka.protocol.messages.data import (
     OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 )
+from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.kafka.tiers.stores import StoreError
 from corral.system.errors import StorageError
 from corral.system.turns import Steps, Turn, gather_in_turns, in_turns
 
 if TYPE_CHECKING:
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.produce.batch_work import BatchWork
     from corral.kafka.server.requests.request import Request
     from corral.kafka.tiers.tier import Tier
@@ -74,18 +77,107 @@ _FIRST_VERSION: Final[dict[int, int]] = {
 """The version of ListOffsets that introduced each number (KIP-734, KIP-405, KIP-1005, KIP-1023)."""
 
 
-def list_offsets(broker: Broker, request: Request) -> Awaitable[None] | None:
-    """Look offsets up. A small request for the start or the end of logs is answered at once."""
-    message = request.message
-    assert isinstance(message, ListOffsetsRequest)
-    response = ListOffsetsResponse()
-    pending: list[_Pending] = []
-    steps = _begin(broker, message, request.version, response, pending)
-    turn = Turn()
-    if any(turn.is_over_after(cost_us) for cost_us in steps) or pending:
-        return _finish(broker, request, response, steps, pending)
-    request.reply(response)
-    return None
+@dataclass(frozen=True, slots=True)
+class LogOffsetHandlers:
+    """ListOffsets and OffsetForLeaderEpoch (KIP-101)."""
+
+    batch_work: BatchWork
+    loop: asyncio.AbstractEventLoop
+    metadata: MetadataCache
+    replicas: Replicas
+    tiers: Tiers | None
+
+    def list_offsets(self, request: Request) -> Awaitable[None] | None:
+        """Look offsets up. A small request for the start or the end of logs is answered at once."""
+        message = request.message
+        assert isinstance(message, ListOffsetsRequest)
+        response = ListOffsetsResponse()
+        pending: list[_Pending] = []
+        steps = self._begin(message, request.version, response, pending)
+        turn = Turn()
+        if any(turn.is_over_after(cost_us) for cost_us in steps) or pending:
+            return self._finish(request, response, steps, pending)
+        request.reply(response)
+        return None
+
+    def _begin(
+        self, message: ListOffsetsRequest, version: int, response: ListOffsetsResponse, pending: list[_Pending]
+    ) -> Steps[None]:
+        """Put the results that are known at once into the response, and the other look-ups into ``pending``."""
+        counts: Counter[tuple[str, int]] = Counter()
+        for topic in message.topics:
+            for wanted in topic.partitions:
+                counts[topic.name, wanted.partition_index] += 1
+                yield 1
+        for topic in message.topics:
+            results: list[ListOffsetsPartitionResponse] = []
+            response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
+            yield 2
+            for wanted in topic.partitions:
+                index, timestamp = wanted.partition_index, wanted.timestamp
+                result = ListOffsetsPartitionResponse(partition_index=index)
+                partition = self.replicas.find(topic.name, index)
+                if version and counts[topic.name, index] > 1:
+                    result.error_code = ErrorCode.INVALID_REQUEST
+                elif version and timestamp < 0 and version < _FIRST_VERSION.get(timestamp, version + 1):
+                    result.error_code = ErrorCode.UNSUPPORTED_VERSION
+                elif partition is None:
+                    result.error_code = missing_replica_error(self.replicas, self.metadata, topic.name, index)
+                else:
+                    search = _Search(partition, wanted, message, version)
+                    tier = None if self.tiers is None else self.tiers.find(partition)
+                    if search.is_follower or timestamp in _OF_FILES:
+                        tier = None
+                    result.error_code = search.replica_error()
+                    if not result.error_code and (tier is not None or search.reads_records):
+                        pending.append(_Pending(search, tier, results, len(results)))
+                    elif not result.error_code:
+                        result = search.look_up()
+                results.append(result)
+                yield _PARTITION_US
+
+    async def _finish(
+        self, request: Request, response: ListOffsetsResponse, steps: Steps[None], pending: list[_Pending]
+    ) -> None:
+        await Turn().run(steps)
+        deadline = self.loop.time() + _CHECK_WAIT_S
+
+        async def resolve(look_up: _Pending) -> None:
+            search, tier, results, position = look_up
+            result = None if tier is None else await _search_store(self.tiers, tier, search)
+            if result is None:
+                result = (
+                    await search.search_records(self.batch_work, deadline) if search.reads_records else search.look_up()
+                )
+            results[position] = result
+
+        # The store is asked for several partitions at a time. Local searches hold a file open, so they take turns.
+        await gather_in_turns(resolve, (each for each in pending if each.tier is not None), _PARTITION_US)
+        async for each in in_turns((each for each in pending if each.tier is None), _SEARCH_US):
+            await resolve(each)
+        request.reply(response)
+
+    def offset_for_leader_epoch(self, request: Request) -> None:
+        """Say where leader epochs end: a consumer or follower finds out with it whether the log was truncated."""
+        message = request.message
+        assert isinstance(message, OffsetForLeaderEpochRequest)
+        topics = []
+        for topic in message.topics:
+            results = []
+            for wanted in topic.partitions:
+                result = OffsetForLeaderEpochEndOffset(partition=wanted.partition)
+                partition = self.replicas.find(topic.topic, wanted.partition)
+                if partition is None:
+                    result.error_code = missing_replica_error(
+                        self.replicas, self.metadata, topic.topic, wanted.partition
+                    )
+                else:
+                    result.error_code = partition.leader_error(wanted.current_leader_epoch)
+                if partition is not None and not result.error_code:
+                    result.leader_epoch, result.end_offset = partition.log.leader_epochs.end_of(wanted.leader_epoch)
+                results.append(result)
+            topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=results))
+        request.reply(OffsetForLeaderEpochResponse(topics=topics))
 
 
 class _Pending(NamedTuple):
@@ -95,65 +187,6 @@ class _Pending(NamedTuple):
     tier: Tier | None
     results: list[ListOffsetsPartitionResponse]
     position: int
-
-
-def _begin(
-    broker: Broker, message: ListOffsetsRequest, version: int, response: ListOffsetsResponse, pending: list[_Pending]
-) -> Steps[None]:
-    """Put the results that are known at once into the response, and the other look-ups into ``pending``."""
-    counts: Counter[tuple[str, int]] = Counter()
-    for topic in message.topics:
-        for wanted in topic.partitions:
-            counts[topic.name, wanted.partition_index] += 1
-            yield 1
-    for topic in message.topics:
-        results: list[ListOffsetsPartitionResponse] = []
-        response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
-        yield 2
-        for wanted in topic.partitions:
-            index, timestamp = wanted.partition_index, wanted.timestamp
-            result = ListOffsetsPartitionResponse(partition_index=index)
-            partition = broker.replicas.find(topic.name, index)
-            if version and counts[topic.name, index] > 1:
-                result.error_code = ErrorCode.INVALID_REQUEST
-            elif version and timestamp < 0 and version < _FIRST_VERSION.get(timestamp, version + 1):
-                result.error_code = ErrorCode.UNSUPPORTED_VERSION
-            elif partition is None:
-                result.error_code = broker.absence_error(topic.name, index)
-            else:
-                search = _Search(partition, wanted, message, version)
-                tier = None if broker.tiers is None else broker.tiers.find(partition)
-                if search.is_follower or timestamp in _OF_FILES:
-                    tier = None
-                result.error_code = search.replica_error()
-                if not result.error_code and (tier is not None or search.reads_records):
-                    pending.append(_Pending(search, tier, results, len(results)))
-                elif not result.error_code:
-                    result = search.look_up()
-            results.append(result)
-            yield _PARTITION_US
-
-
-async def _finish(
-    broker: Broker, request: Request, response: ListOffsetsResponse, steps: Steps[None], pending: list[_Pending]
-) -> None:
-    await Turn().run(steps)
-    deadline = broker.loop.time() + _CHECK_WAIT_S
-
-    async def resolve(look_up: _Pending) -> None:
-        search, tier, results, position = look_up
-        result = None if tier is None else await _search_store(broker.tiers, tier, search)
-        if result is None:
-            result = (
-                await search.search_records(broker.batch_work, deadline) if search.reads_records else search.look_up()
-            )
-        results[position] = result
-
-    # The store is asked for several partitions at a time. Local searches hold a file open, so they follow each other.
-    await gather_in_turns(resolve, (each for each in pending if each.tier is not None), _PARTITION_US)
-    async for each in in_turns((each for each in pending if each.tier is None), _SEARCH_US):
-        await resolve(each)
-    request.reply(response)
 
 
 async def _search_store(tiers: Tiers | None, tier: Tier, search: _Search) -> ListOffsetsPartitionResponse | None:
@@ -286,31 +319,5 @@ class _Search:
             result.leader_epoch = found.leader_epoch
 
 
-def offset_for_leader_epoch(broker: Broker, request: Request) -> None:
-    """Say where leader epochs end: a consumer or follower finds out with it whether the log was truncated."""
-    message = request.message
-    assert isinstance(message, OffsetForLeaderEpochRequest)
-    topics = []
-    for topic in message.topics:
-        results = []
-        for wanted in topic.partitions:
-            result = OffsetForLeaderEpochEndOffset(partition=wanted.partition)
-            partition = broker.replicas.find(topic.topic, wanted.partition)
-            if partition is None:
-                result.error_code = broker.absence_error(topic.topic, wanted.partition)
-            else:
-                result.error_code = partition.leader_error(wanted.current_leader_epoch)
-            if partition is not None and not result.error_code:
-                result.leader_epoch, result.end_offset = partition.log.leader_epochs.end_of(wanted.leader_epoch)
-            results.append(result)
-        topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=results))
-    request.reply(OffsetForLeaderEpochResponse(topics=topics))
-
-
 _OF_FILES: Final = (Time.LATEST, Time.LARGEST, Time.EARLIEST_LOCAL)
 """What the files of the leader answer, also with tiered storage."""
-
-HANDLERS: Final[dict[type, Callable[[Broker, Request], Awaitable[None] | None]]] = {
-    ListOffsetsRequest: list_offsets,
-    OffsetForLeaderEpochRequest: offset_for_leader_epoch,
-}

@@ -7,6 +7,7 @@ answer would need eligible leader replicas, which exist in KRaft only.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,10 +34,11 @@ from corral.kafka.server.requests.authorization import cluster_operations
 from corral.system.turns import Steps, Turn, gather_in_turns
 
 if TYPE_CHECKING:
+    from corral.kafka.controller.topics import Topics
     from corral.kafka.protocol.messages.brokers import UpdateMetadataEndpoint, UpdateMetadataPartitionState
     from corral.kafka.security.authorizer import Authorizer
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.requests.request import Request
+    from corral.system.repeated_warnings import Complaints
 
 NOT_REQUESTED: Final = -(2**31)
 TOPIC_OPERATIONS: Final = sum(1 << each for each in (3, 4, 5, 6, 7, 8, 10, 11))
@@ -57,88 +59,188 @@ _BROKERS_ONLY: Final = 1
 _CONTROLLERS_ONLY: Final = 2
 
 
-async def metadata(broker: Broker, request: Request) -> None:
-    """Describe topics, and create those that are missing if the client allows it."""
-    message = request.message
-    assert isinstance(message, MetadataRequest)
-    cache = broker.metadata
-    authorizer = broker.authorizer
-    turn = Turn()
-    topics: list[Any] = []
-    if message.topics is None or (request.version == 0 and not message.topics):
-        for topic in tuple(cache.topics.values()):
-            if authorizer is None or authorizer.allows(request, Operation.DESCRIBE, ResourceType.TOPIC, topic.name):
-                topics.append(await _describe(broker, topic, request, turn))
-            await turn.spend(_TOPIC_US)
-    else:
-        allowed, refused = [], []
-        seen = set()
-        for wanted in message.topics:
-            if (wanted.name, wanted.topic_id) not in seen:
-                seen.add((wanted.name, wanted.topic_id))
-                if authorizer is None or _is_allowed(broker, authorizer, request, wanted):
-                    allowed.append(wanted)
+@dataclass(frozen=True, slots=True)
+class MetadataHandlers:
+    """Metadata and DescribeCluster (KIP-700)."""
+
+    authorizer: Authorizer | None
+    cluster_id: str
+    complaints: Complaints
+    metadata: MetadataCache
+    topics: Topics
+
+    async def describe_topics(self, request: Request) -> None:
+        """Describe topics, and create those that are missing if the client allows it."""
+        message = request.message
+        assert isinstance(message, MetadataRequest)
+        cache = self.metadata
+        authorizer = self.authorizer
+        turn = Turn()
+        topics: list[Any] = []
+        if message.topics is None or (request.version == 0 and not message.topics):
+            for topic in tuple(cache.topics.values()):
+                if authorizer is None or authorizer.allows(request, Operation.DESCRIBE, ResourceType.TOPIC, topic.name):
+                    topics.append(await self._describe(topic, request, turn))
+                await turn.spend(_TOPIC_US)
+        else:
+            allowed, refused = [], []
+            seen = set()
+            for wanted in message.topics:
+                if (wanted.name, wanted.topic_id) not in seen:
+                    seen.add((wanted.name, wanted.topic_id))
+                    if authorizer is None or self._is_allowed(authorizer, request, wanted):
+                        allowed.append(wanted)
+                    else:
+                        refused.append(_refusal(wanted, request, ErrorCode.TOPIC_AUTHORIZATION_FAILED))
+                await turn.spend(_TOPIC_US)
+            coming_back = await self._create_missing(allowed) if message.allow_auto_topic_creation else set()
+            for wanted in allowed:
+                if wanted.name in coming_back:
+                    topics.append(MetadataResponseTopic(error_code=ErrorCode.LEADER_NOT_AVAILABLE, name=wanted.name))
                 else:
-                    refused.append(_refusal(wanted, request, ErrorCode.TOPIC_AUTHORIZATION_FAILED))
-            await turn.spend(_TOPIC_US)
-        coming_back = await _create_missing(broker, allowed) if message.allow_auto_topic_creation else set()
-        for wanted in allowed:
-            if wanted.name in coming_back:
-                topics.append(MetadataResponseTopic(error_code=ErrorCode.LEADER_NOT_AVAILABLE, name=wanted.name))
-            else:
-                topics.append(await _describe_requested(broker, wanted, request, turn))
-            await turn.spend(_TOPIC_US)
-        topics += refused
-    operations = NOT_REQUESTED
-    if message.include_cluster_authorized_operations:
-        operations = CLUSTER_OPERATIONS if authorizer is None else cluster_operations(authorizer, request)
-    request.reply(
-        MetadataResponse(
-            brokers=[
-                MetadataResponseBroker(node_id=broker_id, host=endpoint.host, port=endpoint.port, rack=rack)
-                for broker_id, endpoint, rack in _brokers(cache, request.listener)
-            ],
-            cluster_id=broker.member.cluster_id,
-            controller_id=cache.controller_id if cache.is_alive(cache.controller_id) else -1,
-            topics=topics,
-            cluster_authorized_operations=operations,
+                    topics.append(await self._describe_requested(wanted, request, turn))
+                await turn.spend(_TOPIC_US)
+            topics += refused
+        operations = NOT_REQUESTED
+        if message.include_cluster_authorized_operations:
+            operations = CLUSTER_OPERATIONS if authorizer is None else cluster_operations(authorizer, request)
+        request.reply(
+            MetadataResponse(
+                brokers=[
+                    MetadataResponseBroker(node_id=broker_id, host=endpoint.host, port=endpoint.port, rack=rack)
+                    for broker_id, endpoint, rack in _brokers(cache, request.listener)
+                ],
+                cluster_id=self.cluster_id,
+                controller_id=cache.controller_id if cache.is_alive(cache.controller_id) else -1,
+                topics=topics,
+                cluster_authorized_operations=operations,
+            )
         )
-    )
 
+    def _is_allowed(self, authorizer: Authorizer, request: Request, topic: MetadataRequestTopic) -> bool:
+        """Whether a client may describe a topic, and create it if the request would do that."""
+        message = request.message
+        assert isinstance(message, MetadataRequest)
+        name = topic.name or self.metadata.topic_name(topic.topic_id)
+        if not name:
+            return True
+        if not authorizer.demand(request, Operation.DESCRIBE, ResourceType.TOPIC, name, api="Metadata"):
+            return False
+        creates = message.allow_auto_topic_creation and self.topics.are_created_automatically
+        return (
+            not creates
+            or name in self.metadata.topics
+            or authorizer.allows(request, Operation.CREATE, ResourceType.CLUSTER)
+            or authorizer.demand(request, Operation.CREATE, ResourceType.TOPIC, name, api="Metadata")
+        )
 
-def _is_allowed(broker: Broker, authorizer: Authorizer, request: Request, topic: MetadataRequestTopic) -> bool:
-    """Whether a client may describe a topic, and create it if the request would do that."""
-    message = request.message
-    assert isinstance(message, MetadataRequest)
-    name = topic.name or broker.metadata.topic_name(topic.topic_id)
-    if not name:
-        return True
-    if not authorizer.demand(request, Operation.DESCRIBE, ResourceType.TOPIC, name, api="Metadata"):
-        return False
-    creates = message.allow_auto_topic_creation and broker.member.topics.are_created_automatically
-    return (
-        not creates
-        or name in broker.metadata.topics
-        or authorizer.allows(request, Operation.CREATE, ResourceType.CLUSTER)
-        or authorizer.demand(request, Operation.CREATE, ResourceType.TOPIC, name, api="Metadata")
-    )
+    def _topic_operations(self, request: Request, name: str) -> int:
+        """What a client may do with a topic, if it asks for that."""
+        message = request.message
+        assert isinstance(message, MetadataRequest)
+        if not message.include_topic_authorized_operations:
+            return NOT_REQUESTED
+        if self.authorizer is None:
+            return TOPIC_OPERATIONS
+        return self.authorizer.operations(request, ResourceType.TOPIC, name)
+
+    async def _create_missing(self, wanted: Sequence[MetadataRequestTopic]) -> set[str]:
+        """Create topics that do not exist, and wait a moment until they have leaders.
+
+        Returns those that were deleted before. A client that asks for one may want to see that it is gone, so one
+        response has to say that. If the client wants to use the topic, it asks again.
+        """
+        cache, creation = self.metadata, self.topics
+        missing = (each.name for each in wanted if each.name and each.name not in cache.topics)
+        names = list(islice(missing, AUTO_CREATED_TOPICS_MAX))
+        if not names or not creation.are_created_automatically:
+            return set()
+        coming_back = cache.deleted.keys() & names
+
+        async def create(name: str) -> str | None:
+            try:
+                await creation.create_automatically(name)
+            except TopicError as error:
+                if error.code in (ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_PARTITIONS):
+                    self.complaints.warn("auto-creation", "cannot create the topic %s: %s", name, error)
+                return None
+            return name
+
+        created = [name for name in await gather_in_turns(create, names, _CREATION_US) if name]
+        awaited = set(created) - coming_back
+        await creation.wait_until(lambda: awaited <= cache.topics.keys(), CREATION_WAIT_MS)
+        return coming_back.intersection(created)
+
+    async def _describe_requested(self, wanted: MetadataRequestTopic, request: Request, turn: Turn) -> Any:
+        cache = self.metadata
+        name = wanted.name
+        if not name and wanted.topic_id != NO_UUID:
+            # Java clients send an empty name with the id.
+            name = cache.topic_name(wanted.topic_id)
+            if name is None:
+                return _refusal(wanted, request, ErrorCode.UNKNOWN_TOPIC_ID)
+        topic = cache.topics.get(name or "")
+        if topic is not None:
+            return await self._describe(topic, request, turn)
+        error = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        try:
+            check_name(name or "")
+        except TopicError as invalid:
+            error = invalid.code
+        return MetadataResponseTopic(
+            error_code=error,
+            name=name or "",
+            is_internal=(name or "") in INTERNAL_TOPICS,
+            topic_authorized_operations=self._topic_operations(request, name or ""),
+        )
+
+    async def _describe(self, topic: TopicMetadata, request: Request, turn: Turn) -> Encoded:
+        """The result for a topic. It is encoded once for all clients with the same request and ACLs."""
+        operations = self._topic_operations(request, topic.name)
+        key = request.version, request.listener, operations
+        encoded: Encoded | None = topic.answers.get(key)
+        if encoded is None:
+            # A change of the topic between two turns removes the key. Then the result must not be cached.
+            topic.answers[key, turn] = None
+            encoded = await turn.run(_encode(self.metadata, topic, request, operations))
+            if (key, turn) in topic.answers:
+                del topic.answers[key, turn]
+                topic.answers[key] = encoded
+        return encoded
+
+    def describe_cluster(self, request: Request) -> None:
+        """Describe the brokers and the controller."""
+        message = request.message
+        assert isinstance(message, DescribeClusterRequest)
+        cache = self.metadata
+        if message.endpoint_type != _BROKERS_ONLY:
+            code = ErrorCode.UNSUPPORTED_ENDPOINT_TYPE
+            text = f"Unsupported endpoint type {message.endpoint_type}"
+            if message.endpoint_type == _CONTROLLERS_ONLY:
+                code = ErrorCode.MISMATCHED_ENDPOINT_TYPE
+                text = (
+                    "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER"
+                )
+            request.reply(DescribeClusterResponse(error_code=code, error_message=text))
+            return
+        with_operations = message.include_cluster_authorized_operations
+        request.reply(
+            DescribeClusterResponse(
+                cluster_id=self.cluster_id,
+                controller_id=cache.controller_id if cache.is_alive(cache.controller_id) else -1,
+                brokers=[
+                    DescribeClusterBroker(broker_id=broker_id, host=endpoint.host, port=endpoint.port, rack=rack)
+                    for broker_id, endpoint, rack in _brokers(cache, request.listener)
+                ],
+                cluster_authorized_operations=CLUSTER_OPERATIONS if with_operations else NOT_REQUESTED,
+            )
+        )
 
 
 def _refusal(topic: MetadataRequestTopic, request: Request, code: ErrorCode) -> MetadataResponseTopic:
     """A result that tells nothing about the topic but what the request said."""
     no_name = None if request.version >= _NULL_NAME_SINCE else ""
     return MetadataResponseTopic(error_code=code, name=topic.name or no_name, topic_id=topic.topic_id)
-
-
-def _topic_operations(broker: Broker, request: Request, name: str) -> int:
-    """What a client may do with a topic, if it asks for that."""
-    message = request.message
-    assert isinstance(message, MetadataRequest)
-    if not message.include_topic_authorized_operations:
-        return NOT_REQUESTED
-    if broker.authorizer is None:
-        return TOPIC_OPERATIONS
-    return broker.authorizer.operations(request, ResourceType.TOPIC, name)
 
 
 def _brokers(cache: MetadataCache, listener: str) -> list[tuple[int, UpdateMetadataEndpoint, str | None]]:
@@ -148,73 +250,6 @@ def _brokers(cache: MetadataCache, listener: str) -> list[tuple[int, UpdateMetad
         for broker_id, live in cache.brokers.items()
         if (endpoint := cache.endpoint(broker_id, listener)) is not None
     ]
-
-
-async def _create_missing(broker: Broker, wanted: Sequence[MetadataRequestTopic]) -> set[str]:
-    """Create topics that do not exist, and wait a moment until they have leaders.
-
-    Returns those that were deleted before. A client that asks for one may want to see that it is gone, so one answer
-    has to say that. If the client wants to use the topic, it asks again.
-    """
-    cache, creation = broker.metadata, broker.member.topics
-    missing = (each.name for each in wanted if each.name and each.name not in cache.topics)
-    names = list(islice(missing, AUTO_CREATED_TOPICS_MAX))
-    if not names or not creation.are_created_automatically:
-        return set()
-    coming_back = cache.deleted.keys() & names
-
-    async def create(name: str) -> str | None:
-        try:
-            await creation.create_automatically(name)
-        except TopicError as error:
-            if error.code in (ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_PARTITIONS):
-                broker.complaints.warn("auto-creation", "cannot create the topic %s: %s", name, error)
-            return None
-        return name
-
-    created = [name for name in await gather_in_turns(create, names, _CREATION_US) if name]
-    awaited = set(created) - coming_back
-    await creation.wait_until(lambda: awaited <= cache.topics.keys(), CREATION_WAIT_MS)
-    return coming_back.intersection(created)
-
-
-async def _describe_requested(broker: Broker, wanted: MetadataRequestTopic, request: Request, turn: Turn) -> Any:
-    cache = broker.metadata
-    name = wanted.name
-    if not name and wanted.topic_id != NO_UUID:
-        # Java clients send an empty name with the id.
-        name = cache.topic_name(wanted.topic_id)
-        if name is None:
-            return _refusal(wanted, request, ErrorCode.UNKNOWN_TOPIC_ID)
-    topic = cache.topics.get(name or "")
-    if topic is not None:
-        return await _describe(broker, topic, request, turn)
-    error = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    try:
-        check_name(name or "")
-    except TopicError as invalid:
-        error = invalid.code
-    return MetadataResponseTopic(
-        error_code=error,
-        name=name or "",
-        is_internal=(name or "") in INTERNAL_TOPICS,
-        topic_authorized_operations=_topic_operations(broker, request, name or ""),
-    )
-
-
-async def _describe(broker: Broker, topic: TopicMetadata, request: Request, turn: Turn) -> Encoded:
-    """The result for a topic. It is encoded once for all clients that ask in the same way and have the same ACLs."""
-    operations = _topic_operations(broker, request, topic.name)
-    key = request.version, request.listener, operations
-    encoded: Encoded | None = topic.answers.get(key)
-    if encoded is None:
-        # A change of the topic between two turns removes the key. Then the result must not be cached.
-        topic.answers[key, turn] = None
-        encoded = await turn.run(_encode(broker.metadata, topic, request, operations))
-        if (key, turn) in topic.answers:
-            del topic.answers[key, turn]
-            topic.answers[key] = encoded
-    return encoded
 
 
 def _encode(cache: MetadataCache, topic: TopicMetadata, request: Request, operations: int) -> Steps[Encoded]:
@@ -250,36 +285,3 @@ def _leader_error(cache: MetadataCache, state: UpdateMetadataPartitionState, req
 
 def _offline_replicas(cache: MetadataCache, state: UpdateMetadataPartitionState, listener: str) -> list[int]:
     return [each for each in state.replicas if each in state.offline_replicas or cache.endpoint(each, listener) is None]
-
-
-def describe_cluster(broker: Broker, request: Request) -> None:
-    """Describe the brokers and the controller."""
-    message = request.message
-    assert isinstance(message, DescribeClusterRequest)
-    cache = broker.metadata
-    if message.endpoint_type != _BROKERS_ONLY:
-        code = ErrorCode.UNSUPPORTED_ENDPOINT_TYPE
-        text = f"Unsupported endpoint type {message.endpoint_type}"
-        if message.endpoint_type == _CONTROLLERS_ONLY:
-            code = ErrorCode.MISMATCHED_ENDPOINT_TYPE
-            text = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER"
-        request.reply(DescribeClusterResponse(error_code=code, error_message=text))
-        return
-    with_operations = message.include_cluster_authorized_operations
-    request.reply(
-        DescribeClusterResponse(
-            cluster_id=broker.member.cluster_id,
-            controller_id=cache.controller_id if cache.is_alive(cache.controller_id) else -1,
-            brokers=[
-                DescribeClusterBroker(broker_id=broker_id, host=endpoint.host, port=endpoint.port, rack=rack)
-                for broker_id, endpoint, rack in _brokers(cache, request.listener)
-            ],
-            cluster_authorized_operations=CLUSTER_OPERATIONS if with_operations else NOT_REQUESTED,
-        )
-    )
-
-
-HANDLERS: Final = {
-    MetadataRequest: metadata,
-    DescribeClusterRequest: describe_cluster,
-}

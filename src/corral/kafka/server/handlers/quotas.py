@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from corral.client import KeeperError, RequestTooLargeError
 from corral.kafka.protocol.errors import ErrorCode
@@ -32,72 +33,75 @@ from corral.kafka.quotas.entities import (
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.server.requests.request import Request
 
 
-async def describe(broker: Broker, request: Request) -> None:
-    """The quotas of those users, clients and addresses that a filter matches."""
-    message = request.message
-    assert isinstance(message, DescribeClientQuotasRequest)
-    try:
-        wanted = check_filter([(each.entity_type, Match(each.match_type, each.match)) for each in message.components])
-    except QuotaError as error:
-        request.reply(DescribeClientQuotasResponse(error_code=error.code, error_message=str(error), entries=None))
-        return
-    configs = broker.member.entity_configs
-    entries = []
-    paths = [path for kind in ("users", "clients", "ips") for path in sorted(configs.entities(kind))]
-    async for path in in_turns(paths, cost_us=15):
-        entity, quotas = parse_entity(path), read_quotas(configs[path])
-        if quotas and is_wanted(entity, wanted, is_strict=message.strict):
-            entries.append(
-                DescribeClientQuotasEntryData(
-                    entity=[
-                        DescribeClientQuotasEntityData(entity_type=kind, entity_name=name)
-                        for kind, name in entity.items()
-                    ],
-                    values=[DescribeClientQuotasValueData(key=key, value=value) for key, value in quotas.items()],
-                )
+@dataclass(frozen=True, slots=True)
+class QuotaHandlers:
+    """DescribeClientQuotas and AlterClientQuotas (KIP-546)."""
+
+    entity_configs: EntityConfigs
+
+    async def describe(self, request: Request) -> None:
+        """The quotas of those users, clients and addresses that a filter matches."""
+        message = request.message
+        assert isinstance(message, DescribeClientQuotasRequest)
+        try:
+            wanted = check_filter(
+                [(each.entity_type, Match(each.match_type, each.match)) for each in message.components]
             )
-    request.reply(DescribeClientQuotasResponse(entries=entries))
+        except QuotaError as error:
+            request.reply(DescribeClientQuotasResponse(error_code=error.code, error_message=str(error), entries=None))
+            return
+        configs = self.entity_configs
+        entries = []
+        paths = [path for kind in ("users", "clients", "ips") for path in sorted(configs.entities(kind))]
+        async for path in in_turns(paths, cost_us=15):
+            entity, quotas = parse_entity(path), read_quotas(configs[path])
+            if quotas and is_wanted(entity, wanted, is_strict=message.strict):
+                entries.append(
+                    DescribeClientQuotasEntryData(
+                        entity=[
+                            DescribeClientQuotasEntityData(entity_type=kind, entity_name=name)
+                            for kind, name in entity.items()
+                        ],
+                        values=[DescribeClientQuotasValueData(key=key, value=value) for key, value in quotas.items()],
+                    )
+                )
+        request.reply(DescribeClientQuotasResponse(entries=entries))
 
+    async def alter(self, request: Request) -> None:
+        """Set and remove quotas."""
+        message = request.message
+        assert isinstance(message, AlterClientQuotasRequest)
+        entries = []
+        for entry in message.entries:
+            code, text = await self._alter(entry, validate_only=message.validate_only)
+            entity = [
+                AlterClientQuotasResponseEntityData(entity_type=each.entity_type, entity_name=each.entity_name)
+                for each in sorted(entry.entity, key=lambda each: each.entity_type)
+            ]
+            entries.append(AlterClientQuotasResponseEntryData(error_code=code, error_message=text, entity=entity))
+        request.reply(AlterClientQuotasResponse(entries=entries))
 
-async def alter(broker: Broker, request: Request) -> None:
-    """Set and remove quotas."""
-    message = request.message
-    assert isinstance(message, AlterClientQuotasRequest)
-    entries = []
-    for entry in message.entries:
-        code, text = await _alter(broker, entry, validate_only=message.validate_only)
-        entity = [
-            AlterClientQuotasResponseEntityData(entity_type=each.entity_type, entity_name=each.entity_name)
-            for each in sorted(entry.entity, key=lambda each: each.entity_type)
-        ]
-        entries.append(AlterClientQuotasResponseEntryData(error_code=code, error_message=text, entity=entity))
-    request.reply(AlterClientQuotasResponse(entries=entries))
-
-
-async def _alter(
-    broker: Broker, entry: AlterClientQuotasRequestEntryData, *, validate_only: bool
-) -> tuple[ErrorCode, str | None]:
-    configs = broker.member.entity_configs
-    changes = [QuotaChange(each.key, None if each.remove else each.value) for each in entry.ops]
-    try:
-        path = entity_path([(each.entity_type, each.entity_name) for each in entry.entity])
-        async with configs.changing:
-            # The znode of a user has its SCRAM credentials too, which another broker may just have changed.
-            await configs.refresh(path)
-            changed = apply_changes(path, configs[path], changes)
-            if not validate_only:
-                await configs.write(path, changed)
-    except QuotaError as error:
-        return error.code, str(error)
-    except RequestTooLargeError as error:
-        return ErrorCode.INVALID_REQUEST, f"The quotas do not fit into a znode: {error}"
-    except KeeperError as error:
-        return ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}"
-    return ErrorCode.NONE, None
-
-
-HANDLERS: Final = {DescribeClientQuotasRequest: describe, AlterClientQuotasRequest: alter}
+    async def _alter(
+        self, entry: AlterClientQuotasRequestEntryData, *, validate_only: bool
+    ) -> tuple[ErrorCode, str | None]:
+        configs = self.entity_configs
+        changes = [QuotaChange(each.key, None if each.remove else each.value) for each in entry.ops]
+        try:
+            path = entity_path([(each.entity_type, each.entity_name) for each in entry.entity])
+            async with configs.changing:
+                # The znode of a user has its SCRAM credentials too, which another broker may just have changed.
+                await configs.refresh(path)
+                changed = apply_changes(path, configs[path], changes)
+                if not validate_only:
+                    await configs.write(path, changed)
+        except QuotaError as error:
+            return error.code, str(error)
+        except RequestTooLargeError as error:
+            return ErrorCode.INVALID_REQUEST, f"The quotas do not fit into a znode: {error}"
+        except KeeperError as error:
+            return ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}"
+        return ErrorCode.NONE, None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.groups.consumer.assignors import TopicPartition
@@ -33,8 +34,11 @@ from corral.kafka.protocol.messages.share_groups import AcquiredRecords as Acqui
 from corral.kafka.security.acls import Operation, ResourceType
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.security.authorizer import Authorizer
     from corral.kafka.server.requests.request import Request
+    from corral.kafka.server.share_groups import ShareGroups
+    from corral.system.clock import Clock
 
 _STRICT: Final = 1
 """Acquire mode in which a member never gets more records than it has asked for."""
@@ -43,36 +47,176 @@ Result = tuple[ErrorCode, str | None]
 _MAY_RENEW: Final = "share.renew.acknowledge.enable"
 
 
-async def fetch(broker: Broker, request: Request) -> None:
-    """Take over acknowledgements, then wait until records are available or the client's time is over."""
-    message = request.message
-    assert isinstance(message, ShareFetchRequest)
-    share = broker.share_groups
-    epoch = message.share_session_epoch
-    acknowledged = _acknowledgements(message.topics)
-    try:
-        _check_fetch(message, has_acknowledgements=bool(acknowledged))
-        session = share.sessions.find(message.group_id, message.member_id, epoch, request.connection)
-    except RequestError as error:
-        if error.code == ErrorCode.SHARE_SESSION_LIMIT_REACHED:
-            await asyncio.sleep(message.max_wait_ms / 1000)
-        request.reply(ShareFetchResponse(error_code=error.code, error_message=str(error)))
-        return
-    lock_ms = share.settings.share_limits(session.group_id).lock_ms
-    results = _Results(broker, request)
-    for partition, result in (
-        await _acknowledge(broker, request, session, acknowledged, is_renewal=message.is_renew_ack)
-    ).items():
-        found = results.of(partition)
-        found.acknowledge_error_code, found.acknowledge_error_message = result
-    if epoch == CLOSE:
-        share.sessions.close(session)
-        share.release(session)
-    else:
-        _update(session, message)
-        if not message.is_renew_ack:
-            await _fetch(broker, request, session, message, results)
-    request.reply(results.response(lock_ms))
+@dataclass(frozen=True, slots=True)
+class ShareFetchHandlers:
+    """ShareFetch and ShareAcknowledge (KIP-932)."""
+
+    authorizer: Authorizer | None
+    clock: Clock
+    loop: asyncio.AbstractEventLoop
+    metadata: MetadataCache
+    share_groups: ShareGroups
+
+    async def fetch(self, request: Request) -> None:
+        """Take over acknowledgements, then wait until records are available or the client's time is over."""
+        message = request.message
+        assert isinstance(message, ShareFetchRequest)
+        share = self.share_groups
+        epoch = message.share_session_epoch
+        acknowledged = _acknowledgements(message.topics)
+        try:
+            _check_fetch(message, has_acknowledgements=bool(acknowledged))
+            session = share.sessions.find(message.group_id, message.member_id, epoch, request.connection)
+        except RequestError as error:
+            if error.code == ErrorCode.SHARE_SESSION_LIMIT_REACHED:
+                await asyncio.sleep(message.max_wait_ms / 1000)
+            request.reply(ShareFetchResponse(error_code=error.code, error_message=str(error)))
+            return
+        lock_ms = share.settings.share_limits(session.group_id).lock_ms
+        results = _Results(self.metadata, request)
+        for partition, result in (
+            await self._acknowledge(request, session, acknowledged, is_renewal=message.is_renew_ack)
+        ).items():
+            found = results.of(partition)
+            found.acknowledge_error_code, found.acknowledge_error_message = result
+        if epoch == CLOSE:
+            share.sessions.close(session)
+            share.release(session)
+        else:
+            _update(session, message)
+            if not message.is_renew_ack:
+                await self._fetch(request, session, message, results)
+        request.reply(results.response(lock_ms))
+
+    async def _acknowledge(
+        self,
+        request: Request,
+        session: ShareSession,
+        acknowledged: dict[TopicPartition, list[Acknowledgement]],
+        *,
+        is_renewal: bool,
+    ) -> dict[TopicPartition, Result]:
+        """Take over acknowledgements. Returns the result of each partition when all are stored."""
+        results: dict[TopicPartition, Result] = {}
+        is_stored = asyncio.Event()
+        now_ms = self.clock.monotonic_ms()
+        for key, batches in acknowledged.items():
+
+            def done(error: ErrorCode, text: str | None, key: TopicPartition = key) -> None:
+                results[key] = (error, text)
+                if len(results) == len(acknowledged):
+                    is_stored.set()
+
+            reader = self._open(request, session, key)
+            renews = any(AcknowledgeType.RENEW in batch.types for batch in batches)
+            if not isinstance(reader, ShareReader):
+                done(reader, None)
+            elif renews and not is_renewal:
+                done(ErrorCode.INVALID_REQUEST, "the request renews locks, but does not say so")
+            elif renews and self.share_groups.settings.text(session.group_id, _MAY_RENEW) == "false":
+                done(ErrorCode.INVALID_RECORD_STATE, f"the group does not allow renewing locks: {_MAY_RENEW}=false")
+            else:
+                reader.acknowledge(session.member_id, batches, now_ms, done)
+        if acknowledged:
+            await is_stored.wait()
+        return results
+
+    def _open(self, request: Request, session: ShareSession, partition: TopicPartition) -> ShareReader | ErrorCode:
+        """What reads a partition for the group, or why the client gets nothing of it."""
+        topic = self.metadata.topic_name(partition[0])
+        if (
+            self.authorizer is not None
+            and topic is not None
+            and not self.authorizer.demand(request, Operation.READ, ResourceType.TOPIC, topic, api="ShareFetch")
+        ):
+            return ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        return self.share_groups.readers.open(ShareKey(session.group_id, *partition))
+
+    async def _fetch(
+        self, request: Request, session: ShareSession, message: ShareFetchRequest, results: _Results
+    ) -> None:
+        """Acquire records from the partitions of a session; wait for some if there are none."""
+        waiter = _Waiter()
+        watched: dict[ShareReader, None] = {}
+        deadline = self.loop.time() + message.max_wait_ms / 1000
+        bytes_left, records_left = message.max_bytes, message.max_records
+        try:
+            while True:
+                waiter.event.clear()
+                for partition in tuple(session.partitions):
+                    if bytes_left <= 0 or records_left <= 0 or session.is_closed:
+                        return
+                    reader = self._open(request, session, partition)
+                    if not isinstance(reader, ShareReader):
+                        results.of(partition).error_code = reader
+                        continue
+                    if reader not in watched:
+                        reader.watch(waiter)
+                        watched[reader] = None
+                    is_strict = message.share_acquire_mode == _STRICT
+                    limits = FetchLimits(bytes_left, records_left, is_strict, max(message.batch_size, 1))
+                    fetched = reader.fetch(session.member_id, limits, self.clock.monotonic_ms())
+                    if fetched.error:
+                        results.of(partition).error_code = fetched.error
+                    if fetched.acquired:
+                        results.add(partition, fetched.records, fetched.acquired)
+                        session.serve_later(partition)
+                        bytes_left -= len(fetched.records)
+                        records_left -= sum(piece.last - piece.first + 1 for piece in fetched.acquired)
+                if not results.are_empty:
+                    return
+                async with asyncio.timeout_at(deadline):
+                    await waiter.event.wait()
+        except TimeoutError:
+            return
+        finally:
+            for reader in watched:
+                reader.unwatch(waiter)
+
+    async def acknowledge(self, request: Request) -> None:
+        """Take over acknowledgements. The last ones of a session end it."""
+        message = request.message
+        assert isinstance(message, ShareAcknowledgeRequest)
+        share = self.share_groups
+        epoch = message.share_session_epoch
+        if epoch == OPEN:
+            request.reply(
+                ShareAcknowledgeResponse(
+                    error_code=ErrorCode.INVALID_SHARE_SESSION_EPOCH,
+                    error_message="only ShareFetch opens a share session",
+                )
+            )
+            return
+        try:
+            session = share.sessions.find(message.group_id, message.member_id, epoch, request.connection)
+        except RequestError as error:
+            request.reply(ShareAcknowledgeResponse(error_code=error.code, error_message=str(error)))
+            return
+        acknowledged = _acknowledgements(message.topics)
+        results = await self._acknowledge(request, session, acknowledged, is_renewal=message.is_renew_ack)
+        if epoch == CLOSE:
+            share.sessions.close(session)
+            share.release(session)
+        topics: dict[bytes, ShareAcknowledgeTopicResponse] = {}
+        leaders: set[int] = set()
+        for (topic_id, index), (error_code, text) in results.items():
+            result = ShareAcknowledgePartitionData(partition_index=index, error_code=error_code, error_message=text)
+            topics.setdefault(topic_id, ShareAcknowledgeTopicResponse(topic_id=topic_id)).partitions.append(result)
+            if error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                leader, leader_epoch = find_leader(self.metadata, topic_id, index)
+                result.current_leader = ShareAcknowledgeLeaderIdAndEpoch(leader_id=leader, leader_epoch=leader_epoch)
+                leaders.add(leader)
+        request.reply(
+            ShareAcknowledgeResponse(
+                acquisition_lock_timeout_ms=share.settings.share_limits(session.group_id).lock_ms,
+                responses=list(topics.values()),
+                node_endpoints=[
+                    ShareAcknowledgeNodeEndpoint(node_id=leader, host=endpoint.host, port=endpoint.port)
+                    for leader in leaders
+                    if (endpoint := self.metadata.endpoint(leader, request.listener)) is not None
+                ],
+            )
+        )
 
 
 def _check_fetch(message: ShareFetchRequest, *, has_acknowledgements: bool) -> None:
@@ -97,40 +241,6 @@ def _acknowledgements(
     }
 
 
-async def _acknowledge(
-    broker: Broker,
-    request: Request,
-    session: ShareSession,
-    acknowledged: dict[TopicPartition, list[Acknowledgement]],
-    *,
-    is_renewal: bool,
-) -> dict[TopicPartition, Result]:
-    """Take over acknowledgements. Returns the result of each partition when all are stored."""
-    results: dict[TopicPartition, Result] = {}
-    is_stored = asyncio.Event()
-    now_ms = broker.clock.monotonic_ms()
-    for key, batches in acknowledged.items():
-
-        def done(error: ErrorCode, text: str | None, key: TopicPartition = key) -> None:
-            results[key] = (error, text)
-            if len(results) == len(acknowledged):
-                is_stored.set()
-
-        reader = _open(broker, request, session, key)
-        renews = any(AcknowledgeType.RENEW in batch.types for batch in batches)
-        if not isinstance(reader, ShareReader):
-            done(reader, None)
-        elif renews and not is_renewal:
-            done(ErrorCode.INVALID_REQUEST, "the request renews locks, but does not say so")
-        elif renews and broker.share_groups.settings.text(session.group_id, _MAY_RENEW) == "false":
-            done(ErrorCode.INVALID_RECORD_STATE, f"the group does not allow renewing locks: {_MAY_RENEW}=false")
-        else:
-            reader.acknowledge(session.member_id, batches, now_ms, done)
-    if acknowledged:
-        await is_stored.wait()
-    return results
-
-
 def _update(session: ShareSession, message: ShareFetchRequest) -> None:
     """Change the partitions that the session fetches from."""
     session.add(
@@ -151,67 +261,11 @@ class _Waiter:
         self.event.set()
 
 
-def _open(
-    broker: Broker, request: Request, session: ShareSession, partition: TopicPartition
-) -> ShareReader | ErrorCode:
-    """What reads a partition for the group, or why the client gets nothing of it."""
-    topic = broker.metadata.topic_name(partition[0])
-    if (
-        broker.authorizer is not None
-        and topic is not None
-        and not broker.authorizer.demand(request, Operation.READ, ResourceType.TOPIC, topic, api="ShareFetch")
-    ):
-        return ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    return broker.share_groups.readers.open(ShareKey(session.group_id, *partition))
-
-
-async def _fetch(
-    broker: Broker, request: Request, session: ShareSession, message: ShareFetchRequest, results: _Results
-) -> None:
-    """Acquire records from the partitions of a session; wait for some if there are none."""
-    waiter = _Waiter()
-    watched: dict[ShareReader, None] = {}
-    deadline = broker.loop.time() + message.max_wait_ms / 1000
-    bytes_left, records_left = message.max_bytes, message.max_records
-    try:
-        while True:
-            waiter.event.clear()
-            for partition in tuple(session.partitions):
-                if bytes_left <= 0 or records_left <= 0 or session.is_closed:
-                    return
-                reader = _open(broker, request, session, partition)
-                if not isinstance(reader, ShareReader):
-                    results.of(partition).error_code = reader
-                    continue
-                if reader not in watched:
-                    reader.watch(waiter)
-                    watched[reader] = None
-                is_strict = message.share_acquire_mode == _STRICT
-                limits = FetchLimits(bytes_left, records_left, is_strict, max(message.batch_size, 1))
-                fetched = reader.fetch(session.member_id, limits, broker.clock.monotonic_ms())
-                if fetched.error:
-                    results.of(partition).error_code = fetched.error
-                if fetched.acquired:
-                    results.add(partition, fetched.records, fetched.acquired)
-                    session.serve_later(partition)
-                    bytes_left -= len(fetched.records)
-                    records_left -= sum(piece.last - piece.first + 1 for piece in fetched.acquired)
-            if not results.are_empty:
-                return
-            async with asyncio.timeout_at(deadline):
-                await waiter.event.wait()
-    except TimeoutError:
-        return
-    finally:
-        for reader in watched:
-            reader.unwatch(waiter)
-
-
 class _Results:
     """The answer to a ShareFetch, by partition."""
 
-    def __init__(self, broker: Broker, request: Request) -> None:
-        self._broker = broker
+    def __init__(self, metadata: MetadataCache, request: Request) -> None:
+        self._metadata = metadata
         self._request = request
         self._partitions: dict[TopicPartition, ShareFetchPartitionData] = {}
 
@@ -243,7 +297,7 @@ class _Results:
         for (topic_id, index), result in self._partitions.items():
             topics.setdefault(topic_id, ShareFetchableTopicResponse(topic_id=topic_id)).partitions.append(result)
             if ErrorCode.NOT_LEADER_OR_FOLLOWER in (result.error_code, result.acknowledge_error_code):
-                leader, epoch = find_leader(self._broker, topic_id, index)
+                leader, epoch = find_leader(self._metadata, topic_id, index)
                 result.current_leader = ShareFetchLeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
                 leaders.add(leader)
         return ShareFetchResponse(
@@ -252,60 +306,12 @@ class _Results:
             node_endpoints=[
                 ShareFetchNodeEndpoint(node_id=leader, host=endpoint.host, port=endpoint.port)
                 for leader in leaders
-                if (endpoint := self._broker.metadata.endpoint(leader, self._request.listener)) is not None
+                if (endpoint := self._metadata.endpoint(leader, self._request.listener)) is not None
             ],
         )
 
 
-def find_leader(broker: Broker, topic_id: bytes, index: int) -> tuple[int, int]:
+def find_leader(metadata: MetadataCache, topic_id: bytes, index: int) -> tuple[int, int]:
     """Id and epoch of the leader of a partition; -1 if it is unknown."""
-    state = broker.metadata.partition(broker.metadata.topic_name(topic_id) or "", index)
+    state = metadata.partition(metadata.topic_name(topic_id) or "", index)
     return (state.leader, state.leader_epoch) if state else (-1, -1)
-
-
-async def acknowledge(broker: Broker, request: Request) -> None:
-    """Take over acknowledgements. The last ones of a session end it."""
-    message = request.message
-    assert isinstance(message, ShareAcknowledgeRequest)
-    share = broker.share_groups
-    epoch = message.share_session_epoch
-    if epoch == OPEN:
-        request.reply(
-            ShareAcknowledgeResponse(
-                error_code=ErrorCode.INVALID_SHARE_SESSION_EPOCH, error_message="only ShareFetch opens a share session"
-            )
-        )
-        return
-    try:
-        session = share.sessions.find(message.group_id, message.member_id, epoch, request.connection)
-    except RequestError as error:
-        request.reply(ShareAcknowledgeResponse(error_code=error.code, error_message=str(error)))
-        return
-    acknowledged = _acknowledgements(message.topics)
-    results = await _acknowledge(broker, request, session, acknowledged, is_renewal=message.is_renew_ack)
-    if epoch == CLOSE:
-        share.sessions.close(session)
-        share.release(session)
-    topics: dict[bytes, ShareAcknowledgeTopicResponse] = {}
-    leaders: set[int] = set()
-    for (topic_id, index), (error_code, text) in results.items():
-        result = ShareAcknowledgePartitionData(partition_index=index, error_code=error_code, error_message=text)
-        topics.setdefault(topic_id, ShareAcknowledgeTopicResponse(topic_id=topic_id)).partitions.append(result)
-        if error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-            leader, leader_epoch = find_leader(broker, topic_id, index)
-            result.current_leader = ShareAcknowledgeLeaderIdAndEpoch(leader_id=leader, leader_epoch=leader_epoch)
-            leaders.add(leader)
-    request.reply(
-        ShareAcknowledgeResponse(
-            acquisition_lock_timeout_ms=share.settings.share_limits(session.group_id).lock_ms,
-            responses=list(topics.values()),
-            node_endpoints=[
-                ShareAcknowledgeNodeEndpoint(node_id=leader, host=endpoint.host, port=endpoint.port)
-                for leader in leaders
-                if (endpoint := broker.metadata.endpoint(leader, request.listener)) is not None
-            ],
-        )
-    )
-
-
-HANDLERS = {ShareFetchRequest: fetch, ShareAcknowledgeRequest: acknowledge}

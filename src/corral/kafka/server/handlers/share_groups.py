@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -29,168 +30,170 @@ from corral.kafka.protocol.messages.share_groups import (
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
 )
-from corral.kafka.server.handlers.find_coordinator import create_internal_topic
 from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
 from corral.kafka.server.handlers.log_offsets import Time
-from corral.kafka.server.offset_search import find_offset
 from corral.system.turns import gather_in_turns
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.groups.coordinator import GroupCoordinator
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.server.coordinator_topics import CoordinatorTopics
+    from corral.kafka.server.offset_search import OffsetSearch
     from corral.kafka.server.requests.request import Request
+    from corral.kafka.server.share_state_store import ShareStateStore
+    from corral.system.clock import Clock
 
 _PARTITION_US: Final = 50
 
 
-async def heartbeat(broker: Broker, request: Request) -> None:
-    """Join, stay in, or leave a share group. The first member makes the topic that keeps the state of records."""
-    message = request.message
-    assert isinstance(message, ShareGroupHeartbeatRequest)
-    if message.member_epoch == JOIN:
+@dataclass(frozen=True, slots=True)
+class ShareGroupHandlers:
+    """Membership and offsets of share groups (KIP-932)."""
+
+    clock: Clock
+    coordinator_topics: CoordinatorTopics
+    groups: GroupCoordinator
+    metadata: MetadataCache
+    offset_search: OffsetSearch
+    share_store: ShareStateStore
+
+    async def heartbeat(self, request: Request) -> None:
+        """Join, stay in, or leave a share group. The first member makes the topic that keeps the state of records."""
+        message = request.message
+        assert isinstance(message, ShareGroupHeartbeatRequest)
+        if message.member_epoch == JOIN:
+            try:
+                await self._ensure_state_topic()
+            except RequestError as error:
+                request.reply(ShareGroupHeartbeatResponse(error_code=error.code, error_message=str(error)))
+                return
+        self.groups.share_group_heartbeat(message, caller(request), request.reply, self.clock.monotonic_ms())
+
+    async def _ensure_state_topic(self) -> None:
+        if not self.metadata.partition_count(SHARE_GROUPS):
+            error = await self.coordinator_topics.create(SHARE_GROUPS)
+            if error:
+                raise RequestError(error, f"the topic {SHARE_GROUPS} could not be created")
+
+    def describe(self, request: Request) -> None:
+        """State, epochs and members of share groups."""
+        assert isinstance(request.message, ShareGroupDescribeRequest)
+        response = self.groups.describe_share_groups(request.message)
+        if request.message.include_authorized_operations:
+            for group in response.groups:
+                if not group.error_code:
+                    group.authorized_operations = GROUP_OPERATIONS
+        request.reply(response)
+
+    async def describe_offsets(self, request: Request) -> None:
+        """How far share groups have come."""
+        assert isinstance(request.message, DescribeShareGroupOffsetsRequest)
+        groups = [await self._describe_group(group) for group in request.message.groups]
+        request.reply(DescribeShareGroupOffsetsResponse(groups=groups))
+
+    async def _describe_group(
+        self, asked: DescribeShareGroupOffsetsRequestGroup
+    ) -> DescribeShareGroupOffsetsResponseGroup:
+        response = DescribeShareGroupOffsetsResponseGroup(group_id=asked.group_id)
         try:
-            await _ensure_state_topic(broker)
+            group = self.groups.find_share_group(asked.group_id)
         except RequestError as error:
-            request.reply(ShareGroupHeartbeatResponse(error_code=error.code, error_message=str(error)))
-            return
-    broker.groups.share_group_heartbeat(message, caller(request), request.reply, broker.clock.monotonic_ms())
-
-
-async def _ensure_state_topic(broker: Broker) -> None:
-    if not broker.metadata.partition_count(SHARE_GROUPS):
-        error = await create_internal_topic(broker, SHARE_GROUPS)
-        if error:
-            raise RequestError(error, f"the topic {SHARE_GROUPS} could not be created")
-
-
-def describe(broker: Broker, request: Request) -> None:
-    """State, epochs and members of share groups."""
-    assert isinstance(request.message, ShareGroupDescribeRequest)
-    response = broker.groups.describe_share_groups(request.message)
-    if request.message.include_authorized_operations:
-        for group in response.groups:
-            if not group.error_code:
-                group.authorized_operations = GROUP_OPERATIONS
-    request.reply(response)
-
-
-async def describe_offsets(broker: Broker, request: Request) -> None:
-    """How far share groups have come."""
-    assert isinstance(request.message, DescribeShareGroupOffsetsRequest)
-    groups = [await _describe_group(broker, group) for group in request.message.groups]
-    request.reply(DescribeShareGroupOffsetsResponse(groups=groups))
-
-
-async def _describe_group(
-    broker: Broker, asked: DescribeShareGroupOffsetsRequestGroup
-) -> DescribeShareGroupOffsetsResponseGroup:
-    response = DescribeShareGroupOffsetsResponseGroup(group_id=asked.group_id)
-    try:
-        group = broker.groups.find_share_group(asked.group_id)
-    except RequestError as error:
-        response.error_code = error.code
-        response.error_message = str(error)
+            response.error_code = error.code
+            response.error_message = str(error)
+            return response
+        if asked.topics is None:
+            wanted = {
+                name: list(range(count))
+                for topic_id, (name, count) in group.read_topics.items()
+                if self.metadata.topic_name(topic_id) is not None
+            }
+        else:
+            wanted = {topic.topic_name: topic.partitions for topic in asked.topics}
+        for name, partitions in wanted.items():
+            topic_id = self.metadata.topic_id(name)
+            keys = (ShareKey(asked.group_id, topic_id, index) for index in sorted(partitions))
+            described = await gather_in_turns(partial(self._describe_partition, name), keys, _PARTITION_US)
+            # Where the group has not begun, only those have a result who ask for it.
+            results = [
+                each for each in described if asked.topics is not None or each.error_code or each.start_offset >= 0
+            ]
+            if results or asked.topics is not None:
+                topic = DescribeShareGroupOffsetsResponseTopic(topic_name=name, topic_id=topic_id, partitions=results)
+                response.topics.append(topic)
         return response
-    if asked.topics is None:
-        wanted = {
-            name: list(range(count))
-            for topic_id, (name, count) in group.read_topics.items()
-            if broker.metadata.topic_name(topic_id) is not None
-        }
-    else:
-        wanted = {topic.topic_name: topic.partitions for topic in asked.topics}
-    for name, partitions in wanted.items():
-        topic_id = broker.metadata.topic_id(name)
-        keys = (ShareKey(asked.group_id, topic_id, index) for index in sorted(partitions))
-        described = await gather_in_turns(partial(_describe_partition, broker, name), keys, _PARTITION_US)
-        # Where the group has not begun, only those have a result who ask for it.
-        results = [each for each in described if asked.topics is not None or each.error_code or each.start_offset >= 0]
-        if results or asked.topics is not None:
-            topic = DescribeShareGroupOffsetsResponseTopic(topic_name=name, topic_id=topic_id, partitions=results)
-            response.topics.append(topic)
-    return response
 
-
-async def _describe_partition(broker: Broker, topic: str, key: ShareKey) -> DescribeShareGroupOffsetsResponsePartition:
-    """Start offset, and the number of records after it that are not finished. -1 if the group has not begun there."""
-    described = DescribeShareGroupOffsetsResponsePartition(partition_index=key.partition, start_offset=-1)
-    if broker.metadata.partition(topic, key.partition) is None:
-        described.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    async def _describe_partition(self, topic: str, key: ShareKey) -> DescribeShareGroupOffsetsResponsePartition:
+        """The start offset and the lag. -1 if the group has not begun in the partition."""
+        described = DescribeShareGroupOffsetsResponsePartition(partition_index=key.partition, start_offset=-1)
+        if self.metadata.partition(topic, key.partition) is None:
+            described.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            return described
+        described.error_code, summary = await self.share_store.summary(key)
+        if summary is not None and summary.start_offset >= 0:
+            described.start_offset = summary.start_offset
+            described.leader_epoch = summary.leader_epoch
+            log_start, end = await asyncio.gather(
+                self.offset_search.find_offset(topic, key.partition, Time.EARLIEST),
+                self.offset_search.find_offset(topic, key.partition, Time.LATEST),
+            )
+            if log_start is not None and end is not None:
+                start = max(summary.start_offset, log_start)
+                described.lag = max(end - start - summary.delivery_complete_count, 0)
         return described
-    described.error_code, summary = await broker.share_groups.store.summary(key)
-    if summary is not None and summary.start_offset >= 0:
-        described.start_offset = summary.start_offset
-        described.leader_epoch = summary.leader_epoch
-        log_start, end = await asyncio.gather(
-            find_offset(broker, topic, key.partition, Time.EARLIEST),
-            find_offset(broker, topic, key.partition, Time.LATEST),
-        )
-        if log_start is not None and end is not None:
-            start = max(summary.start_offset, log_start)
-            described.lag = max(end - start - summary.delivery_complete_count, 0)
-    return described
 
-
-async def alter_offsets(broker: Broker, request: Request) -> None:
-    """Let an empty group begin at other offsets. The group need not exist yet."""
-    message = request.message
-    assert isinstance(message, AlterShareGroupOffsetsRequest)
-    response = AlterShareGroupOffsetsResponse()
-    try:
-        await _ensure_state_topic(broker)
-        group = broker.groups.share_group_to_reset(message.group_id)
-    except RequestError as error:
-        response.error_code = error.code
-        response.error_message = str(error)
+    async def alter_offsets(self, request: Request) -> None:
+        """Let an empty group begin at other offsets. The group need not exist yet."""
+        message = request.message
+        assert isinstance(message, AlterShareGroupOffsetsRequest)
+        response = AlterShareGroupOffsetsResponse()
+        try:
+            await self._ensure_state_topic()
+            group = self.groups.share_group_to_reset(message.group_id)
+        except RequestError as error:
+            response.error_code = error.code
+            response.error_message = str(error)
+            request.reply(response)
+            return
+        for topic in message.topics:
+            topic_id = self.metadata.topic_id(topic.topic_name)
+            result = AlterShareGroupOffsetsResponseTopic(topic_name=topic.topic_name, topic_id=topic_id)
+            response.responses.append(result)
+            if self.metadata.partition_count(topic.topic_name):
+                self.groups.add_share_topic(group, topic.topic_name)
+            for wanted in topic.partitions:
+                index = wanted.partition_index
+                if self.metadata.partition(topic.topic_name, index) is None:
+                    code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                else:
+                    key = ShareKey(message.group_id, topic_id, index)
+                    code = await self.share_store.reset(key, wanted.start_offset)
+                result.partitions.append(
+                    AlterShareGroupOffsetsResponsePartition(partition_index=index, error_code=code)
+                )
         request.reply(response)
-        return
-    for topic in message.topics:
-        topic_id = broker.metadata.topic_id(topic.topic_name)
-        result = AlterShareGroupOffsetsResponseTopic(topic_name=topic.topic_name, topic_id=topic_id)
-        response.responses.append(result)
-        if broker.metadata.partition_count(topic.topic_name):
-            broker.groups.add_share_topic(group, topic.topic_name)
-        for wanted in topic.partitions:
-            index = wanted.partition_index
-            if broker.metadata.partition(topic.topic_name, index) is None:
-                code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            else:
-                key = ShareKey(message.group_id, topic_id, index)
-                code = await broker.share_groups.store.reset(key, wanted.start_offset)
-            result.partitions.append(AlterShareGroupOffsetsResponsePartition(partition_index=index, error_code=code))
-    request.reply(response)
 
-
-async def delete_offsets(broker: Broker, request: Request) -> None:
-    """Let an empty group forget topics."""
-    message = request.message
-    assert isinstance(message, DeleteShareGroupOffsetsRequest)
-    response = DeleteShareGroupOffsetsResponse()
-    try:
-        group = broker.groups.find_share_group(message.group_id, must_be_empty=True)
-    except RequestError as error:
-        response.error_code = error.code
-        response.error_message = str(error)
+    async def delete_offsets(self, request: Request) -> None:
+        """Let an empty group forget topics."""
+        message = request.message
+        assert isinstance(message, DeleteShareGroupOffsetsRequest)
+        response = DeleteShareGroupOffsetsResponse()
+        try:
+            group = self.groups.find_share_group(message.group_id, must_be_empty=True)
+        except RequestError as error:
+            response.error_code = error.code
+            response.error_message = str(error)
+            request.reply(response)
+            return
+        for topic in message.topics:
+            topic_id = self.metadata.topic_id(topic.topic_name)
+            result = DeleteShareGroupOffsetsResponseTopic(topic_name=topic.topic_name, topic_id=topic_id)
+            response.responses.append(result)
+            if not self.metadata.partition_count(topic.topic_name):
+                result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                continue
+            states = [key for key in group.states() if key.topic_id == topic_id]
+            codes = await gather_in_turns(self.share_store.delete, states, _PARTITION_US)
+            result.error_code = next(filter(None, codes), ErrorCode.NONE)
+            if not result.error_code:
+                group.forget_topic(topic_id, unattended)
         request.reply(response)
-        return
-    for topic in message.topics:
-        topic_id = broker.metadata.topic_id(topic.topic_name)
-        result = DeleteShareGroupOffsetsResponseTopic(topic_name=topic.topic_name, topic_id=topic_id)
-        response.responses.append(result)
-        if not broker.metadata.partition_count(topic.topic_name):
-            result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            continue
-        states = [key for key in group.states() if key.topic_id == topic_id]
-        codes = await gather_in_turns(broker.share_groups.store.delete, states, _PARTITION_US)
-        result.error_code = next(filter(None, codes), ErrorCode.NONE)
-        if not result.error_code:
-            group.forget_topic(topic_id, unattended)
-    request.reply(response)
-
-
-HANDLERS = {
-    ShareGroupHeartbeatRequest: heartbeat,
-    ShareGroupDescribeRequest: describe,
-    DescribeShareGroupOffsetsRequest: describe_offsets,
-    AlterShareGroupOffsetsRequest: alter_offsets,
-    DeleteShareGroupOffsetsRequest: delete_offsets,
-}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,7 +15,6 @@ from corral.kafka.protocol.schema import Message
 
 if TYPE_CHECKING:
     from corral.kafka.groups.share.state import ShareStates
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.requests.request import Request
 
 _NO_OFFSET: Final = -1
@@ -137,9 +137,12 @@ def answer_about_states(states: ShareStates, message: Message, reply: Callable[[
     done(None, None)
 
 
-def answer_leader(broker: Broker, request: Request) -> None:
-    """The leader of a partition on another broker asks."""
-    answer_about_states(broker.share_groups.states, request.message, request.reply)
+@dataclass(frozen=True, slots=True)
+class ShareStateHandlers:
+    """The requests to a share coordinator (KIP-932)."""
 
+    share_states: ShareStates
 
-HANDLERS: Final = dict.fromkeys(_FAMILIES, answer_leader)
+    def handle(self, request: Request) -> None:
+        """The leader of a partition on another broker asks."""
+        answer_about_states(self.share_states, request.message, request.reply)

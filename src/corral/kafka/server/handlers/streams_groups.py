@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.controller.topics import TopicError
@@ -19,63 +20,71 @@ from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
 
 if TYPE_CHECKING:
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.controller.topics import Topics
+    from corral.kafka.groups.coordinator import GroupCoordinator
+    from corral.kafka.security.authorizer import Authorizer
     from corral.kafka.server.requests.request import Request
+    from corral.system.clock import Clock
 
 _NOT_STORED: Final = 1
 """Status of a description of the topology's nodes: this broker does not keep them."""
 
 
-async def heartbeat(broker: Broker, request: Request) -> None:
-    """Join, stay in, or leave a streams group."""
-    message = request.message
-    assert isinstance(message, StreamsGroupHeartbeatRequest)
-    stored: asyncio.Future[StreamsGroupHeartbeatResponse] = broker.loop.create_future()
-    member = caller(request)
-    if broker.authorizer is not None:
-        member = member._replace(may_describe=broker.authorizer.topic_filter(request))
-    missing = broker.groups.streams_group_heartbeat(message, member, stored.set_result, broker.clock.monotonic_ms())
-    problems = filter(None, await asyncio.gather(*(_create(broker, request, topic) for topic in missing)))
-    response = await stored
-    for problem in problems:
-        for status in response.status or ():
-            if status.status_code == Status.MISSING_INTERNAL_TOPICS:
-                status.status_detail += f" {problem}"
-    request.reply(response)
+@dataclass(frozen=True, slots=True)
+class StreamsGroupHandlers:
+    """StreamsGroupHeartbeat and StreamsGroupDescribe (KIP-1071)."""
 
+    authorizer: Authorizer | None
+    clock: Clock
+    groups: GroupCoordinator
+    loop: asyncio.AbstractEventLoop
+    topics: Topics
 
-async def _create(broker: Broker, request: Request, topic: TopicInfo) -> str:
-    """Create a topic. Returns why that cannot be done; nothing if it was."""
-    rights = broker.authorizer
-    if rights is not None and not (
-        rights.allows(request, Operation.CREATE, ResourceType.CLUSTER)
-        or rights.demand(request, Operation.CREATE, ResourceType.TOPIC, topic.name, api="StreamsGroupHeartbeat")
-    ):
-        return f"The client may not create {topic.name}."
-    creatable = CreatableTopic(
-        name=topic.name,
-        num_partitions=topic.partitions,
-        replication_factor=topic.replication_factor or -1,
-        configs=[CreatableTopicConfig(name=each.key, value=each.value) for each in topic.topic_configs],
-    )
-    try:
-        await broker.member.topics.create(creatable)
-    except TopicError as error:
-        if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
-            return f"{topic.name} cannot be created: {error}"
-    return ""
+    async def heartbeat(self, request: Request) -> None:
+        """Join, stay in, or leave a streams group."""
+        message = request.message
+        assert isinstance(message, StreamsGroupHeartbeatRequest)
+        stored: asyncio.Future[StreamsGroupHeartbeatResponse] = self.loop.create_future()
+        member = caller(request)
+        if self.authorizer is not None:
+            member = member._replace(may_describe=self.authorizer.topic_filter(request))
+        missing = self.groups.streams_group_heartbeat(message, member, stored.set_result, self.clock.monotonic_ms())
+        problems = filter(None, await asyncio.gather(*(self._create(request, topic) for topic in missing)))
+        response = await stored
+        for problem in problems:
+            for status in response.status or ():
+                if status.status_code == Status.MISSING_INTERNAL_TOPICS:
+                    status.status_detail += f" {problem}"
+        request.reply(response)
 
+    async def _create(self, request: Request, topic: TopicInfo) -> str:
+        """Create a topic. Returns why that cannot be done; nothing if it was."""
+        rights = self.authorizer
+        if rights is not None and not (
+            rights.allows(request, Operation.CREATE, ResourceType.CLUSTER)
+            or rights.demand(request, Operation.CREATE, ResourceType.TOPIC, topic.name, api="StreamsGroupHeartbeat")
+        ):
+            return f"The client may not create {topic.name}."
+        creatable = CreatableTopic(
+            name=topic.name,
+            num_partitions=topic.partitions,
+            replication_factor=topic.replication_factor or -1,
+            configs=[CreatableTopicConfig(name=each.key, value=each.value) for each in topic.topic_configs],
+        )
+        try:
+            await self.topics.create(creatable)
+        except TopicError as error:
+            if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                return f"{topic.name} cannot be created: {error}"
+        return ""
 
-def describe(broker: Broker, request: Request) -> None:
-    """State, topology, epochs and members of streams groups."""
-    assert isinstance(request.message, StreamsGroupDescribeRequest)
-    response = broker.groups.describe_streams_groups(request.message)
-    for group in response.groups:
-        if request.message.include_authorized_operations and not group.error_code:
-            group.authorized_operations = GROUP_OPERATIONS
-        if request.message.include_topology_description:
-            group.topology_description_status = _NOT_STORED
-    request.reply(response)
-
-
-HANDLERS = {StreamsGroupHeartbeatRequest: heartbeat, StreamsGroupDescribeRequest: describe}
+    def describe(self, request: Request) -> None:
+        """State, topology, epochs and members of streams groups."""
+        assert isinstance(request.message, StreamsGroupDescribeRequest)
+        response = self.groups.describe_streams_groups(request.message)
+        for group in response.groups:
+            if request.message.include_authorized_operations and not group.error_code:
+                group.authorized_operations = GROUP_OPERATIONS
+            if request.message.include_topology_description:
+                group.topology_description_status = _NOT_STORED
+        request.reply(response)

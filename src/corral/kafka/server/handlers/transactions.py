@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
 from itertools import starmap
 from typing import TYPE_CHECKING, Final, cast
@@ -40,9 +41,15 @@ from corral.kafka.server.produce.transaction_admission import Refused
 from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, TopicPartition, Transaction
 
 if TYPE_CHECKING:
-    from corral.kafka.metadata.peer_features import Connection
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.groups.coordinator import GroupCoordinator
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.peer_features import Connection, PeerFeatures
+    from corral.kafka.metadata.producer_ids import ProducerIds
+    from corral.kafka.replication.replicas import Replicas
+    from corral.kafka.server.produce.transaction_admission import TransactionAdmission
     from corral.kafka.server.requests.request import Request
+    from corral.kafka.transactions.coordinator import TransactionCoordinator
+    from corral.system.clock import Clock
 
 _FENCED_SINCE_INIT: Final = 4
 _FENCED_SINCE: Final = 2
@@ -67,101 +74,244 @@ def _known(code: ErrorCode, *, knows_fencing: bool) -> ErrorCode:
     return ErrorCode.INVALID_PRODUCER_EPOCH if code == ErrorCode.PRODUCER_FENCED and not knows_fencing else code
 
 
-def init_producer_id(broker: Broker, request: Request) -> None:
-    """Give a producer its id and epoch. Any broker does so for a producer without transactions."""
-    message = request.message
-    assert isinstance(message, InitProducerIdRequest)
+@dataclass(frozen=True, slots=True)
+class TransactionHandlers:
+    """The requests to a transaction coordinator (KIP-98, KIP-890), and TxnOffsetCommit."""
 
-    def answer(code: ErrorCode, identity: tuple[int, int]) -> None:
-        error = _known(code, knows_fencing=request.version >= _FENCED_SINCE_INIT)
-        request.reply(InitProducerIdResponse(error_code=error, producer_id=identity[0], producer_epoch=identity[1]))
+    clock: Clock
+    groups: GroupCoordinator
+    metadata: MetadataCache
+    peers: PeerFeatures
+    producer_ids: ProducerIds
+    replicas: Replicas
+    transaction_admission: TransactionAdmission
+    transactions: TransactionCoordinator
 
-    if message.transactional_id is None:
-        broker.producer_ids.take(
-            lambda new_id: (
-                answer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, (NO_PRODUCER, -1))
-                if new_id is None
-                else answer(ErrorCode.NONE, (new_id, 0))
+    def init_producer_id(self, request: Request) -> None:
+        """Give a producer its id and epoch. Any broker does so for a producer without transactions."""
+        message = request.message
+        assert isinstance(message, InitProducerIdRequest)
+
+        def answer(code: ErrorCode, identity: tuple[int, int]) -> None:
+            error = _known(code, knows_fencing=request.version >= _FENCED_SINCE_INIT)
+            request.reply(InitProducerIdResponse(error_code=error, producer_id=identity[0], producer_epoch=identity[1]))
+
+        if message.transactional_id is None:
+            self.producer_ids.take(
+                lambda new_id: (
+                    answer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, (NO_PRODUCER, -1))
+                    if new_id is None
+                    else answer(ErrorCode.NONE, (new_id, 0))
+                )
             )
+            return
+        expected = None if message.producer_id == NO_PRODUCER else (message.producer_id, message.producer_epoch)
+        if (message.producer_id == NO_PRODUCER) != (message.producer_epoch == -1):
+            answer(ErrorCode.INVALID_REQUEST, (NO_PRODUCER, -1))
+            return
+        self.transactions.initialize(
+            message.transactional_id, message.transaction_timeout_ms, expected, answer, self.clock.monotonic_ms()
         )
-        return
-    expected = None if message.producer_id == NO_PRODUCER else (message.producer_id, message.producer_epoch)
-    if (message.producer_id == NO_PRODUCER) != (message.producer_epoch == -1):
-        answer(ErrorCode.INVALID_REQUEST, (NO_PRODUCER, -1))
-        return
-    broker.transactions.initialize(
-        message.transactional_id, message.transaction_timeout_ms, expected, answer, broker.clock.monotonic_ms()
-    )
 
+    def add_partitions(self, request: Request) -> None:
+        """Add partitions to transactions, or check that they are part of them."""
+        message = request.message
+        assert isinstance(message, AddPartitionsToTxnRequest)
+        knows_fencing = request.version >= _FENCED_SINCE
+        if request.version < _SEVERAL_TRANSACTIONS:
 
-def add_partitions(broker: Broker, request: Request) -> None:
-    """Add partitions to transactions, or check that they are part of them."""
-    message = request.message
-    assert isinstance(message, AddPartitionsToTxnRequest)
-    knows_fencing = request.version >= _FENCED_SINCE
-    if request.version < _SEVERAL_TRANSACTIONS:
+            def answer(results: list[AddPartitionsToTxnTopicResult]) -> None:
+                request.reply(AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results))
 
-        def answer(results: list[AddPartitionsToTxnTopicResult]) -> None:
-            request.reply(AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results))
+            producer = message.v3_and_below_producer_id, message.v3_and_below_producer_epoch
+            self._add(
+                message.v3_and_below_transactional_id, producer, message.v3_and_below_topics, answer, knows_fencing
+            )
+            return
+        response = AddPartitionsToTxnResponse()
+        missing = len(message.transactions)
 
-        producer = message.v3_and_below_producer_id, message.v3_and_below_producer_epoch
-        _add(
-            broker, message.v3_and_below_transactional_id, producer, message.v3_and_below_topics, answer, knows_fencing
-        )
-        return
-    response = AddPartitionsToTxnResponse()
-    missing = len(message.transactions)
+        def answer_one(result: AddPartitionsToTxnResult, results: list[AddPartitionsToTxnTopicResult]) -> None:
+            nonlocal missing
+            result.topic_results = results
+            missing -= 1
+            if not missing:
+                request.reply(response)
 
-    def answer_one(result: AddPartitionsToTxnResult, results: list[AddPartitionsToTxnTopicResult]) -> None:
-        nonlocal missing
-        result.topic_results = results
-        missing -= 1
-        if not missing:
+        if not message.transactions:
             request.reply(response)
+        response.results_by_transaction = [
+            AddPartitionsToTxnResult(transactional_id=each.transactional_id) for each in message.transactions
+        ]
+        for each, result in zip(message.transactions, response.results_by_transaction, strict=True):
+            producer = each.producer_id, each.producer_epoch
+            if each.verify_only and not self.transactions.begins_with_records(each.transactional_id):
+                check = partial(self.transactions.verify_partition, each.transactional_id, producer)
+                answer_one(result, _results(each.topics, check))
+            else:
+                done = partial(answer_one, result)
+                self._add(each.transactional_id, producer, each.topics, done, knows_fencing, SECOND_PROTOCOL)
 
-    if not message.transactions:
-        request.reply(response)
-    response.results_by_transaction = [
-        AddPartitionsToTxnResult(transactional_id=each.transactional_id) for each in message.transactions
-    ]
-    for each, result in zip(message.transactions, response.results_by_transaction, strict=True):
-        producer = each.producer_id, each.producer_epoch
-        if each.verify_only and not broker.transactions.begins_with_records(each.transactional_id):
-            check = partial(broker.transactions.verify_partition, each.transactional_id, producer)
-            answer_one(result, _results(each.topics, check))
-        else:
-            done = partial(answer_one, result)
-            _add(broker, each.transactional_id, producer, each.topics, done, knows_fencing, SECOND_PROTOCOL)
+    def _add(
+        self,
+        transactional_id: str,
+        producer: tuple[int, int],
+        topics: list[AddPartitionsToTxnTopic],
+        answer: Callable[[list[AddPartitionsToTxnTopicResult]], None],
+        knows_fencing: bool,
+        client_version: int = 0,
+    ) -> None:
+        partitions = [(topic.name, index) for topic in topics for index in topic.partitions]
+        unknown = {each for each in partitions if self.metadata.partition(*each) is None}
+        if unknown:
+            answer(
+                _results(
+                    topics,
+                    lambda partition: (
+                        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                        if partition in unknown
+                        else ErrorCode.OPERATION_NOT_ATTEMPTED
+                    ),
+                )
+            )
+            return
 
+        def added(code: ErrorCode) -> None:
+            answer(_results(topics, lambda _: _known(code, knows_fencing=knows_fencing)))
 
-def _add(
-    broker: Broker,
-    transactional_id: str,
-    producer: tuple[int, int],
-    topics: list[AddPartitionsToTxnTopic],
-    answer: Callable[[list[AddPartitionsToTxnTopicResult]], None],
-    knows_fencing: bool,
-    client_version: int = 0,
-) -> None:
-    partitions = [(topic.name, index) for topic in topics for index in topic.partitions]
-    unknown = {each for each in partitions if broker.metadata.partition(*each) is None}
-    if unknown:
-        answer(
-            _results(
-                topics,
-                lambda partition: (
-                    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if partition in unknown else ErrorCode.OPERATION_NOT_ATTEMPTED
-                ),
+        self.transactions.add_partitions(
+            transactional_id, producer, partitions, added, self.clock.monotonic_ms(), client_version=client_version
+        )
+
+    def add_offsets(self, request: Request) -> None:
+        """Add the committed offsets of a group to a transaction: the partition that keeps the group."""
+        message = request.message
+        assert isinstance(message, AddOffsetsToTxnRequest)
+
+        def added(code: ErrorCode) -> None:
+            error = _known(code, knows_fencing=request.version >= _FENCED_SINCE)
+            request.reply(AddOffsetsToTxnResponse(error_code=error))
+
+        producer = message.producer_id, message.producer_epoch
+        partition = OFFSETS, self.groups.partition_of(message.group_id)
+        self.transactions.add_partitions(
+            message.transactional_id, producer, [partition], added, self.clock.monotonic_ms()
+        )
+
+    def commit_offsets(self, request: Request) -> None:
+        """Store offsets that count when the transaction is committed. Newer clients add the group with this request."""
+        message = request.message
+        assert isinstance(message, TxnOffsetCommitRequest)
+
+        def commit(refused: Refused) -> None:
+            if refused:
+                code = _for_offsets(next(iter(refused.values())), request.version)
+                request.reply(_refuse_offsets(message, code))
+            else:
+                self.groups.commit_transactional_offsets(
+                    message, caller(request), request.reply, self.clock.monotonic_ms()
+                )
+
+        index = self.groups.partition_of(message.group_id)
+        replica = self.replicas.find(OFFSETS, index)
+        if replica is None or not replica.is_leader:
+            commit({})  # which says that this broker does not coordinate the group
+            return
+        self.transaction_admission.admit(
+            message.transactional_id,
+            (message.producer_id, message.producer_epoch),
+            [(OFFSETS, index)],
+            commit,
+            adds=request.version >= _ADDS_GROUP,
+        )
+
+    def end_transaction(self, request: Request) -> None:
+        """Commit or abort. Newer clients get the id and epoch for their next transaction."""
+        message = request.message
+        assert isinstance(message, EndTxnRequest)
+        raises_epoch = request.version >= _RAISES_EPOCH
+        if raises_epoch:
+            self.peers.used_by(cast("Connection", request.connection))
+
+        def ended(code: ErrorCode, identity: tuple[int, int]) -> None:
+            error = _known(code, knows_fencing=request.version >= _FENCED_SINCE)
+            request.reply(EndTxnResponse(error_code=error, producer_id=identity[0], producer_epoch=identity[1]))
+
+        self.transactions.end(
+            message.transactional_id,
+            (message.producer_id, message.producer_epoch),
+            ended,
+            self.clock.monotonic_ms(),
+            is_commit=message.committed,
+            raises_epoch=raises_epoch,
+        )
+
+    def describe_transactions(self, request: Request) -> None:
+        """State, producer and partitions of transactions."""
+        message = request.message
+        assert isinstance(message, DescribeTransactionsRequest)
+        request.reply(
+            DescribeTransactionsResponse(
+                transaction_states=[self._describe(each) for each in message.transactional_ids]
             )
         )
-        return
 
-    def added(code: ErrorCode) -> None:
-        answer(_results(topics, lambda _: _known(code, knows_fencing=knows_fencing)))
+    def _describe(self, transactional_id: str) -> DescribeTransactionsTransactionState:
+        code = self.transactions.error_for(transactional_id)
+        found = None if code else self.transactions.find(transactional_id)
+        if found is None:
+            missing = code or ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
+            return DescribeTransactionsTransactionState(error_code=missing, transactional_id=transactional_id)
+        topics: dict[str, list[int]] = {}
+        for topic, index in sorted(found.partitions):
+            topics.setdefault(topic, []).append(index)
+        return DescribeTransactionsTransactionState(
+            transactional_id=transactional_id,
+            transaction_state=found.state.title,
+            transaction_timeout_ms=found.timeout_ms,
+            transaction_start_time_ms=found.started_ms,
+            producer_id=found.producer_id,
+            producer_epoch=found.epoch,
+            topics=[
+                DescribeTransactionsTopicData(topic=topic, partitions=indexes) for topic, indexes in topics.items()
+            ],
+        )
 
-    broker.transactions.add_partitions(
-        transactional_id, producer, partitions, added, broker.clock.monotonic_ms(), client_version=client_version
-    )
+    async def list_transactions(self, request: Request) -> None:
+        """The transactional ids that this broker coordinates, filtered."""
+        message = request.message
+        assert isinstance(message, ListTransactionsRequest)
+        if self.transactions.is_loading:
+            request.reply(ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
+            return
+        pattern = message.transactional_id_pattern
+        try:
+            matching_topics(pattern or "", ())
+        except InvalidPatternError:
+            request.reply(ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION))
+            return
+        names = {state.title for state in State}
+        states, producers = set(message.state_filters), set(message.producer_id_filters)
+        started_before = self.clock.wall_ms() - message.duration_filter
+
+        def entry(transactional_id: str, found: Transaction) -> ListTransactionsTransactionState | None:
+            is_wanted = (
+                (not states or found.state.title in states)
+                and (not producers or found.producer_id in producers)
+                and (message.duration_filter < 0 or (found.started_ms >= 0 and found.started_ms < started_before))
+                and (not pattern or matching_topics(pattern, (transactional_id,)))
+            )
+            if not is_wanted:
+                return None
+            return ListTransactionsTransactionState(
+                transactional_id=transactional_id, producer_id=found.producer_id, transaction_state=found.state.title
+            )
+
+        response = ListTransactionsResponse(
+            unknown_state_filters=[each for each in message.state_filters if each not in names]
+        )
+        entries = starmap(entry, tuple(self.transactions.all_transactions()))
+        await request.reply_with_list(response, "transaction_states", entries)
 
 
 def _results(
@@ -179,50 +329,6 @@ def _results(
         )
         for topic in topics
     ]
-
-
-def add_offsets(broker: Broker, request: Request) -> None:
-    """Add the committed offsets of a group to a transaction: the partition that keeps the group."""
-    message = request.message
-    assert isinstance(message, AddOffsetsToTxnRequest)
-
-    def added(code: ErrorCode) -> None:
-        error = _known(code, knows_fencing=request.version >= _FENCED_SINCE)
-        request.reply(AddOffsetsToTxnResponse(error_code=error))
-
-    producer = message.producer_id, message.producer_epoch
-    partition = OFFSETS, broker.groups.partition_of(message.group_id)
-    broker.transactions.add_partitions(
-        message.transactional_id, producer, [partition], added, broker.clock.monotonic_ms()
-    )
-
-
-def commit_offsets(broker: Broker, request: Request) -> None:
-    """Store offsets that count when the transaction is committed. Newer clients add the group with this request."""
-    message = request.message
-    assert isinstance(message, TxnOffsetCommitRequest)
-
-    def commit(refused: Refused) -> None:
-        if refused:
-            code = _for_offsets(next(iter(refused.values())), request.version)
-            request.reply(_refuse_offsets(message, code))
-        else:
-            broker.groups.commit_transactional_offsets(
-                message, caller(request), request.reply, broker.clock.monotonic_ms()
-            )
-
-    index = broker.groups.partition_of(message.group_id)
-    replica = broker.replicas.find(OFFSETS, index)
-    if replica is None or not replica.is_leader:
-        commit({})  # which says that this broker does not coordinate the group
-        return
-    broker.transaction_admission.admit(
-        message.transactional_id,
-        (message.producer_id, message.producer_epoch),
-        [(OFFSETS, index)],
-        commit,
-        adds=request.version >= _ADDS_GROUP,
-    )
 
 
 def _for_offsets(code: ErrorCode, version: int) -> ErrorCode:
@@ -248,102 +354,3 @@ def _refuse_offsets(message: TxnOffsetCommitRequest, code: ErrorCode) -> TxnOffs
             for topic in message.topics
         ]
     )
-
-
-def end_transaction(broker: Broker, request: Request) -> None:
-    """Commit or abort. Newer clients get the id and epoch for their next transaction."""
-    message = request.message
-    assert isinstance(message, EndTxnRequest)
-    raises_epoch = request.version >= _RAISES_EPOCH
-    if raises_epoch:
-        broker.member.peers.used_by(cast("Connection", request.connection))
-
-    def ended(code: ErrorCode, identity: tuple[int, int]) -> None:
-        error = _known(code, knows_fencing=request.version >= _FENCED_SINCE)
-        request.reply(EndTxnResponse(error_code=error, producer_id=identity[0], producer_epoch=identity[1]))
-
-    broker.transactions.end(
-        message.transactional_id,
-        (message.producer_id, message.producer_epoch),
-        ended,
-        broker.clock.monotonic_ms(),
-        is_commit=message.committed,
-        raises_epoch=raises_epoch,
-    )
-
-
-def describe_transactions(broker: Broker, request: Request) -> None:
-    """State, producer and partitions of transactions."""
-    message = request.message
-    assert isinstance(message, DescribeTransactionsRequest)
-    request.reply(
-        DescribeTransactionsResponse(transaction_states=[_describe(broker, each) for each in message.transactional_ids])
-    )
-
-
-def _describe(broker: Broker, transactional_id: str) -> DescribeTransactionsTransactionState:
-    code = broker.transactions.error_for(transactional_id)
-    found = None if code else broker.transactions.find(transactional_id)
-    if found is None:
-        missing = code or ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
-        return DescribeTransactionsTransactionState(error_code=missing, transactional_id=transactional_id)
-    topics: dict[str, list[int]] = {}
-    for topic, index in sorted(found.partitions):
-        topics.setdefault(topic, []).append(index)
-    return DescribeTransactionsTransactionState(
-        transactional_id=transactional_id,
-        transaction_state=found.state.title,
-        transaction_timeout_ms=found.timeout_ms,
-        transaction_start_time_ms=found.started_ms,
-        producer_id=found.producer_id,
-        producer_epoch=found.epoch,
-        topics=[DescribeTransactionsTopicData(topic=topic, partitions=indexes) for topic, indexes in topics.items()],
-    )
-
-
-async def list_transactions(broker: Broker, request: Request) -> None:
-    """The transactional ids that this broker coordinates, filtered."""
-    message = request.message
-    assert isinstance(message, ListTransactionsRequest)
-    if broker.transactions.is_loading:
-        request.reply(ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
-        return
-    pattern = message.transactional_id_pattern
-    try:
-        matching_topics(pattern or "", ())
-    except InvalidPatternError:
-        request.reply(ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION))
-        return
-    names = {state.title for state in State}
-    states, producers = set(message.state_filters), set(message.producer_id_filters)
-    started_before = broker.now_ms() - message.duration_filter
-
-    def entry(transactional_id: str, found: Transaction) -> ListTransactionsTransactionState | None:
-        is_wanted = (
-            (not states or found.state.title in states)
-            and (not producers or found.producer_id in producers)
-            and (message.duration_filter < 0 or (found.started_ms >= 0 and found.started_ms < started_before))
-            and (not pattern or matching_topics(pattern, (transactional_id,)))
-        )
-        if not is_wanted:
-            return None
-        return ListTransactionsTransactionState(
-            transactional_id=transactional_id, producer_id=found.producer_id, transaction_state=found.state.title
-        )
-
-    response = ListTransactionsResponse(
-        unknown_state_filters=[each for each in message.state_filters if each not in names]
-    )
-    entries = starmap(entry, tuple(broker.transactions.all_transactions()))
-    await request.reply_with_list(response, "transaction_states", entries)
-
-
-HANDLERS: Final = {
-    InitProducerIdRequest: init_producer_id,
-    AddPartitionsToTxnRequest: add_partitions,
-    AddOffsetsToTxnRequest: add_offsets,
-    TxnOffsetCommitRequest: commit_offsets,
-    EndTxnRequest: end_transaction,
-    DescribeTransactionsRequest: describe_transactions,
-    ListTransactionsRequest: list_transactions,
-}

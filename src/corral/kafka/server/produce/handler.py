@@ -22,11 +22,12 @@ from corral.kafka.records.compression import Codec
 from corral.kafka.replication.partition import ALL_REPLICAS, Partition
 from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.metrics.requests import PRODUCE
+from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.kafka.server.network.connection import PATTERN_START, Answer
 from corral.kafka.server.network.receive_buffers import is_reused
 from corral.kafka.server.produce import codec as produce_codec
 from corral.kafka.server.produce.codec import PartitionData, PartitionResult, ProduceData
-from corral.kafka.server.produce.transaction_admission import ADDS_PARTITIONS, Refused, admit_batches
+from corral.kafka.server.produce.transaction_admission import ADDS_PARTITIONS, Refused
 from corral.kafka.transactions.transaction import SECOND_PROTOCOL
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
@@ -35,9 +36,9 @@ if TYPE_CHECKING:
     import asyncio
 
     from corral.kafka.log.validation import Admitted
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.network.connection import Connection
     from corral.kafka.server.produce.codec import Pattern
+    from corral.kafka.server.produce.context import ProduceContext
 
 log = logging.getLogger(__name__)
 
@@ -72,20 +73,22 @@ _ERRORS_WITHOUT_START: Final = frozenset(
 """Answers with other errors of a batch say where the log begins."""
 
 
-def produce(broker: Broker, answer: Answer, data: memoryview, position: int, version: int, head: bytes) -> None:
+def produce(
+    context: ProduceContext, answer: Answer, data: memoryview, position: int, version: int, head: bytes
+) -> None:
     """Handle one request, whose body begins at ``position``. ``head`` is the header of its response."""
-    _Produce(broker, answer, data, position, version, head).advance()
+    _Produce(context, answer, data, position, version, head).advance()
 
 
-def _topic(broker: Broker, data: PartitionData) -> str:
+def _topic(context: ProduceContext, data: PartitionData) -> str:
     """The topic that a producer names, perhaps by its id; empty if it does not exist."""
-    return data.topic or broker.metadata.topic_name(data.topic_id) or ""
+    return data.topic or context.metadata.topic_name(data.topic_id) or ""
 
 
-def _find_denied(broker: Broker, answer: Answer, request: ProduceData) -> Refused:
+def _find_denied(context: ProduceContext, answer: Answer, request: ProduceData) -> Refused:
     """The partitions to which the producer may not write, each with its error."""
     subject = answer.connection
-    authorizer = broker.authorizer
+    authorizer = context.authorizer
     if request.transactional_id:
         may_write = authorizer is None or authorizer.demand(
             subject, Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id, api="Produce"
@@ -95,10 +98,10 @@ def _find_denied(broker: Broker, answer: Answer, request: ProduceData) -> Refuse
         may_write = not any(_is_transactional(each.batch) for each in request.partitions)
     if not may_write:
         code = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        return {(_topic(broker, each), each.partition): code for each in request.partitions}
+        return {(_topic(context, each), each.partition): code for each in request.partitions}
     if authorizer is None:
         return _NOTHING
-    topics = dict.fromkeys(_topic(broker, each) for each in request.partitions)
+    topics = dict.fromkeys(_topic(context, each) for each in request.partitions)
     denied = {
         topic
         for topic in topics
@@ -107,7 +110,7 @@ def _find_denied(broker: Broker, answer: Answer, request: ProduceData) -> Refuse
     return {
         (topic, each.partition): ErrorCode.TOPIC_AUTHORIZATION_FAILED
         for each in request.partitions
-        if (topic := _topic(broker, each)) in denied
+        if (topic := _topic(context, each)) in denied
     }
 
 
@@ -129,8 +132,8 @@ class _Produce:
 
     __slots__ = (
         "_answer",
-        "_broker",
         "_checked",
+        "_context",
         "_data",
         "_decompressed_bytes",
         "_denied",
@@ -145,16 +148,16 @@ class _Produce:
     )
 
     def __init__(
-        self, broker: Broker, answer: Answer, data: memoryview, position: int, version: int, head: bytes
+        self, context: ProduceContext, answer: Answer, data: memoryview, position: int, version: int, head: bytes
     ) -> None:
-        self._broker = broker
+        self._context = context
         self._answer = answer
         self._data = data
         self._position = position
         self._version = version
         self._head = head
         self._request = produce_codec.read_request(data, position, version)
-        self._denied = _find_denied(broker, answer, self._request)
+        self._denied = _find_denied(context, answer, self._request)
         self._results: list[PartitionResult] = []
         self._waits: list[_Wait] = []
         self._decompressed_bytes = 0
@@ -166,7 +169,7 @@ class _Produce:
 
     def advance(self) -> None:
         """Append the remaining batches. A transaction is verified after each pause, because it may have ended."""
-        broker, request = self._broker, self._request
+        context, request = self._context, self._request
         if not request.transactional_id:
             self._write(_NOTHING)
             return
@@ -183,8 +186,8 @@ class _Produce:
         done = len(self._results)
         remaining = request.partitions[done : done + _TURN_PARTITIONS_MAX] if done else request.partitions
         if self._denied:
-            remaining = [each for each in remaining if (_topic(broker, each), each.partition) not in self._denied]
-        admit_batches(broker, request._replace(partitions=remaining), self._version, write)
+            remaining = [each for each in remaining if (_topic(context, each), each.partition) not in self._denied]
+        context.transaction_admission.admit_batches(request._replace(partitions=remaining), self._version, write)
         if admitted is None:
             is_late = True
             self._hold()
@@ -212,9 +215,9 @@ class _Produce:
 
     def _write(self, refused: Refused) -> None:
         """Append the remaining batches, apart from those that the transaction coordinator has ``refused``."""
-        broker, results, partitions = self._broker, self._results, self._request.partitions
-        budget = broker.batch_work.budget
-        now_ms = broker.now_ms()
+        context, results, partitions = self._context, self._results, self._request.partitions
+        budget = context.batch_work.budget
+        now_ms = context.clock.wall_ms()
         while len(results) < len(partitions):
             each = partitions[len(results)]
             checked, self._checked = self._checked, None
@@ -225,7 +228,7 @@ class _Produce:
                 results.append(self._append(target, each, checked, now_ms) if isinstance(target, Partition) else target)
             except OverBudgetError:
                 self._hold()
-                broker.batch_work.start(self._continue(target if isinstance(target, Partition) else None))
+                context.batch_work.start(self._continue(target if isinstance(target, Partition) else None))
                 return
         self._finish()
         if self._is_held:
@@ -233,7 +236,7 @@ class _Produce:
 
     async def _continue(self, partition: Partition | None) -> None:
         """Try the next batch again with a full budget. If it has had one, check it in a thread."""
-        work, index = self._broker.batch_work, len(self._results)
+        work, index = self._context.batch_work, len(self._results)
         with self._closing_on_error():
             if index == self._postponed and partition is not None:
                 batch, budget = self._request.partitions[index].batch, Budget()
@@ -241,7 +244,7 @@ class _Produce:
                 if self._is_copy(partition):
                     check = functools.partial(partition.log.rules.admit_copy, batch, budget)
                 else:
-                    now_ms = self._broker.now_ms()
+                    now_ms = self._context.clock.wall_ms()
                     check = functools.partial(partition.log.rules.admit, batch, Origin.CLIENT, now_ms, budget)
                 try:
                     self._checked = partition, await work.in_thread(check)
@@ -260,15 +263,17 @@ class _Produce:
 
     def _find_partition(self, data: PartitionData, refused: Refused) -> Partition | PartitionResult:
         """The replica that may take a batch, or the error. The checks have Kafka's order."""
-        broker, batch, acks = self._broker, data.batch, self._request.acks
+        context, batch, acks = self._context, data.batch, self._request.acks
         if batch is not None and _is_corrupt(batch):
             return _refused(data, ErrorCode.CORRUPT_MESSAGE)
-        topic = _topic(broker, data)
+        topic = _topic(context, data)
         if self._denied and (topic, data.partition) in self._denied:
             return _refused(data, self._denied[topic, data.partition])
-        partition = broker.replicas.find(topic, data.partition)
+        partition = context.replicas.find(topic, data.partition)
         if partition is None:
-            return _refused(data, broker.absence_error(topic, data.partition, data.topic_id))
+            return _refused(
+                data, missing_replica_error(context.replicas, context.metadata, topic, data.partition, data.topic_id)
+            )
         code = _check_format(batch, self._version)
         if code:
             return _refused(data, code, "The request must have one record batch of version 2")
@@ -292,7 +297,7 @@ class _Produce:
         now_ms: int,
     ) -> PartitionResult:
         """Append a batch as the leader. Raises OverBudgetError."""
-        request, batch, budget = self._request, data.batch, self._broker.batch_work.budget
+        request, batch, budget = self._request, data.batch, self._context.batch_work.budget
         assert batch is not None
         version = SECOND_PROTOCOL if request.transactional_id and self._version >= ADDS_PARTITIONS else 0
         is_copy = self._is_copy(partition)
@@ -333,24 +338,24 @@ class _Produce:
 
     def _finish(self) -> None:
         """Respond, as soon as the batches are as safe as the producer asks."""
-        broker, answer, request, results = self._broker, self._answer, self._request, self._results
+        context, answer, request, results = self._context, self._answer, self._request, self._results
         connection, data, version = answer.connection, self._data, self._version
         has_errors = False
         for each, result in zip(request.partitions, results, strict=True):
             if result.error_code:
                 has_errors = True
-                broker.request_times[PRODUCE].failed(result.error_code)
-                broker.traffic.refused(_topic(broker, each), result.error_code, len(each.batch or b""))
+                context.request_times[PRODUCE].failed(result.error_code)
+                context.traffic.refused(_topic(context, each), result.error_code, len(each.batch or b""))
         if connection.learns_patterns and not has_errors:
             # Only then may the next request of this kind skip the checks above.
             found = produce_codec.find_pattern(data, request, version)
             if found is not None:
                 position, pattern = found
-                named = pattern._replace(topic=_topic(broker, request.partitions[0]))
+                named = pattern._replace(topic=_topic(context, request.partitions[0]))
                 connection.remember_pattern(data, position, named)
         throttle_ms = 0
-        if broker.throttling.is_active:
-            throttle_ms = broker.throttling.charge(
+        if context.throttling.is_active:
+            throttle_ms = context.throttling.charge(
                 PRODUCED_BYTES, connection.principal, connection.client_id, len(data)
             )
         if request.acks == 0:
@@ -360,7 +365,7 @@ class _Produce:
             answer.send((), throttle_ms)
         elif self._waits:
             _DelayedAnswer(
-                broker.loop,
+                context.loop,
                 answer,
                 self._head,
                 version,
@@ -375,25 +380,25 @@ class _Produce:
 
 
 def produce_run(
-    broker: Broker, connection: Connection, data: memoryview, position: int, end: int
+    context: ProduceContext, connection: Connection, data: memoryview, position: int, end: int
 ) -> tuple[int, bytes | None]:
     """Answer requests like earlier ones, as long as each can be answered at once and no client is limited.
 
     Returns the position of the first other request, and the responses. Only the compiled module does anything here:
     in Python, one request after the other is as fast.
     """
-    if _produce is None or broker.authorizer is not None or broker.throttling.is_active:
+    if _produce is None or context.authorizer is not None or context.throttling.is_active:
         return position, None
-    quick = broker.request_times.quick_produces
+    quick = context.request_times.quick_produces
     begun_ns = quick.begin()
     position, responses, count = _produce(
-        broker.replicas.topics,
+        context.replicas.topics,
         connection.patterns,
         connection.pattern_ends,
         data,
         position,
         end,
-        broker.batch_work.budget,
+        context.batch_work.budget,
     )
     if count:
         quick.requests += count
@@ -404,14 +409,14 @@ def produce_run(
 
 
 def produce_again(
-    broker: Broker, connection: Connection, data: memoryview, start: int, end: int
+    context: ProduceContext, connection: Connection, data: memoryview, start: int, end: int
 ) -> bytes | Answer | None:
     """Handle the request in ``data[start:end]`` if the connection has sent one like it.
 
     Returns the response, or the answer that waits for other replicas or the disk. Returns None if the request has to be
     decoded; then nothing was written.
     """
-    if broker.throttling.is_active:
+    if context.throttling.is_active:
         return None
     for length in connection.pattern_ends:
         position = start + length
@@ -422,14 +427,14 @@ def produce_again(
         return None
     if _VERSION.unpack_from(data, start + 2)[0] != pattern.version:
         return None
-    authorizer = broker.authorizer
+    authorizer = context.authorizer
     if authorizer is not None and (
         authorizer.logs_everything
         or not authorizer.allows(connection, Operation.WRITE, ResourceType.TOPIC, pattern.topic)
     ):
         return None
     batch = pattern.find_batch(data, position, end)
-    partition = broker.replicas.find(pattern.topic, pattern.partition)
+    partition = context.replicas.find(pattern.topic, pattern.partition)
     if batch is None or partition is None or not partition.accepts(pattern.acks):
         return None
     if _is_transactional(batch):
@@ -438,19 +443,19 @@ def produce_again(
     if pattern.version >= produce_codec.TOPIC_IDS and partition.topic_id != pattern.topic_id:
         # There is a new topic with the old name.
         return None
-    quick = broker.request_times.quick_produces
+    quick = context.request_times.quick_produces
     begun_ns = quick.begin()
     correlation_id = bytes(data[start + 4 : start + 8])
     try:
-        first, _, append_time_ms, _ = partition.append(batch, broker.clock.wall_ms(), budget=broker.batch_work.budget)
+        first, _, append_time_ms, _ = partition.append(batch, context.clock.wall_ms(), budget=context.batch_work.budget)
     except OverBudgetError:
         return None
     except AppendError as error:
         if error.code != ErrorCode.KAFKA_STORAGE_ERROR:
             # The answer depends on more than the pattern.
             return None
-        broker.traffic.refused(pattern.topic, error.code, len(batch))
-        broker.request_times[PRODUCE].failed(error.code)
+        context.traffic.refused(pattern.topic, error.code, len(batch))
+        context.request_times[PRODUCE].failed(error.code)
         quick.requests += 1
         return _refuse_again(pattern, correlation_id, error.code)
     partition_log = partition.log
@@ -463,12 +468,12 @@ def produce_again(
             quick.measured(begun_ns, pattern.version)
         return response
     answer = Answer(connection, is_produce=True)
-    times = broker.request_times[PRODUCE]
+    times = context.request_times[PRODUCE]
     times.count(pattern.version)
     answer.times = times
     answer.begun_ns = answer.handled_ns = time.perf_counter_ns()
     wait = partition.when_replicated if is_replicated else partition.when_written
-    wait(end_offset, _LateResponse(broker.loop, answer, pattern, correlation_id, response))
+    wait(end_offset, _LateResponse(context.loop, answer, pattern, correlation_id, response))
     return answer
 
 

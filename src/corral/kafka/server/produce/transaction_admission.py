@@ -23,9 +23,15 @@ from corral.kafka.server.gathered_requests import GatheredRequests
 from corral.kafka.transactions.transaction import SECOND_PROTOCOL, TopicPartition
 
 if TYPE_CHECKING:
+    import asyncio
+
+    from corral.kafka.client.links import Links
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.produce.codec import ProduceData
+    from corral.kafka.transactions.coordinator import TransactionCoordinator
+    from corral.system.clock import Clock
 
 ADDS_PARTITIONS: Final = 12
 """Since this version of Produce, the first batch adds its partition to the transaction."""
@@ -53,12 +59,26 @@ Refused = Mapping[TopicPartition, ErrorCode]
 class TransactionAdmission:
     """Asks the coordinators of transactions, on this broker and on others."""
 
-    def __init__(self, broker: Broker) -> None:
-        self._broker = broker
+    def __init__(
+        self,
+        clock: Clock,
+        links: Links,
+        loop: asyncio.AbstractEventLoop,
+        metadata: MetadataCache,
+        node_id: int,
+        replicas: Replicas,
+        transactions: TransactionCoordinator,
+    ) -> None:
+        self._clock = clock
+        self._loop = loop
+        self._metadata = metadata
+        self._node_id = node_id
+        self._replicas = replicas
+        self._transactions = transactions
         self._requests: GatheredRequests[AddPartitionsToTxnTransaction] = GatheredRequests(
-            broker.links.new, lambda transactions: AddPartitionsToTxnRequest(transactions=list(transactions))
+            links.new, lambda transactions: AddPartitionsToTxnRequest(transactions=list(transactions))
         )
-        broker.metadata.on_update(lambda: self._requests.keep_only(broker.metadata.is_alive))
+        metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))
         self._checks: dict[object, set[tuple[TopicPartition, int]]] = {}
         """For each question under way, the transactions that have ended since: partition and producer id."""
 
@@ -106,8 +126,41 @@ class TransactionAdmission:
         else:
             self._ask(transactional_id, producer, unknown, answered, adds=False)
 
+    def admit_batches(self, request: ProduceData, version: int, done: Callable[[Refused], None]) -> None:
+        """Call ``done`` with the partitions that must not take their batch, each with the error for the producer."""
+        producers: set[Producer] = set()
+        partitions = []
+        # Not verified, so they stay refused if this broker becomes their leader before the coordinator responds.
+        elsewhere: dict[TopicPartition, ErrorCode] = {}
+        for each in request.partitions:
+            topic = each.topic or self._metadata.topic_name(each.topic_id) or ""
+            partition = self._replicas.find(topic, each.partition)
+            if partition is None or not partition.is_leader:
+                elsewhere[topic, each.partition] = ErrorCode.NOT_LEADER_OR_FOLLOWER
+                continue
+            if each.batch is None or len(each.batch) < HEADER_BYTES:
+                continue
+            header = BatchHeader.at(each.batch)
+            if header.is_transactional:
+                producers.add((header.producer_id, header.producer_epoch))
+                partitions.append((topic, each.partition))
+        if len(producers) > 1:
+            done(dict.fromkeys(partitions, ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+        elif not producers or not request.transactional_id:
+            done({})
+        else:
+            self.admit(
+                request.transactional_id,
+                producers.pop(),
+                partitions,
+                lambda refused: done(
+                    elsewhere | {each: _for_producer(code, version) for each, code in refused.items()}
+                ),
+                adds=version >= ADDS_PARTITIONS,
+            )
+
     def _has_open_transaction(self, partition: TopicPartition, producer: Producer) -> bool:
-        replica = self._broker.replicas.find(*partition)
+        replica = self._replicas.find(*partition)
         return replica is not None and replica.log.has_open_transaction(*producer)
 
     def _add(
@@ -118,7 +171,7 @@ class TransactionAdmission:
         done: Callable[[Refused], None],
     ) -> None:
         """Add partitions. If the transaction before is just ending, that is worth a moment of waiting."""
-        loop = self._broker.loop
+        loop = self._loop
         give_up_at = loop.time() + _RETRY_MAX_S
 
         def attempt() -> None:
@@ -141,11 +194,10 @@ class TransactionAdmission:
         *,
         adds: bool,
     ) -> None:
-        broker = self._broker
         coordinator = self._coordinator(transactional_id)
         if coordinator < 0:
             done(dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE))
-        elif coordinator != broker.node_id:
+        elif coordinator != self._node_id:
             question = AddPartitionsToTxnTransaction(
                 transactional_id=transactional_id,
                 producer_id=producer[0],
@@ -160,24 +212,24 @@ class TransactionAdmission:
                 lambda response: done(_codes(response, transactional_id, partitions)),
             )
         elif adds:
-            broker.transactions.add_partitions(
+            self._transactions.add_partitions(
                 transactional_id,
                 producer,
                 partitions,
                 lambda code: done(dict.fromkeys(partitions, code)),
-                broker.clock.monotonic_ms(),
+                self._clock.monotonic_ms(),
                 client_version=SECOND_PROTOCOL,
             )
         else:
-            verify = broker.transactions.verify_partition
+            verify = self._transactions.verify_partition
             done({each: verify(transactional_id, producer, each) for each in partitions})
 
     def _coordinator(self, transactional_id: str) -> int:
         """The broker that coordinates a transactional id; below 0 if there is none now."""
-        metadata = self._broker.metadata
+        metadata = self._metadata
         if not metadata.partition_count(TRANSACTIONS):
             return -1
-        return metadata.leader(TRANSACTIONS, self._broker.transactions.partition_of(transactional_id))
+        return metadata.leader(TRANSACTIONS, self._transactions.partition_of(transactional_id))
 
 
 def _by_topic(partitions: Sequence[TopicPartition]) -> list[AddPartitionsToTxnTopic]:
@@ -199,38 +251,6 @@ def _codes(response: Message | None, transactional_id: str, partitions: Sequence
                     for result in topic.results_by_partition:
                         codes[topic.name, result.partition_index] = ErrorCode(result.partition_error_code)
     return codes
-
-
-def admit_batches(broker: Broker, request: ProduceData, version: int, done: Callable[[Refused], None]) -> None:
-    """Call ``done`` with the partitions that must not take their batch, each with the error for the producer."""
-    producers: set[Producer] = set()
-    partitions = []
-    # These are not verified, so they stay refused if this broker becomes their leader before the coordinator responds.
-    elsewhere: dict[TopicPartition, ErrorCode] = {}
-    for each in request.partitions:
-        topic = each.topic or broker.metadata.topic_name(each.topic_id) or ""
-        partition = broker.replicas.find(topic, each.partition)
-        if partition is None or not partition.is_leader:
-            elsewhere[topic, each.partition] = ErrorCode.NOT_LEADER_OR_FOLLOWER
-            continue
-        if each.batch is None or len(each.batch) < HEADER_BYTES:
-            continue
-        header = BatchHeader.at(each.batch)
-        if header.is_transactional:
-            producers.add((header.producer_id, header.producer_epoch))
-            partitions.append((topic, each.partition))
-    if len(producers) > 1:
-        done(dict.fromkeys(partitions, ErrorCode.INVALID_PRODUCER_ID_MAPPING))
-    elif not producers or not request.transactional_id:
-        done({})
-    else:
-        broker.transaction_admission.admit(
-            request.transactional_id,
-            producers.pop(),
-            partitions,
-            lambda refused: done(elsewhere | {each: _for_producer(code, version) for each, code in refused.items()}),
-            adds=version >= ADDS_PARTITIONS,
-        )
 
 
 def _for_producer(code: ErrorCode, version: int) -> ErrorCode:

@@ -32,9 +32,9 @@ from corral.kafka.security.acls import CLUSTER_NAME, Operation, ResourceType
 from corral.kafka.server.requests.refusals import refuse_all, refuse_items
 
 if TYPE_CHECKING:
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.schema import Message
     from corral.kafka.security.authorizer import Authorizer
-    from corral.kafka.server.broker import Broker
     from corral.kafka.server.requests.request import Request
 
 TOPIC: Final = ResourceType.TOPIC
@@ -158,7 +158,7 @@ OPEN: Final = frozenset(
 """Requests that everybody may make, or whose handlers check the rights."""
 
 
-def admit(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
+def admit(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Leave of a request what its client may ask for. If that is nothing, the client gets its answer here."""
     message = request.message
     kind = type(message)
@@ -167,11 +167,11 @@ def admit(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
         if not _demand(authorizer, request, need.operation, need.resource_type, name):
             return _refuse(request, ERRORS[need.resource_type])
     parts = PARTS.get(kind)
-    if parts is not None and not _admit_parts(broker, authorizer, request, parts):
+    if parts is not None and not _admit_parts(metadata, authorizer, request, parts):
         return False
     check = CHECKS.get(kind)
     if check is not None:
-        return check(broker, authorizer, request)
+        return check(metadata, authorizer, request)
     if kind in NEEDS or parts is not None or kind in OPEN:
         return True
     # Nobody has said who may make this request.
@@ -193,11 +193,11 @@ def _refuse(request: Request, code: ErrorCode) -> bool:
     return False
 
 
-def _admit_parts(broker: Broker, authorizer: Authorizer, request: Request, parts: Parts) -> bool:
+def _admit_parts(metadata: MetadataCache, authorizer: Authorizer, request: Request, parts: Parts) -> bool:
     def judge(part: Any) -> ErrorCode:
         name = part if isinstance(part, str) else getattr(part, parts.name)
         if not name and getattr(part, "topic_id", NO_UUID) != NO_UUID:
-            name = broker.metadata.topic_name(part.topic_id)
+            name = metadata.topic_name(part.topic_id)
         if name is None or _demand(authorizer, request, parts.operation, parts.resource_type, name):
             return ErrorCode.NONE
         return ERRORS[parts.resource_type]
@@ -228,7 +228,7 @@ def _keep(request: Request, field: str, results: str, judge: Callable[[Any], Err
     return True
 
 
-def _create_topics(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _create_topics(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """The right to create topics can also be given for the cluster. Settings are left out of the answer if the client
     may not describe them."""
 
@@ -252,7 +252,7 @@ def _create_topics(_: Broker, authorizer: Authorizer, request: Request) -> bool:
     return _keep(request, "topics", "topics", judge)
 
 
-def _delete_topics(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _delete_topics(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Who names a topic by its id learns its name only with the right to see it."""
     message = request.message
     assert isinstance(message, topics.DeleteTopicsRequest)
@@ -262,7 +262,7 @@ def _delete_topics(broker: Broker, authorizer: Authorizer, request: Request) -> 
         if isinstance(topic, str):
             name: str | None = topic
         else:
-            name = topic.name or broker.metadata.topic_name(topic.topic_id)
+            name = topic.name or metadata.topic_name(topic.topic_id)
         if name is None or _demand(authorizer, request, Operation.DELETE, TOPIC, name):
             return ErrorCode.NONE
         if not isinstance(topic, str) and authorizer.allows(request, Operation.DESCRIBE, TOPIC, name):
@@ -272,7 +272,7 @@ def _delete_topics(broker: Broker, authorizer: Authorizer, request: Request) -> 
     return _keep(request, field, "responses", judge)
 
 
-def _change_configs(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _change_configs(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Settings of topics and groups have rights of their own, all others are the cluster's."""
     is_question = isinstance(request.message, configs.DescribeConfigsRequest)
     operation = Operation.DESCRIBE_CONFIGS if is_question else Operation.ALTER_CONFIGS
@@ -285,7 +285,7 @@ def _change_configs(_: Broker, authorizer: Authorizer, request: Request) -> bool
     return _keep(request, "resources", "results" if is_question else "responses", judge)
 
 
-def _find_coordinator(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _find_coordinator(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     message = request.message
     assert isinstance(message, groups.FindCoordinatorRequest)
     resource_type = {0: GROUP, 1: TRANSACTIONAL_ID}.get(message.key_type, CLUSTER)
@@ -301,13 +301,13 @@ def _find_coordinator(_: Broker, authorizer: Authorizer, request: Request) -> bo
     return not code or _refuse(request, code)
 
 
-def _fetch_offsets(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _fetch_offsets(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Groups and topics have to be visible for the client. If it asks for all topics, the others are left out."""
     message = request.message
     assert isinstance(message, offsets.OffsetFetchRequest)
 
     def judge_topic(topic: Any) -> ErrorCode:
-        name = topic.name or broker.metadata.topic_name(getattr(topic, "topic_id", NO_UUID))
+        name = topic.name or metadata.topic_name(getattr(topic, "topic_id", NO_UUID))
         is_allowed = name is None or _demand(authorizer, request, Operation.DESCRIBE, TOPIC, name)
         return ErrorCode.NONE if is_allowed else ERRORS[TOPIC]
 
@@ -316,7 +316,7 @@ def _fetch_offsets(broker: Broker, authorizer: Authorizer, request: Request) -> 
         return ErrorCode.NONE if is_allowed else ERRORS[GROUP]
 
     def may_see(topic: Any) -> bool:
-        name = topic.name or broker.metadata.topic_name(topic.topic_id) or ""
+        name = topic.name or metadata.topic_name(topic.topic_id) or ""
         return authorizer.allows(request, Operation.DESCRIBE, TOPIC, name)
 
     if not message.groups:
@@ -355,15 +355,15 @@ def _fetch_offsets(broker: Broker, authorizer: Authorizer, request: Request) -> 
     return _keep(request, "groups", "groups", judge_group)
 
 
-def _find_offsets(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _find_offsets(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Brokers ask with their own right, consumers with that for the topic."""
     name = "name" if isinstance(request.message, data.ListOffsetsRequest) else "topic"
     parts = Parts("topics", Operation.DESCRIBE, TOPIC, "topics", name)
     is_broker = authorizer.allows(request, Operation.CLUSTER_ACTION, CLUSTER)
-    return is_broker or _admit_parts(broker, authorizer, request, parts)
+    return is_broker or _admit_parts(metadata, authorizer, request, parts)
 
 
-def _write_markers(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _write_markers(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Administrators end hanging transactions with the request that brokers use."""
     is_allowed = authorizer.allows(request, Operation.ALTER, CLUSTER) or _demand(
         authorizer, request, Operation.CLUSTER_ACTION
@@ -371,7 +371,7 @@ def _write_markers(_: Broker, authorizer: Authorizer, request: Request) -> bool:
     return is_allowed or _refuse(request, ERRORS[CLUSTER])
 
 
-def _init_producer(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _init_producer(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """A client that may write to any topic may also become an idempotent producer."""
     message = request.message
     assert isinstance(message, transactions.InitProducerIdRequest)
@@ -384,7 +384,7 @@ def _init_producer(_: Broker, authorizer: Authorizer, request: Request) -> bool:
     return is_allowed or _refuse(request, ERRORS[CLUSTER])
 
 
-def _add_partitions(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _add_partitions(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Newer versions come from brokers. For a client one refused topic is enough to add nothing."""
     message = request.message
     assert isinstance(message, transactions.AddPartitionsToTxnRequest)
@@ -410,7 +410,7 @@ def _add_partitions(_: Broker, authorizer: Authorizer, request: Request) -> bool
     return False
 
 
-def _list_groups(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _list_groups(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Groups that the client may not see are left out."""
 
     def leave_out(response: Any) -> None:
@@ -423,7 +423,7 @@ def _list_groups(_: Broker, authorizer: Authorizer, request: Request) -> bool:
     return True
 
 
-def _list_transactions(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _list_transactions(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Transactions that the client may not see are left out."""
 
     def leave_out(response: Any) -> None:
@@ -437,7 +437,7 @@ def _list_transactions(_: Broker, authorizer: Authorizer, request: Request) -> b
     return True
 
 
-def _describe_transactions(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _describe_transactions(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Topics that the client may not see are left out."""
 
     def leave_out(response: Any) -> None:
@@ -450,7 +450,7 @@ def _describe_transactions(_: Broker, authorizer: Authorizer, request: Request) 
     return True
 
 
-def _describe_groups(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _describe_groups(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """The response says what the client may do, if it asks for that."""
     if getattr(request.message, "include_authorized_operations", False):
 
@@ -463,7 +463,7 @@ def _describe_groups(_: Broker, authorizer: Authorizer, request: Request) -> boo
     return True
 
 
-def _describe_members(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _describe_members(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """A group is described only to those who may see all its topics."""
 
     def topics_of(member: Any) -> set[str]:
@@ -479,17 +479,17 @@ def _describe_members(broker: Broker, authorizer: Authorizer, request: Request) 
                 _hide_group(group)
 
     request.amend(hide)
-    return _describe_groups(broker, authorizer, request)
+    return _describe_groups(metadata, authorizer, request)
 
 
-def _subscribe(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _subscribe(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """A member may subscribe only to topics that it may see."""
     names = getattr(request.message, "subscribed_topic_names", None) or ()
     is_allowed = all(_demand(authorizer, request, Operation.DESCRIBE, TOPIC, name) for name in names)
     return is_allowed or _refuse(request, ERRORS[TOPIC])
 
 
-def _join_application(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _join_application(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """An application may join if it may see all its topics."""
     topology = getattr(request.message, "topology", None)
     names = {name for each in (topology.subtopologies if topology else ()) for name in topics_of(each)}
@@ -503,7 +503,7 @@ def topics_of(subtopology: Any) -> set[str]:
     return {*subtopology.source_topics, *subtopology.repartition_sink_topics, *(topic.name for topic in own)}
 
 
-def _describe_streams(broker: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _describe_streams(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """A group is described only to those who may see all its topics."""
 
     def hide(response: Any) -> None:
@@ -515,7 +515,7 @@ def _describe_streams(broker: Broker, authorizer: Authorizer, request: Request) 
                 group.topology = None
 
     request.amend(hide)
-    return _describe_groups(broker, authorizer, request)
+    return _describe_groups(metadata, authorizer, request)
 
 
 def _hide_group(group: Any) -> None:
@@ -524,7 +524,7 @@ def _hide_group(group: Any) -> None:
     group.members = []
 
 
-def _describe_cluster(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _describe_cluster(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """The response says what the client may do, if it asks for that."""
     message = request.message
     assert isinstance(message, cluster.DescribeClusterRequest)
@@ -543,7 +543,7 @@ def cluster_operations(authorizer: Authorizer, request: Request) -> int:
     return authorizer.operations(request, CLUSTER) if may_see else 0
 
 
-def _describe_share_offsets(_: Broker, authorizer: Authorizer, request: Request) -> bool:
+def _describe_share_offsets(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Named topics that the client may not describe get an error. If it asks for all topics, they are left out."""
     message = request.message
     assert isinstance(message, share_groups.DescribeShareGroupOffsetsRequest)
@@ -570,7 +570,7 @@ def _describe_share_offsets(_: Broker, authorizer: Authorizer, request: Request)
     return True
 
 
-CHECKS: Final[Mapping[type[Message], Callable[[Broker, Authorizer, Request], bool]]] = {
+CHECKS: Final[Mapping[type[Message], Callable[[MetadataCache, Authorizer, Request], bool]]] = {
     topics.CreateTopicsRequest: _create_topics,
     topics.DeleteTopicsRequest: _delete_topics,
     configs.DescribeConfigsRequest: _change_configs,

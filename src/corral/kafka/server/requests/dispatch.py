@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import importlib
 import logging
-import pkgutil
 import struct
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -32,7 +30,6 @@ from corral.kafka.protocol.messages.transactions import WriteTxnMarkersRequest
 from corral.kafka.protocol.primitives import LimitError, ProtocolError, Reader, skip_tags
 from corral.kafka.quotas.throttling import HANDLING_TIME
 from corral.kafka.security.acls import Operation, ResourceType
-from corral.kafka.server import handlers
 from corral.kafka.server.fetch.handler import fetch
 from corral.kafka.server.metrics.requests import FOLLOWER
 from corral.kafka.server.produce.handler import produce
@@ -44,13 +41,20 @@ from corral.kafka.server.requests.splitting import find_split, handle_in_pieces
 from corral.system.turns import Turn
 
 if TYPE_CHECKING:
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.server.broker import Broker
+    from corral.kafka.quotas.throttling import Throttling
+    from corral.kafka.security.authorizer import Authorizer
+    from corral.kafka.server.fetch.context import FetchContext
+    from corral.kafka.server.metrics.requests import RequestMetrics
     from corral.kafka.server.network.connection import Answer
+    from corral.kafka.server.produce.context import ProduceContext
+    from corral.kafka.server.requests.request import Handler
+    from corral.kafka.server.self_fencing import Isolation
+    from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)
 
-Handler = Callable[["Broker", Request], Awaitable[None] | None]
 
 _HEAD: Final = struct.Struct(">hhih")
 _INT32: Final = struct.Struct(">i")
@@ -79,33 +83,39 @@ _HUGE_AT_ONCE: Final = 2
 _HUGE_SLOT_S: Final = 10
 
 
-def load_handlers() -> dict[int, Handler]:
-    """The handlers of all families of requests, by API key."""
-    table: dict[int, Handler] = {}
-    for module in pkgutil.iter_modules(handlers.__path__, f"{handlers.__name__}."):
-        family: Mapping[type[Message], Handler] = importlib.import_module(module.name).HANDLERS
-        table.update({request.API_KEY: handler for request, handler in family.items()})
-    return table
-
-
 class Dispatcher:
     """Calls the handlers of a broker."""
 
-    def __init__(self, broker: Broker, table: Mapping[int, Handler]) -> None:
-        self._broker = broker
+    def __init__(
+        self,
+        table: Mapping[int, Handler],
+        versions: Mapping[int, range],
+        produce_context: ProduceContext,
+        fetch_context: FetchContext,
+        authorizer: Authorizer | None,
+        clock: Clock,
+        isolation: Isolation,
+        metadata: MetadataCache,
+        request_times: RequestMetrics,
+        throttling: Throttling,
+    ) -> None:
+        self._produce_context = produce_context
+        self._fetch_context = fetch_context
+        self._authorizer = authorizer
+        self._clock = clock
+        self._isolation = isolation
+        self._metadata = metadata
+        self._request_times = request_times
+        self._throttling = throttling
         self._table = table
         self._tasks: set[asyncio.Task[None]] = set()
         self._huge = asyncio.Semaphore(_HUGE_AT_ONCE)
-        self.versions: dict[int, range] = {
-            key: APIS[key].request.VERSIONS for key in sorted({_PRODUCE, _FETCH, _API_VERSIONS, *table})
-        }
-        """The versions that the broker answers, by API key."""
-        self.encoded_versions: dict[int, tuple[tuple[int, bool], bytes]] = {}
-        """Responses to ApiVersions by version: each connection begins with this request."""
+        self.versions = versions
+        """The versions that the broker serves, by API key."""
 
     def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
         """Handle the request in ``data[start:end]``. Like Kafka, closes the connection if it makes no sense."""
-        throttling = self._broker.throttling
+        throttling = self._throttling
         begun_ns = answer.begun_ns = time.perf_counter_ns()
         try:
             self._handle(answer, data[start:end])
@@ -124,7 +134,7 @@ class Dispatcher:
 
     def _is_of_broker(self, answer: Answer, key: int) -> bool:
         """Whether another broker has sent a request: quotas for all clients must not slow down replication."""
-        return key in _OF_BROKERS or answer.times is self._broker.request_times[FOLLOWER]
+        return key in _OF_BROKERS or answer.times is self._request_times[FOLLOWER]
 
     def _handle(self, answer: Answer, data: memoryview) -> None:
         try:
@@ -159,14 +169,14 @@ class Dispatcher:
             if key != _API_VERSIONS:
                 head += b"\0"
         if key == _FETCH:
-            fetch(self._broker, answer, data, position, version, head)
+            fetch(self._fetch_context, answer, data, position, version, head)
             return
-        answer.times = times = self._broker.request_times[api.name]
+        answer.times = times = self._request_times[api.name]
         times.count(version)
         if key == _PRODUCE:
-            produce(self._broker, answer, data, position, version, head)
+            produce(self._produce_context, answer, data, position, version, head)
             return
-        if key == _METADATA and self._broker.isolation.is_cut_off:
+        if key == _METADATA and self._isolation.is_cut_off:
             # Clients then turn to another broker. With any answer, some would ask this one again and again.
             connection.close()
             return
@@ -206,7 +216,7 @@ class Dispatcher:
             release()
 
     def _is_broker(self, request: Request) -> bool:
-        authorizer = self._broker.authorizer
+        authorizer = self._authorizer
         return authorizer is None or authorizer.allows(request, Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
 
     def _call(self, responder: Responder, message: Message) -> Awaitable[None] | None:
@@ -226,16 +236,16 @@ class Dispatcher:
             return cast("Message", await response)
 
         async def handle() -> None:
-            now_ms = self._broker.clock.monotonic_ms
+            now_ms = self._clock.monotonic_ms
             responder.send(await handle_in_pieces(message, responder.version, split, handle_piece, now_ms))
 
         return handle()
 
     def _call_handler(self, request: Request) -> Awaitable[None] | None:
-        authorizer = self._broker.authorizer
-        if authorizer is not None and not admit(self._broker, authorizer, request):
+        authorizer = self._authorizer
+        if authorizer is not None and not admit(self._metadata, authorizer, request):
             return None
-        return self._table[request.api_key](self._broker, request)
+        return self._table[request.api_key](request)
 
     def _start(self, responder: Responder, work: Awaitable[None]) -> None:
         """Go on with a request in a task."""

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corral.system.turns import in_turns, slices
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from corral.kafka.protocol.schema import Message
+
+Handler: TypeAlias = "Callable[[Request], Awaitable[None] | None]"
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a client that has not authenticated."""
@@ -57,7 +59,7 @@ class Request:
         self.listener = listener
         self.principal = principal
         self.connection = connection
-        """What :meth:`Broker.disconnected` is called with when the client goes away."""
+        """What ``Service.disconnected`` is called with when the client goes away."""
         self._send = send
         self._amendments: tuple[Callable[[Any], object], ...] = ()
 

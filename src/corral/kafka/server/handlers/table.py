@@ -1,0 +1,198 @@
+"""Every request that the broker serves, and its handler. The package's docstring says how to add one.
+
+Produce and Fetch are not in the table: they are parsed by hand, in ``produce/`` and ``fetch/``.
+"""
+
+from __future__ import annotations
+
+from types import MethodType
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.kafka.protocol.apis import APIS
+from corral.kafka.protocol.messages import (
+    brokers,
+    cluster,
+    configs,
+    consumer_groups,
+    data,
+    groups,
+    offsets,
+    security,
+    share_groups,
+    share_state,
+    streams_groups,
+    topics,
+    transactions,
+)
+from corral.kafka.server.handlers.acls import AclHandlers
+from corral.kafka.server.handlers.alter_configs import AlterConfigsHandlers
+from corral.kafka.server.handlers.api_versions import ApiVersionsHandlers
+from corral.kafka.server.handlers.configs import DescribeConfigsHandlers
+from corral.kafka.server.handlers.consumer_groups import ConsumerGroupHandlers
+from corral.kafka.server.handlers.controller_messages import ControllerMessageHandlers
+from corral.kafka.server.handlers.controller_requests import ControllerHandlers
+from corral.kafka.server.handlers.delegation_tokens import DelegationTokenHandlers
+from corral.kafka.server.handlers.delete_records import DeleteRecordsHandlers
+from corral.kafka.server.handlers.find_coordinator import FindCoordinatorHandlers
+from corral.kafka.server.handlers.groups import GroupHandlers
+from corral.kafka.server.handlers.log_dirs import LogDirHandlers
+from corral.kafka.server.handlers.log_offsets import LogOffsetHandlers
+from corral.kafka.server.handlers.markers import MarkerHandlers
+from corral.kafka.server.handlers.metadata import MetadataHandlers
+from corral.kafka.server.handlers.offsets import OffsetHandlers
+from corral.kafka.server.handlers.quotas import QuotaHandlers
+from corral.kafka.server.handlers.sasl import SaslHandlers
+from corral.kafka.server.handlers.security import ScramHandlers
+from corral.kafka.server.handlers.share_fetch import ShareFetchHandlers
+from corral.kafka.server.handlers.share_groups import ShareGroupHandlers
+from corral.kafka.server.handlers.share_state import ShareStateHandlers
+from corral.kafka.server.handlers.streams_groups import StreamsGroupHandlers
+from corral.kafka.server.handlers.topics import TopicHandlers
+from corral.kafka.server.handlers.transactions import TransactionHandlers
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping
+
+    from corral.kafka.protocol.schema import Message
+    from corral.kafka.server.requests.request import Handler, Request
+
+HANDLERS: Final[Mapping[type, Mapping[type[Message], Callable[[Any, Request], Awaitable[None] | None]]]] = {
+    ApiVersionsHandlers: {
+        cluster.ApiVersionsRequest: ApiVersionsHandlers.api_versions,
+        cluster.UpdateFeaturesRequest: ApiVersionsHandlers.update_features,
+    },
+    SaslHandlers: {
+        security.SaslHandshakeRequest: SaslHandlers.handshake,
+        security.SaslAuthenticateRequest: SaslHandlers.authenticate,
+    },
+    MetadataHandlers: {
+        cluster.MetadataRequest: MetadataHandlers.describe_topics,
+        cluster.DescribeClusterRequest: MetadataHandlers.describe_cluster,
+    },
+    LogOffsetHandlers: {
+        data.ListOffsetsRequest: LogOffsetHandlers.list_offsets,
+        data.OffsetForLeaderEpochRequest: LogOffsetHandlers.offset_for_leader_epoch,
+    },
+    DeleteRecordsHandlers: {data.DeleteRecordsRequest: DeleteRecordsHandlers.delete_records},
+    LogDirHandlers: {
+        cluster.DescribeLogDirsRequest: LogDirHandlers.describe,
+        cluster.AlterReplicaLogDirsRequest: LogDirHandlers.alter,
+    },
+    TopicHandlers: {
+        topics.CreateTopicsRequest: TopicHandlers.create_topics,
+        topics.CreatePartitionsRequest: TopicHandlers.create_partitions,
+        topics.DeleteTopicsRequest: TopicHandlers.delete_topics,
+    },
+    FindCoordinatorHandlers: {groups.FindCoordinatorRequest: FindCoordinatorHandlers.find_coordinator},
+    GroupHandlers: {
+        groups.JoinGroupRequest: GroupHandlers.join_group,
+        groups.SyncGroupRequest: GroupHandlers.sync_group,
+        groups.HeartbeatRequest: GroupHandlers.heartbeat,
+        groups.LeaveGroupRequest: GroupHandlers.leave_group,
+        groups.DescribeGroupsRequest: GroupHandlers.describe_groups,
+        groups.ListGroupsRequest: GroupHandlers.list_groups,
+        groups.DeleteGroupsRequest: GroupHandlers.delete_groups,
+    },
+    OffsetHandlers: {
+        offsets.OffsetCommitRequest: OffsetHandlers.commit,
+        offsets.OffsetFetchRequest: OffsetHandlers.fetch,
+        offsets.OffsetDeleteRequest: OffsetHandlers.delete,
+    },
+    ConsumerGroupHandlers: {
+        consumer_groups.ConsumerGroupHeartbeatRequest: ConsumerGroupHandlers.heartbeat,
+        consumer_groups.ConsumerGroupDescribeRequest: ConsumerGroupHandlers.describe,
+    },
+    StreamsGroupHandlers: {
+        streams_groups.StreamsGroupHeartbeatRequest: StreamsGroupHandlers.heartbeat,
+        streams_groups.StreamsGroupDescribeRequest: StreamsGroupHandlers.describe,
+    },
+    ShareGroupHandlers: {
+        share_groups.ShareGroupHeartbeatRequest: ShareGroupHandlers.heartbeat,
+        share_groups.ShareGroupDescribeRequest: ShareGroupHandlers.describe,
+        share_groups.DescribeShareGroupOffsetsRequest: ShareGroupHandlers.describe_offsets,
+        share_groups.AlterShareGroupOffsetsRequest: ShareGroupHandlers.alter_offsets,
+        share_groups.DeleteShareGroupOffsetsRequest: ShareGroupHandlers.delete_offsets,
+    },
+    ShareFetchHandlers: {
+        share_groups.ShareFetchRequest: ShareFetchHandlers.fetch,
+        share_groups.ShareAcknowledgeRequest: ShareFetchHandlers.acknowledge,
+    },
+    ShareStateHandlers: {
+        share_state.InitializeShareGroupStateRequest: ShareStateHandlers.handle,
+        share_state.ReadShareGroupStateRequest: ShareStateHandlers.handle,
+        share_state.WriteShareGroupStateRequest: ShareStateHandlers.handle,
+        share_state.DeleteShareGroupStateRequest: ShareStateHandlers.handle,
+        share_state.ReadShareGroupStateSummaryRequest: ShareStateHandlers.handle,
+    },
+    TransactionHandlers: {
+        transactions.InitProducerIdRequest: TransactionHandlers.init_producer_id,
+        transactions.AddPartitionsToTxnRequest: TransactionHandlers.add_partitions,
+        transactions.AddOffsetsToTxnRequest: TransactionHandlers.add_offsets,
+        transactions.TxnOffsetCommitRequest: TransactionHandlers.commit_offsets,
+        transactions.EndTxnRequest: TransactionHandlers.end_transaction,
+        transactions.DescribeTransactionsRequest: TransactionHandlers.describe_transactions,
+        transactions.ListTransactionsRequest: TransactionHandlers.list_transactions,
+    },
+    MarkerHandlers: {
+        transactions.WriteTxnMarkersRequest: MarkerHandlers.write_txn_markers,
+        transactions.DescribeProducersRequest: MarkerHandlers.describe_producers,
+    },
+    DescribeConfigsHandlers: {
+        configs.DescribeConfigsRequest: DescribeConfigsHandlers.describe,
+        configs.ListConfigResourcesRequest: DescribeConfigsHandlers.list_resources,
+    },
+    AlterConfigsHandlers: {
+        configs.AlterConfigsRequest: AlterConfigsHandlers.alter,
+        configs.IncrementalAlterConfigsRequest: AlterConfigsHandlers.alter_incrementally,
+    },
+    QuotaHandlers: {
+        configs.DescribeClientQuotasRequest: QuotaHandlers.describe,
+        configs.AlterClientQuotasRequest: QuotaHandlers.alter,
+    },
+    AclHandlers: {
+        security.DescribeAclsRequest: AclHandlers.describe,
+        security.CreateAclsRequest: AclHandlers.create,
+        security.DeleteAclsRequest: AclHandlers.delete,
+    },
+    ScramHandlers: {
+        security.DescribeUserScramCredentialsRequest: ScramHandlers.describe_scram,
+        security.AlterUserScramCredentialsRequest: ScramHandlers.alter_scram,
+    },
+    DelegationTokenHandlers: {
+        security.CreateDelegationTokenRequest: DelegationTokenHandlers.create,
+        security.RenewDelegationTokenRequest: DelegationTokenHandlers.renew,
+        security.ExpireDelegationTokenRequest: DelegationTokenHandlers.expire,
+        security.DescribeDelegationTokenRequest: DelegationTokenHandlers.describe,
+    },
+    ControllerHandlers: {
+        brokers.AlterPartitionRequest: ControllerHandlers.alter_partition,
+        brokers.ControlledShutdownRequest: ControllerHandlers.controlled_shutdown,
+        brokers.AllocateProducerIdsRequest: ControllerHandlers.allocate_producer_ids,
+        topics.ElectLeadersRequest: ControllerHandlers.elect_leaders,
+        topics.AlterPartitionReassignmentsRequest: ControllerHandlers.alter_reassignments,
+        topics.ListPartitionReassignmentsRequest: ControllerHandlers.list_reassignments,
+    },
+    ControllerMessageHandlers: {
+        brokers.LeaderAndIsrRequest: ControllerMessageHandlers.handle,
+        brokers.UpdateMetadataRequest: ControllerMessageHandlers.handle,
+        brokers.StopReplicaRequest: ControllerMessageHandlers.handle,
+    },
+}
+"""By family."""
+
+REQUESTS: Final = tuple(request for family in HANDLERS.values() for request in family)
+VERSIONS: Final[Mapping[int, range]] = {
+    key: APIS[key].request.VERSIONS
+    for key in sorted({data.ProduceRequest.API_KEY, data.FetchRequest.API_KEY, *(each.API_KEY for each in REQUESTS)})
+}
+"""The versions that the broker serves, by API key."""
+
+
+def bind_handlers(*families: object) -> dict[int, Handler]:
+    """The handlers by API key, given one instance of each family. Raises KeyError if a family is missing."""
+    instances = {type(family): family for family in families}
+    return {
+        request.API_KEY: MethodType(method, instances[family])
+        for family, methods in HANDLERS.items()
+        for request, method in methods.items()
+    }

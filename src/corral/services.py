@@ -17,8 +17,8 @@ from corral.system.host import Machine
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from corral.kafka.monitor.admin_port import AdminPort
     from corral.kafka.server.config import BrokerConfig
-    from corral.kafka.server.metrics.admin_port import AdminPort
     from corral.kafka.server.network.connection import Connection
     from corral.system.metrics.exposition import Metric
     from corral.zookeeper.server.connection import Connection as ClientConnection
@@ -85,7 +85,7 @@ class Services:
 
     def _make_admin_port(self) -> AdminPort:
         # Imported here because most brokers start sooner without it.
-        from corral.kafka.server.metrics.admin_port import AdminPort
+        from corral.kafka.monitor.admin_port import AdminPort
 
         return AdminPort(self.config.admin, lambda: self.broker, self._coordination_metrics)
 

@@ -12,8 +12,8 @@ import corral
 from corral.kafka.groups.settings import GROUP_KEYS
 from corral.kafka.log.config import TOPIC_KEYS
 from corral.kafka.metadata.topic_configs import BROKER_KEYS
+from corral.kafka.security.bearer_settings import BearerSettings
 from corral.kafka.server.config import ConfigError, Reading, read
-from corral.kafka.server.config.bearer_tokens import BearerSettings
 from corral.kafka.server.config.kerberos import KerberosSettings
 from corral.kafka.server.config.key_checks import EFFECTIVE
 from corral.kafka.server.config.key_support import IGNORED, KRAFT, NO_EFFECT, RESTRICTED, is_guarded

@@ -13,7 +13,7 @@ import pytest
 
 from corral.console.clusters import Clusters, Place
 from corral.console.program import Console
-from corral.kafka.server.metrics.admin_port import AdminPort
+from corral.kafka.monitor.admin_port import AdminPort
 from corral.kafka.server.metrics.settings import AdminSettings
 from corral.mysql.monitor.metrics import serve_metrics
 from corral.system.host import Machine

@@ -20,8 +20,8 @@ from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExp
 from corral.console.errors import ConsoleError
 from corral.console.screens.timeline_source import open_source
 from corral.kafka.client.authentication import BearerAuthenticator, SaslSettings
+from corral.kafka.security.bearer_settings import BearerSettings
 from corral.kafka.security.token_keys import TokenKeys
-from corral.kafka.server.config.bearer_tokens import BearerSettings
 from corral.mysql.errors import UnreachableError
 from corral.mysql.monitor import channels
 from corral.mysql.monitor.alarms import Notice, Occasion

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     import jwt
 
-    from corral.kafka.server.config.bearer_tokens import BearerSettings, UnsecuredRules
+    from corral.kafka.security.bearer_settings import BearerSettings, UnsecuredRules
     from corral.system.clock import Clock
 
 _ALGORITHMS: Final = {

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     import jwt
 
-    from corral.kafka.server.config.bearer_tokens import BearerSettings
+    from corral.kafka.security.bearer_settings import BearerSettings
     from corral.system.host import Machine
 
 log: Final = logging.getLogger(__name__)

@@ -8,15 +8,15 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from corral.kafka.monitor.broker_metrics import broker_metrics
+from corral.kafka.monitor.cluster_metrics import cluster_metrics
+from corral.kafka.monitor.health import Readiness
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
 from corral.kafka.protocol.messages.offsets import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from corral.kafka.server.metrics.broker_metrics import broker_metrics
-from corral.kafka.server.metrics.cluster_metrics import cluster_metrics
-from corral.kafka.server.metrics.health import Readiness
 from tests.support.kafka.broker_cluster import PATIENCE_S, broker_cluster
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
 from tests.support.paths import REPOSITORY

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.client.authentication import SaslSettings
-from corral.kafka.server.config.bearer_tokens import BEARER_KEYS, HANDLER, BearerSettings, UnsecuredRules
+from corral.kafka.security.bearer_settings import BEARER_KEYS, HANDLER, BearerSettings, UnsecuredRules
 from corral.kafka.server.config.kerberos import KERBEROS_KEYS, KerberosSettings
 from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
 from corral.sasl.jaas import JaasError, LoginModule, parse_jaas_file, parse_jaas_setting

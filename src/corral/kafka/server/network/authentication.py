@@ -21,10 +21,10 @@ from corral.kafka.protocol.messages.security import (
     SaslHandshakeResponse,
 )
 from corral.kafka.security.authorizer import note_refused_client
+from corral.kafka.security.bearer_settings import UnsecuredRules
 from corral.kafka.security.bearer_tokens import SignedTokens, UnsecuredTokens
 from corral.kafka.security.scram import decode_credential
 from corral.kafka.security.token_keys import TokenKeys
-from corral.kafka.server.config.bearer_tokens import UnsecuredRules
 from corral.kafka.server.config.kerberos import local_name, parse_rules
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.kerberos import KerberosError, KerberosServer, Keys, default_realm

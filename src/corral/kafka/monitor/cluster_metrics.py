@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from corral.kafka.monitor.broker_metrics import coordinator_metrics
 from corral.kafka.protocol.messages.data import (
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from corral.kafka.server.metrics.broker_metrics import coordinator_metrics
 from corral.system.metrics.exposition import GAUGE, LazySamples, Metric, Sample
 from corral.system.turns import Turn, in_turns
 
@@ -67,7 +67,7 @@ async def cluster_metrics(broker: Broker) -> list[Metric]:
 
 
 def _brokers(broker: Broker) -> Iterator[Metric]:
-    if not broker.member.controller.is_active:
+    if not broker.controller.is_active:
         return
     metadata, listener = broker.metadata, broker.config.network.inter_broker_listener
     yield Metric("kafka_brokers", GAUGE, [Sample(len(metadata.brokers))], "Number of brokers that run.")

@@ -37,7 +37,7 @@ class Readiness:
 def _problems(broker: Broker) -> Iterator[str]:
     if broker.stopped.is_set():
         yield "the broker is stopping"
-    state = broker.member.zookeeper.state
+    state = broker.zookeeper.state
     if state is not State.CONNECTED:
         yield f"the connection to the coordination service is {state.value}"
     if not broker.metadata.is_alive(broker.node_id):

@@ -91,7 +91,7 @@ def broker_metrics(broker: Broker, idle_share: float) -> Iterator[Metric]:
         "kafka_server_replicafetchermanager_maxlag": broker.fetchers.max_lag,
         "kafka_server_fetchsessioncache_numincrementalfetchsessions": len(broker.fetch_sessions),
         "kafka_server_socket_server_metrics_connection_count": len(broker.connections),
-        "corral_coordination_connected": broker.member.zookeeper.state is State.CONNECTED,
+        "corral_coordination_connected": broker.zookeeper.state is State.CONNECTED,
         # One event loop does the work of Kafka's two pools of threads.
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": idle_share,
         "kafka_network_socketserver_networkprocessoravgidle_percent": idle_share,
@@ -240,7 +240,7 @@ def _summary(durations: Durations | None, count: int, labels: Mapping[str, str])
 
 def _controller(broker: Broker) -> Iterator[Metric]:
     prefix = "kafka_controller_kafkacontroller_"
-    cluster = broker.member.controller.cluster
+    cluster = broker.controller.cluster
     topics = [] if cluster is None else list(cluster.topics.values())
     for name, value in {
         "activecontrollercount": cluster is not None,

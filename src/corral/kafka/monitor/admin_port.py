@@ -9,9 +9,9 @@ from http import HTTPStatus
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.server.metrics.broker_metrics import broker_metrics, storage_metrics
-from corral.kafka.server.metrics.cluster_metrics import cluster_metrics
-from corral.kafka.server.metrics.health import Readiness
+from corral.kafka.monitor.broker_metrics import broker_metrics, storage_metrics
+from corral.kafka.monitor.cluster_metrics import cluster_metrics
+from corral.kafka.monitor.health import Readiness
 from corral.system.http.guard import HostPolicy
 from corral.system.http.server import HttpRequest, HttpResponse, HttpServer
 from corral.system.metrics.exposition import CONTENT_TYPE, Metric, Sample, render_in_steps

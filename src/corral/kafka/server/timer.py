@@ -29,19 +29,24 @@ class Timer:
         self._clock = clock
         self._deadline_ms = 0
         self._handle: asyncio.TimerHandle | None = None
+        self._is_stopped = False
 
     def update(self) -> None:
         """Wake up for the next deadline."""
         deadline_ms = self._deadlines.next_deadline_ms()
-        if deadline_ms is None or (self._handle is not None and self._deadline_ms <= deadline_ms):
+        if self._is_stopped or deadline_ms is None or (self._handle is not None and self._deadline_ms <= deadline_ms):
             return
-        self.stop()
+        self._cancel()
         self._deadline_ms = deadline_ms
         wait_ms = max(deadline_ms - self._clock.monotonic_ms(), 0)
         self._handle = asyncio.get_running_loop().call_later(wait_ms / 1000, self._advance)
 
     def stop(self) -> None:
-        """Do not wake up."""
+        """Never wake up again. A write that times out later must not make a stopped coordinator write once more."""
+        self._is_stopped = True
+        self._cancel()
+
+    def _cancel(self) -> None:
         if self._handle is not None:
             self._handle.cancel()
             self._handle = None

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from corral.client import Client
     from corral.kafka.server.config import BrokerConfig
-    from corral.kafka.server.network.connection import Answer, Connection
+    from corral.kafka.server.network.connection import Connection, PendingResponse
     from corral.zookeeper.server.config import ServerConfig
 
 _PRODUCE: Final = 0
@@ -67,7 +67,7 @@ class FailingBroker(Broker):
 
         def produce_again_unless_failing(
             connection: Connection, data: memoryview, start: int, end: int
-        ) -> bytes | Answer | None:
+        ) -> bytes | PendingResponse | None:
             return None if self.failures.get(_PRODUCE) else produce_again(connection, data, start, end)
 
         def produce_run_unless_failing(
@@ -79,7 +79,7 @@ class FailingBroker(Broker):
         server.produce_again = produce_again_unless_failing
         server.produce_run = produce_run_unless_failing
 
-    def _dispatch(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+    def _dispatch(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= _HEADER_BYTES else None
         if not failures or answer.connection.listener == self._spared:
             self.dispatcher.handle(answer, data, start, end)

@@ -17,7 +17,7 @@ import uvloop
 from corral.kafka.log.files import OpenFile
 from corral.kafka.log.results import Slice
 from corral.kafka.server.config.model import NetworkSettings
-from corral.kafka.server.network.connection import Answer, Connection
+from corral.kafka.server.network.connection import Connection, PendingResponse
 from corral.kafka.server.network.connections import Connections
 from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers
 from corral.system.clock import Clock
@@ -45,7 +45,7 @@ class Service:
         self.buffers = ReceiveBuffers()
         self.request_bytes_max = settings.socket_request_max_bytes
         self.connections = Connections(settings, Complaints(Clock()))
-        self.handler: Callable[[Answer, bytes], None] = lambda answer, request: answer.send((request,))
+        self.handler: Callable[[PendingResponse, bytes], None] = lambda answer, request: answer.send((request,))
         self.requests: list[bytes] = []
 
     def connected(self, connection: Connection) -> bool:
@@ -54,7 +54,7 @@ class Service:
     def disconnected(self, connection: Connection) -> None:
         self.connections.remove(connection)
 
-    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+    def handle(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         request = bytes(data[start:end])
         self.requests.append(request)
         self.handler(answer, request)
@@ -135,7 +135,7 @@ async def test_nothing_follows_a_part_of_an_answer() -> None:
 @on_each_loop
 async def test_a_request_waits_for_the_answer_of_the_one_before() -> None:
     service = Service()
-    waiting: list[Answer] = []
+    waiting: list[PendingResponse] = []
     service.handler = lambda answer, request: waiting.append(answer)
     async with serving(service) as connect:
         client = await connect()
@@ -158,7 +158,7 @@ async def test_a_request_waits_for_the_answer_of_the_one_before() -> None:
 @on_each_loop
 async def test_produce_requests_do_not_wait_but_are_answered_in_order() -> None:
     service = Service()
-    waiting: list[Answer] = []
+    waiting: list[PendingResponse] = []
     service.handler = lambda answer, request: waiting.append(answer)
     async with serving(service) as connect:
         client = await connect()
@@ -264,9 +264,9 @@ async def test_beyond_max_connections_a_client_waits_for_a_place() -> None:
 @on_each_loop
 async def test_a_throttled_client_gets_its_answer_and_then_waits() -> None:
     service = Service()
-    throttled: list[Answer] = []
+    throttled: list[PendingResponse] = []
 
-    def handle(answer: Answer, request: bytes) -> None:
+    def handle(answer: PendingResponse, request: bytes) -> None:
         throttled.append(answer)
         answer.send((request,), throttle_ms=50)
 

@@ -22,13 +22,15 @@ if TYPE_CHECKING:
     from corral.kafka.server.fetch.codec import FetchData, FetchedPartition
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import FetchSession, Position
-    from corral.kafka.server.network.connection import Answer
+    from corral.kafka.server.network.connection import PendingResponse
 
 _TURN_PARTITIONS: Final = 500
 """Partitions that one request reads in a turn of the event loop. Each takes 10 to 30 µs."""
 
 
-def fetch(context: FetchContext, answer: Answer, data: memoryview, position: int, version: int, head: bytes) -> None:
+def fetch(
+    context: FetchContext, answer: PendingResponse, data: memoryview, position: int, version: int, head: bytes
+) -> None:
     """Handle one request, whose body begins at ``position``. ``head`` is the header of its response."""
     request = fetch_codec.read_request(data, position, version)
     is_follower = request.replica_id >= 0
@@ -50,7 +52,7 @@ def fetch(context: FetchContext, answer: Answer, data: memoryview, position: int
     _Fetch(context, answer, version, head, request, session).start()
 
 
-def _may_follow(authorizer: Authorizer, answer: Answer) -> bool:
+def _may_follow(authorizer: Authorizer, answer: PendingResponse) -> bool:
     return authorizer.demand(answer.connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, api="Fetch")
 
 
@@ -76,7 +78,7 @@ class _Fetch:
     def __init__(
         self,
         context: FetchContext,
-        answer: Answer,
+        answer: PendingResponse,
         version: int,
         head: bytes,
         request: FetchData,

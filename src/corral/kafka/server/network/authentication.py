@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.security.delegation_tokens import DelegationTokens
     from corral.kafka.server.config.authentication import AuthenticationSettings, Mechanism
-    from corral.kafka.server.network.connection import Answer, Connection, Handle
+    from corral.kafka.server.network.connection import Connection, Handle, PendingResponse
     from corral.kafka.server.requests.request import Request
     from corral.sasl.exchange import ServerExchange
     from corral.sasl.oauthbearer import BearerToken
@@ -197,7 +197,7 @@ class Login:
         if self._timer is not None:
             self._timer.cancel()
 
-    def _handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+    def _handle(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         """Handle a request of a client that has to log in."""
         if self._exchange is not None and not self._has_headers:
             self._take_bare_token(self._exchange, answer, bytes(data[start:end]))
@@ -248,7 +248,7 @@ class Login:
         lifetime_ms = self._lifetime_ms if exchange.user else 0
         request.reply(SaslAuthenticateResponse(error_message="", auth_bytes=token, session_lifetime_ms=lifetime_ms))
 
-    def _take_bare_token(self, exchange: ServerExchange, answer: Answer, token: bytes) -> None:
+    def _take_bare_token(self, exchange: ServerExchange, answer: PendingResponse, token: bytes) -> None:
         try:
             reply = self._advance(exchange, token)
         except AuthenticationError as error:
@@ -279,7 +279,7 @@ class Login:
     # Refusals
 
     def _refuse(self, reason: str, reply: Callable[[], None]) -> None:
-        """Answer late, so that nobody can try many passwords, and then close the connection."""
+        """Respond late, so that nobody can try many passwords, and then close the connection."""
         self._complain(reason)
         connection = self._connection
         connection.mute()

@@ -40,13 +40,13 @@ _SRVR: Final = int.from_bytes(b"srvr")
 """ZooKeeper's admin command, read as a size. `corral doctor` and the console send it to find out what a port is."""
 
 
-Handle: TypeAlias = "Callable[[Answer, memoryview, int, int], None]"
-ProduceAgain: TypeAlias = "Callable[[Connection, memoryview, int, int], bytes | Answer | None]"
+Handle: TypeAlias = "Callable[[PendingResponse, memoryview, int, int], None]"
+ProduceAgain: TypeAlias = "Callable[[Connection, memoryview, int, int], bytes | PendingResponse | None]"
 ProduceRun: TypeAlias = "Callable[[Connection, memoryview, int, int], tuple[int, bytes | None]]"
 
 
-class Answer:
-    """The place of one answer in the order of its connection."""
+class PendingResponse:
+    """The response to one request. It is sent after those to the earlier requests of its connection."""
 
     __slots__ = ("begun_ns", "connection", "handled_ns", "is_produce", "on_lost", "parts", "throttle_ms", "times")
 
@@ -94,7 +94,7 @@ class Service(Protocol):
 
     def disconnected(self, connection: Connection) -> None: ...
 
-    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+    def handle(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         """Handle the request in ``data[start:end]``, which is overwritten after the call returns."""
 
     @property
@@ -144,7 +144,7 @@ class Connection(asyncio.BufferedProtocol):
         """The part of the own buffer that is filled."""
         self._frame_end = 0
         """Where the first frame of the own buffer ends. A large one arrives in many pieces."""
-        self._pending: deque[Answer] = deque()
+        self._pending: deque[PendingResponse] = deque()
         self._outgoing: list[Part] = []
         self._is_handling = False
         self._is_flush_due = False
@@ -311,10 +311,10 @@ class Connection(asyncio.BufferedProtocol):
             if is_produce and self.pattern_ends:
                 response = service.produce_again(self, data, position + _SIZE_BYTES, position + needed)
                 if response is not None:
-                    if isinstance(response, Answer):
+                    if isinstance(response, PendingResponse):
                         pending.append(response)
                     elif pending:
-                        answer = Answer(self, is_produce=True)
+                        answer = PendingResponse(self, is_produce=True)
                         answer.parts = (response,)
                         pending.append(answer)
                     else:
@@ -328,7 +328,7 @@ class Connection(asyncio.BufferedProtocol):
                     is_waiting = True
                     break
                 handled += 1
-            answer = Answer(self, is_produce=is_produce)
+            answer = PendingResponse(self, is_produce=is_produce)
             pending.append(answer)
             handle = service.handle if self.gate is None else self.gate
             handle(answer, data, position + _SIZE_BYTES, position + needed)

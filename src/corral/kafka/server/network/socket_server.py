@@ -13,7 +13,7 @@ from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
 from corral.kafka.server.config.tls import principal_rules_of
 from corral.kafka.server.network.authentication import Logins
-from corral.kafka.server.network.connection import Answer, Connection, Handle, ProduceAgain, ProduceRun
+from corral.kafka.server.network.connection import Connection, Handle, PendingResponse, ProduceAgain, ProduceRun
 from corral.kafka.server.network.listener_security import ListenerSecurity
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
 from corral.system.net.listeners import Listener, close_listeners, listen
@@ -68,7 +68,7 @@ class SocketServer:
         self._on_endpoints: Callable[[tuple[Endpoint, ...]], None] | None = None
         self._refused_handshakes = RefusedHandshakes(machine.clock)
         self._listeners: dict[str, Listener] = {}
-        self._early: list[tuple[Answer, bytes]] | None = []
+        self._early: list[tuple[PendingResponse, bytes]] | None = []
         """Requests that arrived before the controller had announced this broker; None afterwards."""
         self._principal_rules = {
             address.listener: parse_rules(principal_rules_of(address.listener, config.tls, config.texts))
@@ -195,11 +195,11 @@ class SocketServer:
         self.connections.remove(connection)
         self._on_disconnect(connection)
 
-    def _handle_login(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+    def _handle_login(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         """Handle a request of a login at once: other brokers log in before this one knows its cluster."""
         self.dispatch(answer, data, start, end)
 
-    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+    def handle(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         """See :class:`~corral.kafka.server.network.connection.Service`."""
         if self._early is None or int.from_bytes(data[start : start + 2]) in _DURING_START:
             self.dispatch(answer, data, start, end)

@@ -23,7 +23,7 @@ from corral.kafka.replication.partition import ALL_REPLICAS, Partition
 from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.metrics.requests import PRODUCE
 from corral.kafka.server.missing_replicas import missing_replica_error
-from corral.kafka.server.network.connection import PATTERN_START, Answer
+from corral.kafka.server.network.connection import PATTERN_START, PendingResponse
 from corral.kafka.server.network.receive_buffers import is_reused
 from corral.kafka.server.produce import codec as produce_codec
 from corral.kafka.server.produce.codec import PartitionData, PartitionResult, ProduceData
@@ -74,7 +74,7 @@ _ERRORS_WITHOUT_START: Final = frozenset(
 
 
 def produce(
-    context: ProduceContext, answer: Answer, data: memoryview, position: int, version: int, head: bytes
+    context: ProduceContext, answer: PendingResponse, data: memoryview, position: int, version: int, head: bytes
 ) -> None:
     """Handle one request, whose body begins at ``position``. ``head`` is the header of its response."""
     _Produce(context, answer, data, position, version, head).advance()
@@ -85,7 +85,7 @@ def _topic(context: ProduceContext, data: PartitionData) -> str:
     return data.topic or context.metadata.topic_name(data.topic_id) or ""
 
 
-def _find_denied(context: ProduceContext, answer: Answer, request: ProduceData) -> Refused:
+def _find_denied(context: ProduceContext, answer: PendingResponse, request: ProduceData) -> Refused:
     """The partitions to which the producer may not write, each with its error."""
     subject = answer.connection
     authorizer = context.authorizer
@@ -148,7 +148,13 @@ class _Produce:
     )
 
     def __init__(
-        self, context: ProduceContext, answer: Answer, data: memoryview, position: int, version: int, head: bytes
+        self,
+        context: ProduceContext,
+        answer: PendingResponse,
+        data: memoryview,
+        position: int,
+        version: int,
+        head: bytes,
     ) -> None:
         self._context = context
         self._answer = answer
@@ -364,7 +370,7 @@ class _Produce:
                 connection.close()
             answer.send((), throttle_ms)
         elif self._waits:
-            _DelayedAnswer(
+            _DelayedResponse(
                 context.loop,
                 answer,
                 self._head,
@@ -410,7 +416,7 @@ def produce_run(
 
 def produce_again(
     context: ProduceContext, connection: Connection, data: memoryview, start: int, end: int
-) -> bytes | Answer | None:
+) -> bytes | PendingResponse | None:
     """Handle the request in ``data[start:end]`` if the connection has sent one like it.
 
     Returns the response, or the answer that waits for other replicas or the disk. Returns None if the request has to be
@@ -467,7 +473,7 @@ def produce_again(
         if begun_ns:
             quick.measured(begun_ns, pattern.version)
         return response
-    answer = Answer(connection, is_produce=True)
+    answer = PendingResponse(connection, is_produce=True)
     times = context.request_times[PRODUCE]
     times.count(pattern.version)
     answer.times = times
@@ -491,7 +497,7 @@ class _LateResponse:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        answer: Answer,
+        answer: PendingResponse,
         pattern: Pattern,
         correlation_id: bytes,
         response: bytes,
@@ -510,7 +516,9 @@ class _LateResponse:
         self._answer.send((response,))
 
 
-def _send(answer: Answer, head: bytes, version: int, results: list[PartitionResult], throttle_ms: int = 0) -> None:
+def _send(
+    answer: PendingResponse, head: bytes, version: int, results: list[PartitionResult], throttle_ms: int = 0
+) -> None:
     answer.send((_encode(head, version, results, throttle_ms),), throttle_ms)
 
 
@@ -573,13 +581,13 @@ class _Wait(NamedTuple):
     """The epoch in which the batch was appended."""
 
 
-class _DelayedAnswer:
+class _DelayedResponse:
     """Waits until the batches of a request are as safe as the producer asks."""
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        answer: Answer,
+        answer: PendingResponse,
         head: bytes,
         version: int,
         results: list[PartitionResult],

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from corral.kafka.security.authorizer import Authorizer
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.metrics.requests import RequestMetrics
-    from corral.kafka.server.network.connection import Answer
+    from corral.kafka.server.network.connection import PendingResponse
     from corral.kafka.server.produce.context import ProduceContext
     from corral.kafka.server.requests.request import Handler
     from corral.kafka.server.self_fencing import Isolation
@@ -113,7 +113,7 @@ class Dispatcher:
         self.versions = versions
         """The versions that the broker serves, by API key."""
 
-    def handle(self, answer: Answer, data: memoryview, start: int, end: int) -> None:
+    def handle(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         """Handle the request in ``data[start:end]``. Like Kafka, closes the connection if it makes no sense."""
         throttling = self._throttling
         begun_ns = answer.begun_ns = time.perf_counter_ns()
@@ -132,11 +132,11 @@ class Dispatcher:
             if throttle_ms:
                 connection.mute_for(throttle_ms)
 
-    def _is_of_broker(self, answer: Answer, key: int) -> bool:
+    def _is_of_broker(self, answer: PendingResponse, key: int) -> bool:
         """Whether another broker has sent a request: quotas for all clients must not slow down replication."""
         return key in _OF_BROKERS or answer.times is self._request_times[FOLLOWER]
 
-    def _handle(self, answer: Answer, data: memoryview) -> None:
+    def _handle(self, answer: PendingResponse, data: memoryview) -> None:
         try:
             key, version, correlation_id, length = _HEAD.unpack_from(data)
         except struct.error:
@@ -260,7 +260,7 @@ class Dispatcher:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _refuse_version(self, answer: Answer, correlation_id: int) -> None:
+    def _refuse_version(self, answer: PendingResponse, correlation_id: int) -> None:
         """Answer an unknown version of ApiVersions in version 0, so that the client can choose another one."""
         versions = APIS[_API_VERSIONS].request.VERSIONS
         response = ApiVersionsResponse(

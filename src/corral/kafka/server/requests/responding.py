@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from corral.kafka.protocol.schema import Message
-    from corral.kafka.server.network.connection import Answer
+    from corral.kafka.server.network.connection import PendingResponse
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +31,12 @@ class Responder:
     __slots__ = ("_answer", "_head", "_start", "connection", "key", "version")
 
     def __init__(
-        self, answer: Answer, key: int, version: int, head: bytes, start: Callable[[Responder, Awaitable[None]], None]
+        self,
+        answer: PendingResponse,
+        key: int,
+        version: int,
+        head: bytes,
+        start: Callable[[Responder, Awaitable[None]], None],
     ) -> None:
         """``head`` is the response header. ``start`` runs work in a task, and reports its failure to the responder."""
         self.connection = answer.connection

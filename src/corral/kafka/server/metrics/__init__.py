@@ -1,1 +1,1 @@
-"""What a broker tells monitoring systems, under the names of the usual exporters for Apache Kafka."""
+"""The counters and timers that a broker keeps. ``kafka/monitor`` reports them."""

@@ -201,7 +201,7 @@ def test_records_of_unusual_tables_reach_a_secured_broker(source: Database, tmp_
         task.settings = replace(
             read_task("odd", read_tasks(tmp_path / "tasks.toml")["odd"]), source=task.settings.source
         )
-        login = task.settings.topics.properties
+        login = {key: value for key, value in task.settings.topics.properties.items() if key != "sasl.jaas.config"}
         with task:
             read(broker, "p.odd.order_items", "1", **login)
             source.run(

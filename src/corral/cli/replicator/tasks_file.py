@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from corral.cli.messaging.client_properties import read_client_properties
 from corral.mysql.errors import HopelessError
 from corral.mysql.settings import read_task
+from corral.mysql.sinks.topic_clients import portable_properties
+from corral.system.settings.errors import ConfigError
 from corral.system.settings.text_files import text_of
 
 if TYPE_CHECKING:
@@ -48,6 +49,7 @@ def _resolve_command_config(topics: object, directory: Path) -> None:
         return
     properties = topics.get("properties", {})
     if isinstance(properties, dict):
-        settings = read_client_properties(directory / topics.pop("command_config"))
-        settings.pop("bootstrap.servers", None)
-        topics["properties"] = settings | properties
+        try:
+            topics["properties"] = portable_properties(directory / topics.pop("command_config")) | properties
+        except ConfigError as error:
+            raise click.ClickException(str(error)) from None

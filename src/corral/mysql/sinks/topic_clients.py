@@ -3,21 +3,32 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final
+import ssl
+from typing import TYPE_CHECKING, Final
 
-from confluent_kafka import KafkaError, KafkaException
-from confluent_kafka.admin import AdminClient
-
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.librdkafka import check_tuning
+from corral.kafka.client.properties import parse_client_properties, read_client_properties
 from corral.mysql.checks.findings import Finding
+from corral.system.settings.errors import ConfigError
+from corral.system.settings.providers import read_resolved
+from corral.system.tls.key_stores import read_key, read_trusted
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
+    from pathlib import Path
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import Topics
 
-__all__ = ["ClientSettings", "check_topics", "topic_name"]
+__all__ = ["CLIENT_ID", "check_topics", "client_properties", "portable_properties", "topic_name"]
 
+CLIENT_ID: Final = "corral-replicator"
+_CONNECTION_KEY: Final = re.compile(r"(enable\.)?(ssl|sasl)\..+|security\.protocol|client\.id|request\.timeout\.ms")
+_STORE_KEY: Final = re.compile(r"ssl\.(truststore|keystore|ca|certificate|key)\..+")
 _ILLEGAL: Final = re.compile(r"[^a-zA-Z0-9._-]")
 _NAME_MAX: Final = 249
 _CHECK_S: Final = 10.0
@@ -28,20 +39,36 @@ def topic_name(prefix: str, table: TableName) -> str:
     return _ILLEGAL.sub("_", f"{prefix}.{table}")[:_NAME_MAX]
 
 
-class ClientSettings:
-    """Settings for librdkafka. It keeps the last error of a connection, because a call only reports its timeout."""
+def client_properties(topics: Topics) -> ClientProperties:
+    """How a task reaches its brokers. Raises ConfigError."""
+    return parse_client_properties({**topics.properties, "bootstrap.servers": topics.brokers}, "topics.properties")
 
-    def __init__(self, topics: Topics) -> None:
-        self._error = ""
-        self.values: dict[str, Any] = {**topics.properties, "bootstrap.servers": topics.brokers, "error_cb": self._note}
 
-    def _note(self, error: KafkaError) -> None:
-        if error.code() != KafkaError._ALL_BROKERS_DOWN:
-            self._error = error.str()
+def portable_properties(path: Path) -> dict[str, str]:
+    """The connection settings of a file, with its stores as PEM text: workers on other machines lack the files.
 
-    def explain(self, error: KafkaException) -> str:
-        """The text of an error, with its likely cause."""
-        return f"{error.args[0].str()} ({self._error})" if self._error else str(error.args[0].str())
+    Raises ConfigError.
+    """
+    properties = read_client_properties(path)
+    entries = {
+        key: value
+        for key, value in read_resolved(path).items()
+        if _CONNECTION_KEY.fullmatch(key) and not _STORE_KEY.fullmatch(key)
+    }
+    if properties.sasl_settings is not None:
+        # They may come from a JAAS file.
+        options = properties.sasl_settings.options
+        entries |= {f"sasl.{option}": options[option] for option in ("username", "password") if option in options}
+    if properties.tls_settings is not None:
+        stores = properties.tls_settings.common
+        if stores.trust_store is not None:
+            entries["ssl.ca.pem"] = "".join(map(ssl.DER_cert_to_PEM_cert, read_trusted(stores.trust_store)))
+        if stores.key_store is not None:
+            key = read_key(stores.key_store)
+            entries |= dict.fromkeys(("ssl.certificate.pem", "ssl.key.pem"), key.pem.decode("iso-8859-1"))
+            if key.password:
+                entries["ssl.key.password"] = key.password
+    return entries
 
 
 def check_topics(topics: Topics, tables: Iterable[TableName]) -> Iterator[Finding]:
@@ -51,15 +78,14 @@ def check_topics(topics: Topics, tables: Iterable[TableName]) -> Iterator[Findin
         topic = topic_name(topics.prefix, table)
         if by_topic.setdefault(topic, table) != table:
             yield Finding(True, f"{by_topic[topic]} and {table} would share the topic {topic}", "rename one of them")
-    settings = ClientSettings(topics)
     try:
-        admin = AdminClient(settings.values)
-    except KafkaException as error:
-        yield Finding(True, f"topics.properties: {settings.explain(error)}", "correct this setting of librdkafka")
-        return
-    try:
-        admin.list_topics(timeout=_CHECK_S)
-    except KafkaException as error:
-        admin.poll(0)
-        problem = f"no connection to the brokers {topics.brokers}: {settings.explain(error)}"
-        yield Finding(True, problem, "check brokers, and TLS and the login in topics.properties", may_pass=True)
+        properties = client_properties(topics)
+        check_tuning(properties)
+        run_blocking(KafkaClient(properties, CLIENT_ID, retry_s=_CHECK_S, fail_fast=True), KafkaClient.metadata)
+    except ConfigError as error:
+        yield Finding(True, str(error), "correct this setting in topics.properties")
+    except ClientError as error:
+        problem = f"no connection to the brokers {topics.brokers}: {error}"
+        yield Finding(True, problem, "check brokers, and TLS and SASL in topics.properties", may_pass=True)
+    else:
+        yield from (Finding(False, warning, "remove it") for warning in properties.warnings)

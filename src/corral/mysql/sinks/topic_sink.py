@@ -9,23 +9,25 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from confluent_kafka import (
-    OFFSET_BEGINNING,
-    Consumer,
-    IsolationLevel,
-    KafkaError,
-    KafkaException,
-    Producer,
-    TopicPartition,
-)
-from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException
+from confluent_kafka import TopicPartition as Assignment
 
+from corral.kafka.admin.cluster import describe_topics
+from corral.kafka.admin.offsets import list_offsets
+from corral.kafka.admin.topics import NewTopic, create_topics, wait_for_leaders
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.librdkafka import JAVA_PARTITIONER, make_consumer, make_producer
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import UnreachableError
 from corral.mysql.pipeline.to_records import RecordProgress, copies_from_json, copies_to_json
 from corral.mysql.sinks.change_records import Record
-from corral.mysql.sinks.topic_clients import ClientSettings, topic_name
+from corral.mysql.sinks.topic_clients import CLIENT_ID, client_properties, topic_name
 from corral.mysql.task_errors import ReplicationError
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -41,12 +43,11 @@ _FULL_S: Final = 1.0
 """A transaction of the broker takes further transactions of the source for this long."""
 _VERSION: Final = 1
 """Of what a task stores in the topic of the positions. It is in a record of its own, which older versions pass over."""
-_PARTITIONER, _UNVERSIONED_PARTITIONER = "murmur2_random", "consistent_random"
+_PARTITIONER, _UNVERSIONED_PARTITIONER = JAVA_PARTITIONER, "consistent_random"
 """Java's, which Debezium uses, and librdkafka's. A task keeps its first one, or its keys would move."""
 _TIMEOUTS_MS: Final = (900_000, 60_000)
 """For transactions: the most that brokers allow by default, and the clients' default for brokers that allow less."""
-_PRODUCER: Final = {"linger.ms": 5, "message.max.bytes": 1_000_000_000, "message.timeout.ms": 60_000}
-"""The brokers decide how large a record may be."""
+_DELIVERY_MS: Final = 60_000
 
 
 class TopicSink:
@@ -63,7 +64,8 @@ class TopicSink:
         self._name = task
         self._positions = f"{topics.prefix}.positions"
         self._metadata_key = json.dumps({"task": task}).encode()
-        self._settings = ClientSettings(topics)
+        self._connection_error = ""
+        """The last one that librdkafka has reported. A failed call only reports its timeout."""
         self._kept: dict[str, list[bytes]] = {}
         """The rows of prepared transactions. They are in the topic of the positions, too."""
         self._metadata: dict[str, Any] = {}
@@ -76,6 +78,9 @@ class TopicSink:
         self._error: tuple[KafkaError, str] | None = None
         """The first record that was not delivered: why, and its topic."""
         with self._explained():
+            self._properties = client_properties(topics)
+            # This names a wrong address or password at once, where librdkafka would wait for its timeout.
+            run_blocking(KafkaClient(self._properties, CLIENT_ID, fail_fast=True), KafkaClient.metadata)
             self._partitioner = _PARTITIONER
             self._take_over()
             is_new = self.progress.position is None
@@ -87,16 +92,14 @@ class TopicSink:
     def _take_over(self) -> None:
         """Fence the runner before, and read what it has committed."""
         for timeout_ms in _TIMEOUTS_MS:
-            settings = (
-                _PRODUCER
-                | {"transaction.timeout.ms": timeout_ms, "partitioner": self._partitioner}
-                | self._settings.values
-                | {"transactional.id": f"corral-replicator-{self._name}"}
-            )
-            self._timeout_ms = int(settings["transaction.timeout.ms"])
-            if "message.timeout.ms" not in self._settings.values:
-                settings["message.timeout.ms"] = min(self._timeout_ms, _PRODUCER["message.timeout.ms"])
-            self._producer = Producer(settings)
+            self._timeout_ms = int(self._properties.tuning.get("transaction.timeout.ms", timeout_ms))
+            defaults = {
+                "transaction.timeout.ms": timeout_ms,
+                "delivery.timeout.ms": min(self._timeout_ms, _DELIVERY_MS),
+                "partitioner": self._partitioner,
+            }
+            required = {"transactional.id": f"corral-replicator-{self._name}", "error_cb": self._note_error}
+            self._producer = make_producer(self._properties, defaults, required)
             try:
                 self._producer.init_transactions(_LIMIT_S)
                 break
@@ -104,7 +107,12 @@ class TopicSink:
                 self._poll_errors()
                 if error.args[0].code() != KafkaError.INVALID_TRANSACTION_TIMEOUT or timeout_ms == _TIMEOUTS_MS[-1]:
                     raise
-        self.progress = self._reached = self._read_progress(self._end_of_positions())
+        end = run_blocking(KafkaClient(self._properties, CLIENT_ID), self._end_of_positions)
+        self.progress = self._reached = self._read_progress(end)
+
+    def _note_error(self, error: KafkaError) -> None:
+        if error.code() != KafkaError._ALL_BROKERS_DOWN:
+            self._connection_error = error.str()
 
     def _poll_errors(self) -> None:
         """Run the callbacks that tell why a call has failed. A fatal error is raised once more there."""
@@ -116,9 +124,13 @@ class TopicSink:
         """Turn errors of the client library into those of the replicator."""
         try:
             yield
+        except ConfigError as raised:
+            raise ReplicationError(str(raised)) from raised
+        except ClientError as raised:
+            raise UnreachableError(f"the brokers: {raised}") from raised
         except KafkaException as raised:
             error, topic = self._error or (raised.args[0], "")
-            text = self._settings.explain(KafkaException(error))
+            text = f"{error.str()} ({self._connection_error})" if self._connection_error else error.str()
             place = f"{self._tables[topic]} in the topic {topic}" if topic in self._tables else topic or "the brokers"
             if error.code() == KafkaError._INVALID_ARG:
                 raise ReplicationError(f"topics.properties: {text}") from raised
@@ -153,25 +165,18 @@ class TopicSink:
             # Otherwise its threads and connections stay until the garbage collector comes.
             del self._producer
 
-    def _end_of_positions(self) -> int:
+    async def _end_of_positions(self, client: KafkaClient) -> int:
         """The high watermark of the topic of the positions. Creates the topic if it is missing."""
-        # The responses only come while this object exists.
-        admin = AdminClient(self._settings.values)
-        if self._positions not in admin.list_topics(timeout=_LIMIT_S).topics:
-            topic = NewTopic(self._positions, num_partitions=1, config={"cleanup.policy": "compact"})
-            try:
-                admin.create_topics([topic], request_timeout=_LIMIT_S)[self._positions].result()
-            except KafkaException as error:
-                if error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
-                    raise
-            else:
-                return 0
-        (future,) = admin.list_offsets(
-            {TopicPartition(self._positions, 0): OffsetSpec.latest()},
-            isolation_level=IsolationLevel.READ_UNCOMMITTED,
-            request_timeout=_LIMIT_S,
-        ).values()
-        return int(future.result().offset)
+        name = self._positions
+        _, errors = (await describe_topics(client, [name])).split()
+        if errors:
+            new = NewTopic(partitions=1, configs={"cleanup.policy": "compact"})
+            _, errors = (await create_topics(client, {name: new})).split()
+            if errors and errors[name].code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise errors[name].about(f"cannot create {name}")
+            await wait_for_leaders(client, {name: 1})
+        (end,) = (await list_offsets(client, [TopicPartition(name, 0)], LATEST)).complete().values()
+        return end
 
     def _read_progress(self, end: int) -> RecordProgress:
         """What the last runner has committed before the offset ``end``.
@@ -182,18 +187,17 @@ class TopicSink:
         self._kept, self._metadata = {}, {}
         if end == 0:
             return found
-        consumer = Consumer(
-            {key: value for key, value in self._settings.values.items() if key != "partitioner"}
-            | {
-                "group.id": f"corral-replicator-{self._name}",
-                "isolation.level": "read_committed",
-                "enable.auto.commit": False,
-                "enable.partition.eof": True,
-                "auto.offset.reset": "error",
-            }
-        )
+        required = {
+            "group.id": f"corral-replicator-{self._name}",
+            "isolation.level": "read_committed",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+            "auto.offset.reset": "error",
+            "error_cb": self._note_error,
+        }
+        consumer = make_consumer(self._properties, required=required)
         try:
-            consumer.assign([TopicPartition(self._positions, 0, OFFSET_BEGINNING)])
+            consumer.assign([Assignment(self._positions, 0, OFFSET_BEGINNING)])
             reached, limit = 0, time.monotonic() + _LIMIT_S
             while reached < end:
                 if time.monotonic() > limit:

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
-from corral.cli.messaging.replicas import ClusterState, PartitionState
+from corral.kafka.admin.cluster import ClusterState, PartitionState, TopicState
 from corral.kafka.server.config import read
 from corral.ops.cluster import brokers as cluster_members
 from corral.ops.cluster.control import reason_not_serving
@@ -94,7 +94,7 @@ def test_two_brokers_keep_two_copies(tmp_path: Path) -> None:
 
 
 def state(*partitions: PartitionState, brokers: dict[int, str] = BROKERS, controller: int | None = 1) -> ClusterState:
-    return ClusterState("id", controller, brokers, list(partitions))
+    return ClusterState("id", controller, brokers, {}, {"all": TopicState("all", b"", False, list(partitions))})
 
 
 def test_a_healthy_cluster_has_no_findings() -> None:

@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corral.cli.messaging.replicas import PartitionState
+from corral.kafka.admin.cluster import PartitionState
 from corral.kafka.controller.redistribution import plan_replicas
 
 
@@ -38,5 +38,5 @@ def test_every_partition_gets_its_copies(replicas: list[tuple[int, ...]], broker
     load = Counter(dict.fromkeys(brokers, 0))
     load.update(broker for each in plan.values() for broker in each)
     assert max(load.values()) - min(load.values()) <= 2
-    done = [each._replace(replicas=plan[each.place]) for each in found]
+    done = [each._replace(replicas=plan[each.topic_partition]) for each in found]
     assert plan_replicas(done, brokers, {}, copies) == plan

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import click
 import pytest
 
-from corral.cli.messaging.client_properties import read_client_properties, translate_client_properties
 from corral.client.security import Login, read_security
-from corral.console.messaging.client_security import read_client_security
+from corral.kafka.client.properties import parse_client_properties, read_client_properties
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.ops.errors import OpsError
 from corral.ops.processes.broker_arguments import BrokerRequest
@@ -169,20 +167,14 @@ def test_client_properties(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     jaas = f'{PLAIN} username="a" password="${{env:PASSWORD}}";'
     text = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={jaas}\n"
     path = tmp_path / "client.properties"
-    path.write_text(DECLARED + text + "ssl.endpoint.identification.algorithm=\n")
-    settings = read_client_properties(path)
-    assert (settings["sasl.password"], settings["ssl.endpoint.identification.algorithm"]) == (SECRET, "none")
-    assert read_client_security(path).login is not None
+    path.write_text(DECLARED + text)
+    assert read_client_properties(path).sasl_settings.options["password"] == SECRET
     path.write_text(text)
-    with pytest.raises(click.ClickException, match=r"line 3: sasl\.jaas\.config contains"):
+    with pytest.raises(ConfigError, match=r"line 3: sasl\.jaas\.config contains"):
         read_client_properties(path)
-    with pytest.raises(ConfigError, match="line 3"):
-        read_client_security(path)
-    path.write_text(DECLARED + "sasl.mechanisms=PLAIN\nsasl.password=${env:PASSWORD}\n")
-    assert read_client_properties(path) == {"sasl.mechanisms": "PLAIN", "sasl.password": SECRET}
     # A specification that is submitted over HTTP must not read the server's environment.
-    with pytest.raises(click.ClickException, match="only in a file"):
-        translate_client_properties(PROVIDERS | {"sasl.jaas.config": jaas}, path)
+    with pytest.raises(ConfigError, match="only in a file"):
+        parse_client_properties(PROVIDERS | {"sasl.jaas.config": jaas}, "task")
 
 
 @pytest.mark.parametrize("key", ["ssl.keyStore.password", "SASLAuthenticationProvider.superPassword"])

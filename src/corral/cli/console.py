@@ -91,10 +91,11 @@ def console(
         _print_user(new_user, Role[role.upper()])
         return
     # Imported here because the server's libraries take long to load.
+    from corral.cli.messaging.cluster import load_properties
     from corral.client.security import read_security
     from corral.console.clusters import Clusters, Place
-    from corral.console.messaging.client_security import UNSECURED, read_client_security
     from corral.console.program import Console
+    from corral.kafka.client.properties import ClientProperties
     from corral.schemas.kinds import SchemaError
     from corral.schemas.registry import check_registry
 
@@ -109,7 +110,7 @@ def console(
             # A mistake is told now, not when a page is opened.
             read_security(path)
         of_brokers = {
-            name: read_client_security(path) for name, path in _files(properties, addresses, "--command-config").items()
+            name: load_properties(path) for name, path in _files(properties, addresses, "--command-config").items()
         }
         registry = check_registry(registry) if registry is not None else None
     except ConfigError as error:
@@ -123,7 +124,7 @@ def console(
             admin_uses_https=admin_https,
             unknown=tuple(found),
             client_settings=of_services.get(name, of_services.get(None)),
-            security=of_brokers.get(name, of_brokers.get(None, UNSECURED)),
+            security=of_brokers.get(name, of_brokers.get(None, ClientProperties())),
             registry=registry,
             schemas=schemas,
         )

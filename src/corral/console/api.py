@@ -21,6 +21,7 @@ from starlette.routing import Route
 from corral.client import ClientClosedError, ConnectionLoss, KeeperError, NoAuthError, NoNodeError, ReplyTooLargeError
 from corral.client.errors import RequestTooLargeError
 from corral.console.errors import ConsoleError
+from corral.kafka.client.errors import ClientError, UnavailableError, UnsupportedError
 from corral.subtrees import SubtreeError
 from corral.system.http.users import Role
 
@@ -35,6 +36,7 @@ log = logging.getLogger(__name__)
 
 _EXPLAINED: Final = (
     ConsoleError,
+    ClientError,
     KeeperError,
     SubtreeError,
     ClientClosedError,
@@ -43,6 +45,8 @@ _EXPLAINED: Final = (
 )
 """Errors whose text is for the person at the browser."""
 _STATUS: Final = (
+    (UnavailableError, HTTPStatus.SERVICE_UNAVAILABLE),
+    (UnsupportedError, HTTPStatus.BAD_REQUEST),
     (NoNodeError, HTTPStatus.NOT_FOUND),
     (NoAuthError, HTTPStatus.FORBIDDEN),
     (ConnectionLoss, HTTPStatus.SERVICE_UNAVAILABLE),

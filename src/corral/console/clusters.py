@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +15,7 @@ from corral.console.listings import Listings
 from corral.console.members import find_members
 from corral.console.messaging.addresses import find_registered, parse_addresses
 from corral.console.messaging.brokers import Brokers
-from corral.console.messaging.client_security import UNSECURED, ClientSecurity
+from corral.kafka.client.properties import ClientProperties
 from corral.schemas.collection import Schemas
 from corral.system.tls.contexts import client_context
 
@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
     from corral.console.channel import Channel
     from corral.console.members import Member
-    from corral.console.messaging.brokers import Address
+    from corral.system.net.address import Address
+    from corral.system.tls.contexts import Contexts
 
 _CONNECT_S: Final = 5.0
 _RECONNECT_S: Final = 3.0
@@ -51,7 +52,7 @@ class Place:
     """Addresses whose kind is found out when it is needed first."""
     client_settings: Path | None = None
     """The settings of a Java client for the coordination service: TLS and login."""
-    security: ClientSecurity = UNSECURED
+    security: ClientProperties = field(default_factory=ClientProperties)
     """How the brokers let the console in."""
     registry: str | None = None
     """The address of a schema registry, such as ``http://registry:8081``."""
@@ -63,8 +64,8 @@ class Place:
     @property
     def has_credentials(self) -> bool:
         """Whether the console logs in, or shows a certificate, at one of the services. Raises ConfigError."""
-        logins: list[object] = [self.security.login]
-        contexts = [self.security.tls]
+        logins: list[object] = [self.security.authenticator]
+        contexts: list[Contexts | None] = [self.security.tls]
         if self.client_settings is not None:
             coordination = read_security(self.client_settings)
             logins.append(coordination.login)
@@ -83,7 +84,7 @@ class Cluster:
         self._client: client.Client | None = None
         self._connecting = asyncio.Lock()
         self._identifying = asyncio.Lock()
-        self._brokers = Brokers(place.name, self._find_brokers, place.security)
+        self._brokers = Brokers(place.security, self._find_brokers)
         self.schemas = Schemas(place.registry, place.schemas)
 
     @property
@@ -126,7 +127,7 @@ class Cluster:
 
     @property
     def brokers(self) -> Brokers:
-        """A client of the brokers. Its requests raise UnavailableError if none answers."""
+        """A client of the brokers. Its requests raise ClientError."""
         return self._brokers
 
     async def has_brokers(self) -> bool:
@@ -144,7 +145,7 @@ class Cluster:
         await self.identify()
         if self.place.brokers is not None:
             return parse_addresses(self.place.brokers)
-        return await find_registered(await self.coordination(), self.place.security.protocol)
+        return await find_registered(await self.coordination(), self.place.security.security_protocol)
 
     async def _coordination_address(self) -> str:
         await self.identify()
@@ -193,7 +194,9 @@ class Cluster:
 
     async def close(self) -> None:
         """Close all connections."""
-        await self._brokers.close()
+        self._brokers.close()
+        # Transports close their sockets in the next iteration of the loop.
+        await asyncio.sleep(0)
         if self._client is not None:
             await self._client.close()
 

@@ -16,8 +16,8 @@ from typing import Any, Final
 from corral.client.security import read_security
 from corral.console.channel import Channel
 from corral.console.clusters import Clusters, Place
-from corral.console.messaging.client_security import read_client_security
 from corral.console.program import Console
+from corral.kafka.client.properties import read_client_properties
 from corral.system.program import run_on_fast_loop
 from corral.system.settings.console import ConsoleSettings
 from corral.system.settings.errors import ConfigError
@@ -40,7 +40,7 @@ def _place(given: dict[str, Any], settings: ConsoleSettings) -> Place:
         read_security(settings.client_configuration)
         place = replace(place, client_settings=settings.client_configuration)
     if settings.command_config is not None:
-        place = replace(place, security=read_client_security(settings.command_config))
+        place = replace(place, security=read_client_properties(settings.command_config))
     return place
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import socket
+import zlib
 from typing import TYPE_CHECKING
 
 import pytest
@@ -12,9 +13,9 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, ShareConsumer
 
 from corral.cli.main import corral
-from corral.cli.messaging.client_properties import read_client_properties
 from corral.cli.messaging.group import group
 from corral.cli.messaging.topic import topic
+from corral.kafka.records.partitioner import partition_for_key
 from corral.testing import Broker
 from tests.support.waiting import wait_until
 
@@ -207,36 +208,21 @@ def test_client_properties_of_kafka_tools_are_read(
     assert "no broker answers" in failure("topic list -b 127.0.0.1:1 --command-config", file)
     assert "t " in result.stdout
     assert "fetch.min.bytes is ignored; use -X for a setting of librdkafka" in result.stderr
-    file.write_text(
-        "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nssl.truststore.location=ca.pem\nssl.truststore.type=PEM\n"
-        "ssl.keystore.location=me.pem\nssl.keystore.type=PEM\n"
-        "sasl.jaas.config=org.apache.kafka.PlainLoginModule required username=\"ann\" password='secret';\n"
-    )
-    assert read_client_properties(file) == {
-        "security.protocol": "SASL_SSL",
-        "sasl.mechanism": "PLAIN",
-        "ssl.ca.location": "ca.pem",
-        "ssl.certificate.location": "me.pem",
-        "ssl.key.location": "me.pem",
-        "sasl.username": "ann",
-        "sasl.password": "secret",
-    }
-    file.write_text("ssl.truststore.location=store.jks\n")
+    file.write_text("security.protocol=SSL\nssl.truststore.location=store.jks\n")
     assert "ssl.truststore.location=store.jks: " in failure("topic list --command-config", file)
-    file.write_text(
-        "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://tokens.example\n"
-        'sasl.jaas.config=OAuthBearerLoginModule required clientId="me" clientSecret="secret" scope="kafka";\n'
-    )
-    assert read_client_properties(file) == {
-        "sasl.mechanism": "OAUTHBEARER",
-        "sasl.oauthbearer.method": "oidc",
-        "sasl.oauthbearer.token.endpoint.url": "https://tokens.example",
-        "sasl.oauthbearer.client.id": "me",
-        "sasl.oauthbearer.client.secret": "secret",
-        "sasl.oauthbearer.scope": "kafka",
-    }
     for command in ("topic list", "topic consume t", "topic produce t"):
         assert "no such configuration property" in failure(f"{command} -b {broker.address} -X no.such=1")
+
+
+def test_keys_go_where_java_puts_them_unless_told_otherwise(broker: Broker) -> None:
+    keys = [b"key%d" % number for number in range(20)]
+    expected = {"": lambda key: partition_for_key(key, 7), "--partitioner crc32": lambda key: zlib.crc32(key) % 7}
+    for number, (option, partition_of) in enumerate(expected.items()):
+        broker.create_topic(f"t{number}", 7)
+        lines = b"".join(key + b":value\n" for key in keys)
+        assert run(f"topic produce t{number} --key-separator : {option}", given=lines).exit_code == 0
+        stored = {record.key: record.partition for record in broker.records(f"t{number}")}
+        assert stored == {key: partition_of(key) for key in keys}
 
 
 def test_a_broker_that_is_not_there_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -249,12 +235,12 @@ def test_a_broker_that_is_not_there_is_named(monkeypatch: pytest.MonkeyPatch) ->
     assert CliRunner().invoke(corral, ["cluster", "status"]).exit_code == 2
 
 
-def test_records_do_not_wait_for_a_server_that_is_not_a_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corral.cli.messaging.produce.TIMEOUT_S", 0.5)
-    monkeypatch.setattr("corral.cli.messaging.refusals.LIMIT_S", 0.5)
+def test_records_do_not_wait_for_a_server_that_is_not_a_broker() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"127.0.0.1:{silent.getsockname()[1]}"
-        assert f"no broker answers at {address}" in failure(f"topic produce t -b {address}", given=b"one\n")
+        assert f"({address}: it does not respond in time)" in failure(
+            f"topic produce t -b {address} -X request.timeout.ms=300", given=b"one\n"
+        )
 
 
 def test_an_advertised_address_that_does_not_work_is_named() -> None:

@@ -11,10 +11,11 @@ from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
 from corral.cli.messaging.cluster import Cluster as Client
-from corral.cli.messaging.copying import Copied, Move, Rate, Sizes
-from corral.cli.messaging.direct import direct_client
-from corral.cli.messaging.replicas import read_state
+from corral.cli.messaging.copying import Copied, Rate, Sizes
 from corral.cli.messaging.throttle import throttled
+from corral.kafka.admin.replicas import Reassignment
+from corral.kafka.client.properties import ClientProperties
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.testing import Cluster
 from tests.support.waiting import wait_until
 
@@ -87,7 +88,8 @@ def test_a_move_can_be_slowed_down(cluster: Cluster) -> None:
         "follower.replication.throttled.replicas": f"0:{new}",
     }
     CliRunner().invoke(corral, ["topic", "produce", "slow"], input=f"{'x' * 900_000}\n" * 3)
-    with throttled(Client({"bootstrap.servers": cluster.address}), 1, {("slow", 0): Move([old], [new])}):
+    moves = {TopicPartition("slow", 0): Reassignment([old, new], [new])}
+    with Client(ClientProperties(bootstrap_servers=cluster.address)) as client, throttled(client, 1, moves):
         assert rows("topic describe slow")[0]["settings"] == limited
         assert run(f"topic reassign slow --brokers {new} --no-wait").exit_code == 0
         assert replicas("slow") == [[new, old]]
@@ -109,11 +111,10 @@ def test_the_progress_of_a_move_is_known_in_bytes(cluster: Cluster) -> None:
     cluster.create_topic("measured", partitions=1, replication_factor=2)
     CliRunner().invoke(corral, ["topic", "produce", "measured"], input="a record\n" * 1000)
     cluster.wait_until_in_sync()
-    client = Client({"bootstrap.servers": cluster.address})
-    place, (old, new) = ("measured", 0), replicas("measured")[0]
+    place, (old, new) = TopicPartition("measured", 0), replicas("measured")[0]
     without = next(each for each in range(1, 5) if each not in (old, new))
-    with direct_client(client) as direct:
-        sizes = Sizes(direct, read_state(client).brokers, {place: Move([old], [new, without])})
+    with Client(ClientProperties(bootstrap_servers=cluster.address)) as client:
+        sizes = Sizes(client, {place: Reassignment([old, new, without], [new, without])})
         half = sizes.read([place])
         assert half.total == 2 * half.done > 2000
         assert sizes.read([]) == Copied(half.total, half.total)

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from corral.console.clusters import Cluster, Place
-from corral.console.errors import UnavailableError
-from corral.console.messaging.brokers import Address, Brokers
-from corral.console.messaging.client_security import read_client_security
+from corral.console.messaging.brokers import Brokers
 from corral.console.messaging.topics import list_topics
-from corral.system.settings.errors import ConfigError
+from corral.kafka.client.errors import RefusedError
+from corral.kafka.client.properties import read_client_properties
+from corral.system.net.address import Address
 from tests.support.certificates import write_pem, write_trust
 from tests.support.kafka.running_broker import running_broker
 
@@ -53,31 +53,13 @@ def test_tls_and_login(tmp_path: Path) -> None:
 
             async def look(password: str) -> None:
                 path.write_text(PROPERTIES.format(module=MODULE, password=password, trust=trust))
-                brokers = Brokers("shop", find, read_client_security(path))
-                try:
+                async with Brokers(read_client_properties(path), find) as brokers:
                     assert (await list_topics(brokers))["brokers"] == [0]
-                finally:
-                    await brokers.close()
 
             await look("s3cret")
-            place = Place("shop", unknown=(f"{address.host}:{address.port}",), security=read_client_security(path))
+            place = Place("shop", unknown=(f"{address.host}:{address.port}",), security=read_client_properties(path))
             assert await Cluster(place).has_brokers()
-            with pytest.raises(UnavailableError, match=r"cannot log in .* as 'alice'"):
+            with pytest.raises(RefusedError, match=r"cannot log in .* as 'alice'"):
                 await look("wrong")
 
     asyncio.run(test())
-
-
-@pytest.mark.parametrize(
-    ("text", "message"),
-    [
-        ("security.protocol=TLS", "security.protocol has to be one of"),
-        ("security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI", "can log in with PLAIN"),
-        ('security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config=A required username="a";', "no password"),
-    ],
-)
-def test_properties_that_are_wrong(tmp_path: Path, text: str, message: str) -> None:
-    path = tmp_path / "client.properties"
-    path.write_text(text)
-    with pytest.raises(ConfigError, match=message):
-        read_client_security(path)

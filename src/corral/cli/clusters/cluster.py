@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,15 +13,8 @@ import click
 from corral.cli.clusters.member_table import print_members
 from corral.cli.clusters.options import listen_options, remote_options, target_argument
 from corral.cli.files.options import print_json
-from corral.cli.messaging.cluster import Cluster, cluster_options
+from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
 from corral.cli.messaging.output import print_rows
-from corral.cli.messaging.replicas import (
-    failed_directories,
-    minimums,
-    read_state,
-    without_coming_replicas,
-    without_ended_brokers,
-)
 from corral.cli.reporter import TERMINAL
 from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
 from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster
@@ -31,10 +25,11 @@ from corral.ops.cluster.control import (
     stop_all,
 )
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members
+from corral.ops.cluster.inspection import inspect_cluster
 from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_listen_errors
 from corral.ops.cluster.remote_files import plan_files, write_remotely
-from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_ANSWERS, Condition
 from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import Request
@@ -205,11 +200,13 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
     The exit status is 0 if all is well, 1 if something is missing but clients can work, and 2 if some clients cannot.
     """
     if target is None or (target.is_file() and is_broker_file(target)):
+        properties = cluster.properties
         if target is not None:
-            place = str(program_of(Request((str(target),)), is_to_run=False).address)
-            cluster = Cluster({**cluster.settings, "bootstrap.servers": place})
+            address = program_of(Request((str(target),)), is_to_run=False).address
+            properties = replace(properties, bootstrap_servers=str(address))
         try:
-            found = read_report(cluster)
+            with explain_errors(cluster):
+                found = inspect_cluster(properties).to_json()
         except click.ClickException as error:
             error.show()
             if as_json:
@@ -225,13 +222,6 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
         click.echo()
         print_members(members, healths)
     sys.exit(Condition[found["condition"].upper()])
-
-
-def read_report(cluster: Cluster) -> dict[str, Any]:
-    """Ask a broker for the state of its cluster."""
-    state = without_coming_replicas(cluster, without_ended_brokers(read_state(cluster)))
-    lacking = {each.topic for each in state.partitions if each.missing}
-    return ClusterReport.of(state, minimums(cluster, lacking), failed_directories(cluster, state)).to_json()
 
 
 def print_report(found: dict[str, Any], *, as_json: bool) -> None:

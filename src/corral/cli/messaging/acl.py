@@ -10,18 +10,9 @@ from typing import Any, Final
 import click
 
 from corral.cli.messaging.cluster import Cluster, cluster_options
-from corral.cli.messaging.direct import DirectClient, check, direct_client
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
-from corral.kafka.protocol.messages.security import (
-    AclCreation,
-    CreateAclsRequest,
-    CreateAclsResponse,
-    DeleteAclsFilter,
-    DeleteAclsRequest,
-    DeleteAclsResponse,
-    DescribeAclsRequest,
-    DescribeAclsResponse,
-)
+from corral.kafka.admin.acls import AclBinding, create_acls, delete_acls, describe_acls
+from corral.kafka.client.errors import ClientError
 from corral.kafka.security.acl_matching import entry_problem
 from corral.kafka.security.acls import (
     ANY,
@@ -38,7 +29,6 @@ from corral.kafka.security.acls import (
     title,
 )
 
-Binding = tuple[Pattern, Entry]
 Resource = tuple[ResourceType, str]
 
 _RESOURCE_OPTIONS: Final = {
@@ -169,7 +159,9 @@ def acl() -> None:
 @cluster_options
 def add(cluster: Cluster, resources: list[Resource], pattern_type: PatternType, as_json: bool, **options: Any) -> None:
     """Allow or deny operations on resources, and print the ACLs that were stored."""
-    bindings = [(Pattern(*resource, pattern_type), entry) for resource, entry in _entries(resources, **options)]
+    bindings = [
+        AclBinding(Pattern(*resource, pattern_type), entry) for resource, entry in _entries(resources, **options)
+    ]
     if not bindings:
         raise click.UsageError("name a user with --allow-principal or --deny-principal")
     for pattern, entry in bindings:
@@ -181,24 +173,11 @@ def add(cluster: Cluster, resources: list[Resource], pattern_type: PatternType, 
             raise click.UsageError(
                 f"a {title(pattern.resource_type)} has only the operations {', '.join(map(title, valid))}"
             )
-    creations = [
-        AclCreation(
-            resource_type=pattern.resource_type,
-            resource_name=pattern.name,
-            resource_pattern_type=pattern.pattern_type,
-            principal=entry.principal,
-            host=entry.host,
-            operation=entry.operation,
-            permission_type=entry.permission,
-        )
-        for pattern, entry in bindings
-    ]
-    with direct_client(cluster) as client:
-        results = client.ask_controller(CreateAclsRequest(creations=creations), CreateAclsResponse).results
-    if stored := [binding for binding, result in zip(bindings, results, strict=True) if not result.error_code]:
+    stored, errors = cluster.run(create_acls, bindings).split()
+    if stored:
         _print(stored, as_json=as_json)
-    for result in results:
-        check(result.error_code, result.error_message)
+    for error in errors.values():
+        raise click.ClickException(str(error))
 
 
 @acl.command("list")
@@ -215,8 +194,7 @@ def list_acls(
     """List all ACLs, or those that apply to some resources."""
     patterns = [Filter(kind, name, pattern_type) for kind, name in resources] or [Filter(pattern_type=pattern_type)]
     filters = [wanted._replace(principal=principal) for wanted in patterns for principal in principals or [None]]
-    with direct_client(cluster) as client:
-        _print(_describe(client, filters), as_json=as_json)
+    _print(_describe(cluster, filters), as_json=as_json)
 
 
 @acl.command()
@@ -247,55 +225,25 @@ def remove(
         filters = [Filter(*resource, pattern_type) for resource in resources]
         if not is_confirmed and not dry_run:
             click.confirm(f"Remove all ACLs of {', '.join(name for _, name in resources)}?", abort=True, err=True)
-    with direct_client(cluster) as client:
-        removed = _describe(client, filters) if dry_run else _delete(client, filters)
+    errors: dict[Filter, ClientError] = {}
+    if dry_run:
+        removed = _describe(cluster, filters)
+    else:
+        deleted, errors = cluster.run(delete_acls, filters).split()
+        removed = [binding for bindings in deleted.values() for binding in bindings]
+    if removed:
+        _print(removed, as_json=as_json)
+    for error in errors.values():
+        raise click.ClickException(str(error))
     if not removed:
         raise click.ClickException("no ACL matches these options; see `corral acl list`")
-    _print(removed, as_json=as_json)
 
 
-def _filter_fields(wanted: Filter) -> dict[str, Any]:
-    """The fields that DescribeAcls and DeleteAcls have in common."""
-    return {
-        "resource_type_filter": wanted.resource_type,
-        "resource_name_filter": wanted.name,
-        "pattern_type_filter": wanted.pattern_type,
-        "principal_filter": wanted.principal,
-        "host_filter": wanted.host,
-        "operation": wanted.operation,
-        "permission_type": wanted.permission,
-    }
+def _describe(cluster: Cluster, filters: Iterable[Filter]) -> list[AclBinding]:
+    return [binding for wanted in filters for binding in cluster.run(describe_acls, wanted)]
 
 
-def _binding(resource: Any, entry: Any) -> Binding:
-    """An ACL of a response. Numbers that only newer brokers know stay numbers."""
-    return (
-        Pattern(resource.resource_type, resource.resource_name, resource.pattern_type),
-        Entry(entry.principal, entry.host, entry.operation, entry.permission_type),
-    )
-
-
-def _describe(client: DirectClient, filters: Iterable[Filter]) -> list[Binding]:
-    bindings = []
-    for wanted in filters:
-        response = client.ask_controller(DescribeAclsRequest(**_filter_fields(wanted)), DescribeAclsResponse)
-        check(response.error_code, response.error_message)
-        bindings += [_binding(resource, entry) for resource in response.resources for entry in resource.acls]
-    return bindings
-
-
-def _delete(client: DirectClient, filters: Iterable[Filter]) -> list[Binding]:
-    request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_filter_fields(wanted)) for wanted in filters])
-    bindings = []
-    for result in client.ask_controller(request, DeleteAclsResponse).filter_results:
-        check(result.error_code, result.error_message)
-        for match in result.matching_acls:
-            check(match.error_code, match.error_message)
-            bindings.append(_binding(match, match))
-    return bindings
-
-
-def _print(bindings: Iterable[Binding], *, as_json: bool) -> None:
+def _print(bindings: Iterable[AclBinding], *, as_json: bool) -> None:
     def name(kind: type[ResourceType | PatternType | Operation | Permission], number: int) -> str:
         return title(kind(number)) if number in tuple(kind) else str(number)
 

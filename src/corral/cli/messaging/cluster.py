@@ -2,131 +2,128 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
-import logging
 import socket
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 import click
 from click.core import ParameterSource
 
-from corral.cli.messaging.client_properties import read_client_properties
-from corral.cli.messaging.refusals import Refusals
+from corral.kafka.admin.cluster import describe_cluster, describe_topics
+from corral.kafka.client import librdkafka
+from corral.kafka.client.client import CONNECT_TIMEOUT_S, KafkaClient
+from corral.kafka.client.errors import BrokerError, ClientError, NoBrokerError, UnavailableError
+from corral.kafka.client.properties import read_client_properties
+from corral.kafka.protocol.errors import ErrorCode
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-    from confluent_kafka.admin import AdminClient
+    from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
+
+    from confluent_kafka import KafkaException
+
+    from corral.kafka.admin.cluster import PartitionState
+    from corral.kafka.admin.results import Results
+    from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import TopicPartition
 
 T = TypeVar("T")
 K = TypeVar("K")
+P = ParamSpec("P")
 
 BOOTSTRAP_VARIABLE: Final = "CORRAL_BOOTSTRAP"
-TIMEOUT_S: Final = 30.0
-CONNECT_LIMIT_S: Final = 10.0
-_WITHOUT_COORDINATOR: Final = ("_WAIT_COORD", "COORDINATOR_NOT_AVAILABLE")
+_WITHOUT_COORDINATOR: Final = ("(_WAIT_COORD)", "(COORDINATOR_NOT_AVAILABLE)")
 _ABOUT_COORDINATORS: Final = (
     "groups and transactions need a topic of the brokers, whose log says if it cannot be created: often "
     "offsets.topic.replication.factor is larger than the number of brokers"
 )
-LATEST: Final = -1
-EARLIEST: Final = -2
 
 
-@dataclass(frozen=True)
 class Cluster:
-    """How to reach a cluster. Clients are made when they are needed."""
+    """Runs admin operations for a command. Use it with ``with``. It connects when it is first needed."""
 
-    settings: dict[str, Any]
+    def __init__(self, properties: ClientProperties) -> None:
+        self.properties = properties
+        self._runner = asyncio.Runner()
+        self._client: KafkaClient | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._client is not None:
+            self._client.close()
+        self._runner.close()
 
     @property
     def address(self) -> str:
-        """The first brokers to ask, as the user wrote them."""
-        return str(self.settings["bootstrap.servers"])
+        """The bootstrap servers, as the user wrote them."""
+        return self.properties.bootstrap_servers
 
-    @functools.cached_property
-    def refusals(self) -> Refusals:
-        """What the brokers have against this client, once :attr:`admin` has asked them."""
-        return Refusals(self.settings)
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The connection settings in librdkafka's names."""
+        settings = librdkafka.librdkafka_settings(self.properties, "producer").items()
+        return {key: value for key, value in settings if key.startswith(("bootstrap.", "security.", "ssl.", "sasl."))}
 
-    @functools.cached_property
-    def admin(self) -> AdminClient:
-        """The client for everything but records. Raises click.ClickException if no broker runs, or all refuse it."""
-        from confluent_kafka.admin import AdminClient
+    def check_access(self) -> KafkaClient:
+        """Connect. Raises click.ClickException if no broker runs, or all refuse this client."""
+        if self._client is None:
+            self._client = KafkaClient(self.properties, fail_fast=True)
+            with explain_errors(self):
+                librdkafka.check_tuning(self.properties)
+                self._runner.run(_reach_advertised_broker(self._client))
+        return self._client
 
-        check_reachable(self.address)
+    def run(
+        self,
+        operation: Callable[Concatenate[KafkaClient, P], Coroutine[Any, Any, T]],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T:
+        """The result of an operation of :mod:`corral.kafka.admin`. Raises click.ClickException."""
+        client = self.check_access()
         with explain_errors(self):
-            client = AdminClient(self.settings, logger=_silent_logger(), error_cb=self.refusals.add)
-        self.refusals.wait(client, self.address)
-        return client
+            return self._runner.run(operation(client, *args, **kwargs))
 
-    def check_access(self) -> None:
-        """Raise click.ClickException if no broker runs, or all refuse this client."""
-        _ = self.admin
+    def partitions_of(self, topic: str, chosen: Collection[int] = ()) -> list[TopicPartition]:
+        """The chosen partitions of a topic, or all. Raises click.ClickException if one does not exist."""
+        topics, errors = self.run(describe_topics, [topic]).split()
+        for error in errors.values():
+            is_unknown = error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            raise click.ClickException(f"there is no topic {topic} at {self.address}" if is_unknown else _reason(error))
+        partitions = topics[topic].topic_partitions
+        if missing := set(chosen) - {partition.partition for partition in partitions}:
+            raise click.ClickException(f"{topic} has no partition {min(missing)}; it has {len(partitions)}")
+        return [partition for partition in partitions if not chosen or partition.partition in chosen]
 
-    def answers(self) -> bool:
-        """Whether a broker answers now."""
-        from confluent_kafka import KafkaException
+    def partition_states(self, topics: Collection[str]) -> list[PartitionState]:
+        """The partitions of some topics, or of all. Raises click.ClickException if a topic does not exist."""
+        state = self.run(describe_cluster)
+        for name in topics:
+            if name not in state.topics:
+                raise click.ClickException(f"there is no topic {name} at {self.address}")
+        return [partition for partition in state.partitions if not topics or partition.topic in topics]
 
+
+async def _reach_advertised_broker(client: KafkaClient) -> None:
+    """A bootstrap server may work while no advertised address does. librdkafka would then wait for minutes."""
+    brokers = (await describe_cluster(client, with_topics=False)).brokers
+    if (await client.any_broker()).address in brokers.values():
+        return
+    errors = []
+    for broker_id in brokers:
         try:
-            self.admin.describe_cluster(request_timeout=CONNECT_LIMIT_S).result()
-        except KafkaException:
-            return False
-        return True
-
-    def producer(self, **settings: Any) -> Producer:
-        """A producer that writes each record once."""
-        from confluent_kafka import Producer
-
-        self.check_access()
-        with explain_errors(self):
-            return Producer({**self.settings, "enable.idempotence": True, **settings}, logger=_silent_logger())
-
-    def consumer(self, **settings: Any) -> Consumer:
-        """A consumer that commits nothing."""
-        from confluent_kafka import Consumer
-
-        self.check_access()
-        with explain_errors(self):
-            return Consumer({**self.settings, "enable.auto.commit": False, **settings}, logger=_silent_logger())
-
-    def partitions_of(self, topic: str) -> list[int]:
-        """The numbers of a topic's partitions."""
-        from confluent_kafka import KafkaError, KafkaException, TopicCollection
-
-        # Asking for the metadata of one topic would create it.
-        future = self.admin.describe_topics(TopicCollection([topic]), request_timeout=TIMEOUT_S)[topic]
-        with explain_errors(self):
-            try:
-                return sorted(each.id for each in future.result().partitions)
-            except KafkaException as error:
-                if error.args[0].code() != KafkaError.UNKNOWN_TOPIC_OR_PART:
-                    raise
-        raise click.ClickException(f"there is no topic {topic} at {self.address}")
-
-    def offsets(self, positions: Iterable[tuple[str, int, int]]) -> dict[tuple[str, int], int]:
-        """Offsets of partitions at positions, each given as topic, partition, and :data:`EARLIEST`, :data:`LATEST`
-        or a time in ms since the epoch. A time after the last record gives -1.
-        """
-        from confluent_kafka import TopicPartition
-        from confluent_kafka.admin import OffsetSpec
-
-        specs = {
-            TopicPartition(topic, partition): {EARLIEST: OffsetSpec.earliest(), LATEST: OffsetSpec.latest()}.get(
-                position
-            )
-            or OffsetSpec.for_timestamp(position)
-            for topic, partition, position in positions
-        }
-        if not specs:
-            return {}
-        with explain_errors(self):
-            found = self.admin.list_offsets(specs, request_timeout=TIMEOUT_S)
-            return {(each.topic, each.partition): future.result().offset for each, future in found.items()}
+            await client.broker(broker_id)
+        except UnavailableError as error:
+            errors.append(error)
+        else:
+            return
+    raise errors[0]
 
 
 def check_reachable(servers: str) -> None:
@@ -138,7 +135,7 @@ def check_reachable(servers: str) -> None:
             # Without a port. The library knows what is meant.
             return
         try:
-            socket.create_connection((host.strip("[]"), int(port)), CONNECT_LIMIT_S).close()
+            socket.create_connection((host.strip("[]"), int(port)), CONNECT_TIMEOUT_S).close()
         except OSError as error:
             reasons.append(f"{place.strip()}: {error.strerror or error}")
         else:
@@ -146,76 +143,73 @@ def check_reachable(servers: str) -> None:
     raise click.ClickException(f"no broker answers; see --bootstrap-server ({'; '.join(reasons)})")
 
 
-def refuses_connections(place: str) -> bool:
-    """Whether nothing listens at ``host:port``. False if it is not known."""
-    host, _, port = place.rpartition(":")
-    try:
-        socket.create_connection((host.strip("[]"), int(port)), CONNECT_LIMIT_S).close()
-    except ConnectionRefusedError:
-        return True
-    except OSError:
-        pass
-    return False
-
-
-def _silent_logger() -> logging.Logger:
-    """The library logs each failed connection; the command reports the error that follows."""
-    logger = logging.getLogger("corral.cli.messaging.library")
-    logger.addHandler(logging.NullHandler())
-    logger.propagate = False
-    return logger
-
-
 @contextmanager
 def explain_errors(cluster: Cluster) -> Iterator[None]:
-    """Turn errors of the library into a message and exit status 1."""
+    """Turn errors of both clients into a message and exit status 1."""
     from confluent_kafka import KafkaError, KafkaException
 
     try:
         yield
+    except NoBrokerError as error:
+        raise click.ClickException(f"no broker answers; see --bootstrap-server ({error.reasons})") from error
+    except (ClientError, ConfigError) as error:
+        raise click.ClickException(_with_hint(str(error))) from error
     except SystemError as error:
-        # The library calls a function of ours although it has raised an error already, which is the cause.
+        # librdkafka calls a function of ours although it has raised an error already, which is the cause.
         if not isinstance(error.__cause__, KafkaException):
             raise
         raise click.ClickException(explain(error.__cause__)) from error
     except KafkaException as error:
-        cause = error.args[0]
-        if cause.code() in (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, KafkaError._TIMED_OUT):
-            reason = (
-                f"no broker answers at {cluster.address}; {cluster.refusals.unreachable or 'see --bootstrap-server'}"
-            )
-            if cause.code() == KafkaError._TIMED_OUT and cluster.answers():
-                reason = f"{cluster.address} answers, but not to this request; {_ABOUT_COORDINATORS}"
-            raise click.ClickException(reason) from error
+        if error.args[0].code() in (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN):
+            raise click.ClickException(f"no broker answers at {cluster.address}; see --bootstrap-server") from error
         raise click.ClickException(explain(error)) from error
 
 
 def explain(error: KafkaException) -> str:
-    """What went wrong, in the words of the broker or of the library."""
-    cause = error.args[0]
-    text = str(cause.str()).strip().removeprefix("Broker: ")
-    text = f"{text[:1].lower()}{text[1:]} ({cause.name()})"
-    return f"{text}; {_ABOUT_COORDINATORS}" if cause.name() in _WITHOUT_COORDINATOR else text
+    """An error of librdkafka as a message."""
+    return _with_hint(librdkafka.explain(error.args[0]))
 
 
-def gather(cluster: Cluster, futures: dict[K, Future[T]], verb: str) -> dict[K, T]:
-    """The results of one request for several things. Failures are printed; if there is any, exit with status 1."""
-    from confluent_kafka import KafkaException
+def _with_hint(text: str) -> str:
+    return f"{text}; {_ABOUT_COORDINATORS}" if text.endswith(_WITHOUT_COORDINATOR) else text
 
-    results: dict[K, T] = {}
-    failures = 0
-    for name, future in futures.items():
-        try:
-            results[name] = future.result()
-        except KafkaException as error:
-            if error.args[0].code() < 0:
-                with explain_errors(cluster):
-                    raise
-            failures += 1
-            click.echo(f"Error: {verb} {name}: {explain(error)}", err=True)
-    if failures:
+
+def _reason(error: ClientError) -> str:
+    text = str(error)
+    return _with_hint(text[:1].lower() + text[1:] if isinstance(error, BrokerError) else text)
+
+
+def report(errors: Mapping[K, ClientError], verb: str, level: str = "Error") -> None:
+    """Print a line for each part of an operation that has failed."""
+    for key, error in errors.items():
+        click.echo(f"{level}: {verb} {key}: {_reason(error)}", err=True)
+
+
+def require(results: Results[K, T], verb: str) -> dict[K, T]:
+    """All values. If parts have failed, print them and exit with status 1."""
+    values, errors = results.split()
+    report(errors, verb)
+    if errors:
         raise click.exceptions.Exit(1)
-    return results
+    return values
+
+
+def tolerate(results: Results[K, T], verb: str) -> dict[K, T]:
+    """The values that there are, with a warning for each other part."""
+    values, errors = results.split()
+    report(errors, verb, "Warning")
+    return values
+
+
+def load_properties(path: Path | None, overrides: Mapping[str, str] | None = None) -> ClientProperties:
+    """Read client properties, and print their warnings. Raises click.ClickException."""
+    try:
+        properties = read_client_properties(path, overrides)
+    except ConfigError as error:
+        raise click.ClickException(str(error)) from error
+    for warning in properties.warnings:
+        click.echo(f"Warning: {warning}", err=True)
+    return properties
 
 
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -240,23 +234,16 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option("-X", "overrides", multiple=True, metavar="NAME=VALUE", help="A setting of librdkafka.")
     @functools.wraps(command)
     def with_cluster(servers: str, properties: Path | None, overrides: tuple[str, ...], **others: Any) -> Any:
-        settings: dict[str, Any] = {"bootstrap.servers": servers}
-        if properties is not None:
-            settings |= read_client_properties(properties)
-            if click.get_current_context().get_parameter_source("servers") is ParameterSource.COMMANDLINE:
-                settings["bootstrap.servers"] = servers
-        for each in overrides:
-            name, separator, value = each.partition("=")
+        settings = {}
+        if click.get_current_context().get_parameter_source("servers") is ParameterSource.COMMANDLINE:
+            settings["bootstrap.servers"] = servers
+        for override in overrides:
+            name, separator, value = override.partition("=")
             if not separator:
-                raise click.BadParameter(f"{each!r} is not NAME=VALUE", param_hint="-X")
+                raise click.BadParameter(f"{override!r} is not NAME=VALUE", param_hint="-X")
             settings[name] = value
-        return command(cluster=Cluster(settings), **others)
+        loaded = load_properties(properties, settings)
+        with Cluster(replace(loaded, bootstrap_servers=loaded.bootstrap_servers or servers)) as cluster:
+            return command(cluster=cluster, **others)
 
     return with_cluster
-
-
-def partition_list(offsets: dict[tuple[str, int], int]) -> list[TopicPartition]:
-    """Offsets of partitions as the library takes them."""
-    from confluent_kafka import TopicPartition
-
-    return [TopicPartition(topic, partition, offset) for (topic, partition), offset in offsets.items()]

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import click
 
 from corral.cli.files.options import print_json
-from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, partition_list
+from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
 from corral.cli.messaging.output import printable, progress
 from corral.cli.messaging.positions import Position, PositionType, find_offsets
+from corral.kafka.client.librdkafka import make_consumer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -134,17 +135,17 @@ def consume(
     """
     if group and chosen:
         raise click.UsageError("the group decides which partitions this member reads: leave out --partition")
-    partitions = cluster.partitions_of(name)
-    if missing := set(chosen) - set(partitions):
-        raise click.ClickException(f"{name} has no partition {min(missing)}; it has {len(partitions)}")
-    consumer = cluster.consumer(
-        **{
-            "group.id": group or "corral-topic-consume",
-            "auto.offset.reset": "earliest",
-            "enable.partition.eof": True,
-            "isolation.level": "read_committed",
-        }
-    )
+    from confluent_kafka import TopicPartition
+
+    partitions = cluster.partitions_of(name, chosen)
+    required = {
+        "group.id": group or "corral-topic-consume",
+        "auto.offset.reset": "earliest",
+        "enable.auto.commit": False,
+        "enable.partition.eof": True,
+    }
+    with explain_errors(cluster):
+        consumer = make_consumer(cluster.properties, required=required)
     show: Callable[[Message], None] = (
         (lambda message: print_json(record_object(message)))
         if as_json
@@ -156,9 +157,9 @@ def consume(
                 consumer.subscribe([name])
                 expected = None
             else:
-                expected = set(chosen or partitions)
-                offsets = find_offsets(cluster, name, sorted(expected), position, {})
-                consumer.assign(partition_list(offsets))
+                expected = {partition.partition for partition in partitions}
+                offsets = find_offsets(cluster, partitions, position, {})
+                consumer.assign([TopicPartition(*partition, offset) for partition, offset in offsets.items()])
             _read(consumer, show, advance, expected=expected, count=count, follow=follow)
         except KeyboardInterrupt:
             pass

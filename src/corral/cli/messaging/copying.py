@@ -5,37 +5,25 @@ from __future__ import annotations
 import sys
 import time
 from collections import deque
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
-from corral.kafka.protocol.messages.cluster import (
-    DescribableLogDirTopic,
-    DescribeLogDirsRequest,
-    DescribeLogDirsResponse,
-)
+from corral.kafka.admin.cluster import describe_log_dirs, replica_sizes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
 
-    from corral.cli.messaging.direct import DirectClient
-
-Place = tuple[str, int]
-"""Topic and partition."""
+    from corral.cli.messaging.cluster import Cluster
+    from corral.kafka.admin.replicas import Reassignment
+    from corral.kafka.protocol.partitions import TopicPartition
 
 _RATE_OVER_S: Final = 60.0
 """Brokers copy in bursts, so the rate is that of the last minute."""
 _LINE_EVERY_S: Final = 30.0
 """Without a terminal, the progress is a line from time to time."""
-
-
-class Move(NamedTuple):
-    """The brokers that have a partition, and those that get it."""
-
-    old: Collection[int]
-    added: Collection[int]
 
 
 class Copied(NamedTuple):
@@ -48,46 +36,28 @@ class Copied(NamedTuple):
 class Sizes:
     """What the brokers say of the sizes of moved replicas."""
 
-    def __init__(self, client: DirectClient, brokers: Mapping[int, str], moves: Mapping[Place, Move]) -> None:
-        """``brokers`` has ``host:port`` of each broker that runs."""
-        self._client = client
-        self._brokers = brokers
+    def __init__(self, cluster: Cluster, moves: Mapping[TopicPartition, Reassignment]) -> None:
+        self._cluster = cluster
         self._moves = moves
-        self._sizes: dict[tuple[int, Place], int] = {}
-        self._needed: dict[Place, int] = {}
+        self._sizes: dict[TopicPartition, dict[int, int]] = {partition: {} for partition in moves}
+        self._needed: dict[TopicPartition, int] = {}
 
-    def read(self, moving: Collection[Place]) -> Copied:
+    def read(self, moving: Collection[TopicPartition]) -> Copied:
         """Ask the brokers that ``moving`` partitions concern. All others have been copied."""
-        asked: dict[int, dict[str, list[int]]] = {}
-        for topic, partition in moving:
-            for broker in {*self._moves[topic, partition].old, *self._moves[topic, partition].added}:
-                asked.setdefault(broker, {}).setdefault(topic, []).append(partition)
-        for broker, topics in asked.items():
-            if broker in self._brokers:
-                # A broker that is away for a moment still has what it had.
-                with suppress(click.ClickException):
-                    self._ask(broker, topics)
+        brokers = {broker for partition in moving for broker in self._moves[partition].replicas}
+        # A broker that is away for a moment still has what it had.
+        directories, _ = self._cluster.run(describe_log_dirs, brokers, moving).split()
+        for partition, sizes in replica_sizes(directories).items():
+            self._sizes.setdefault(partition, {}).update(sizes)
         done = total = 0
-        for place, move in self._moves.items():
-            if place in moving:
-                self._needed[place] = max((self._sizes.get((broker, place), 0) for broker in move.old), default=0)
-            needed = self._needed.get(place, 0)
-            total += needed * len(move.added)
-            for broker in move.added:
-                done += min(self._sizes.get((broker, place), 0), needed) if place in moving else needed
+        for partition, move in self._moves.items():
+            sizes = self._sizes[partition]
+            if partition in moving:
+                self._needed[partition] = max((sizes.get(broker, 0) for broker in move.original), default=0)
+            needed = self._needed.get(partition, 0)
+            total += needed * len(move.adding)
+            done += sum(min(sizes.get(broker, 0), needed) if partition in moving else needed for broker in move.adding)
         return Copied(done, total)
-
-    def _ask(self, broker: int, topics: Mapping[str, list[int]]) -> None:
-        host, _, port = self._brokers[broker].rpartition(":")
-        request = DescribeLogDirsRequest(
-            topics=[DescribableLogDirTopic(topic=topic, partitions=each) for topic, each in topics.items()]
-        )
-        answer = self._client.ask((host.strip("[]"), int(port)), request, DescribeLogDirsResponse)
-        for directory in answer.results:
-            for topic in directory.topics:
-                for each in topic.partitions:
-                    if not each.is_future_key:
-                        self._sizes[broker, (topic.name, each.partition_index)] = each.partition_size
 
 
 class Rate:

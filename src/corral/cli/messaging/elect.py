@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from corral.cli.messaging.cluster import Cluster, cluster_options, explain, explain_errors
+from corral.cli.messaging.cluster import Cluster, cluster_options, require
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
-from corral.cli.messaging.replicas import choose_partitions, read_state
+from corral.kafka.admin.replicas import elect_leaders
 
 if TYPE_CHECKING:
-    from corral.cli.messaging.replicas import PartitionState
+    from corral.kafka.admin.cluster import PartitionState
 
 
 @click.command()
@@ -27,11 +27,9 @@ def elect(cluster: Cluster, names: tuple[str, ...], unclean: bool, as_json: bool
     one with the newest records that is left. Acknowledged records that it lacks are then lost, even if a complete
     replica comes back later.
     """
-    from confluent_kafka import ElectionType, KafkaError, KafkaException, TopicPartition
-
     chosen = [
         each
-        for each in choose_partitions(cluster, read_state(cluster), names, wants_all=not names)
+        for each in cluster.partition_states(names)
         if (each.leader is None if unclean else _is_led_by_another(each))
     ]
     if not chosen and not as_json:
@@ -39,28 +37,14 @@ def elect(cluster: Cluster, names: tuple[str, ...], unclean: bool, as_json: bool
     if not chosen:
         return
     if dry_run:
-        rows = [(*each.place, each.leader, None if unclean else each.replicas[0]) for each in chosen]
+        rows = [(*each.topic_partition, each.leader, None if unclean else each.replicas[0]) for each in chosen]
         print_rows(("TOPIC", "PARTITION", "LEADER", "WOULD BE"), rows, as_json=as_json)
         return
-    with explain_errors(cluster):
-        # The library fails if it gets a time limit.
-        results = cluster.admin.elect_leaders(
-            ElectionType.UNCLEAN if unclean else ElectionType.PREFERRED,
-            [TopicPartition(*each.place) for each in chosen],
-        ).result()
-    leaders = {each.place: each.leader for each in read_state(cluster).partitions}
-    rows = [(*each.place, each.leader, leaders.get(each.place)) for each in chosen]
+    results = cluster.run(elect_leaders, [each.topic_partition for each in chosen], unclean=unclean)
+    leaders = {each.topic_partition: each.leader for each in cluster.partition_states(())}
+    rows = [(*each.topic_partition, each.leader, leaders.get(each.topic_partition)) for each in chosen]
     print_rows(("TOPIC", "PARTITION", "LEADER", "NOW"), rows, as_json=as_json)
-    # Another command, or the controller itself, may have been faster.
-    failures = {
-        place: error
-        for place, error in results.items()
-        if error is not None and error.code() != KafkaError.ELECTION_NOT_NEEDED
-    }
-    for place, error in failures.items():
-        click.echo(f"Error: {place.topic}, partition {place.partition}: {explain(KafkaException(error))}", err=True)
-    if failures:
-        raise click.exceptions.Exit(1)
+    require(results, "elect a leader of")
 
 
 def _is_led_by_another(state: PartitionState) -> bool:

@@ -8,10 +8,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from corral.cli.messaging.cluster import EARLIEST, LATEST
+from corral.cli.messaging.cluster import require
+from corral.kafka.admin.offsets import list_offsets, offset_ranges
+from corral.kafka.protocol.partitions import EARLIEST, LATEST
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from corral.cli.messaging.cluster import Cluster
+    from corral.kafka.protocol.partitions import TopicPartition
 
 _UNIT_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _AGE: Final = re.compile(r"(\d+)(ms|s|m|h|d)")
@@ -68,19 +73,16 @@ def _now_ms() -> int:
 
 
 def find_offsets(
-    cluster: Cluster, topic: str, partitions: list[int], position: Position, committed: dict[tuple[str, int], int]
-) -> dict[tuple[str, int], int]:
+    cluster: Cluster, partitions: list[TopicPartition], position: Position, committed: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
     """The offset of a position in each partition, within what the partition has. ``committed`` is for distances."""
-    first = cluster.offsets((topic, partition, EARLIEST) for partition in partitions)
-    end = cluster.offsets((topic, partition, LATEST) for partition in partitions)
+    ranges = require(cluster.run(offset_ranges, partitions), "read the offsets of")
     if position.time_ms is not None:
-        wanted = cluster.offsets((topic, partition, position.time_ms) for partition in partitions)
-        wanted = {key: end[key] if offset < 0 else offset for key, offset in wanted.items()}
+        wanted = require(cluster.run(list_offsets, partitions, position.time_ms), "read the offsets of")
     elif position.distance is not None:
-        wanted = {key: committed.get(key, first[key]) + position.distance for key in first}
-    elif position.offset in (EARLIEST, LATEST):
-        return first if position.offset == EARLIEST else end
+        wanted = {key: max(0, committed.get(key, first) + position.distance) for key, (first, _) in ranges.items()}
     else:
         assert position.offset is not None
-        wanted = dict.fromkeys(first, position.offset)
-    return {key: min(max(offset, first[key]), end[key]) for key, offset in wanted.items()}
+        wanted = dict.fromkeys(ranges, 0 if position.offset == EARLIEST else position.offset)
+    # LATEST is also the result for a time after the last record.
+    return {key: ranges[key].end if offset == LATEST else ranges[key].clamp(offset) for key, offset in wanted.items()}

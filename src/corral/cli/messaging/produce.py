@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple
 
 import click
 
-from corral.cli.messaging.cluster import TIMEOUT_S, Cluster, cluster_options, explain_errors
+from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
 from corral.cli.messaging.output import progress
 from corral.cli.messaging.positions import Position, PositionType
+from corral.kafka.client.client import TIMEOUT_S
+from corral.kafka.client.librdkafka import JAVA_PARTITIONER, make_producer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
     from confluent_kafka import KafkaError, Message
 
 COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
+_PARTITIONERS: Final = {"murmur2": JAVA_PARTITIONER, "crc32": "consistent_random"}
 _WIDE: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _QUEUED_KIB: Final = 64 * 1024
 _POLL_EVERY: Final = 1000
@@ -101,6 +104,11 @@ def _text(value: Any) -> bytes | None:
 @click.option("-p", "--partition", type=click.IntRange(0), help="Write to this partition.")
 @click.option("--timestamp", type=PositionType(), metavar="TIME", help="The time of all records.  [default: now]")
 @click.option("--compression", type=click.Choice(COMPRESSIONS), default="none", show_default=True)
+@click.option(
+    "--partitioner",
+    type=click.Choice(list(_PARTITIONERS)),
+    help="The hash of keys: murmur2 as in Java's clients, crc32 as in librdkafka and kcat.  [default: murmur2]",
+)
 @cluster_options
 def produce(
     cluster: Cluster,
@@ -114,6 +122,7 @@ def produce(
     partition: int | None,
     timestamp: Position | None,
     compression: str,
+    partitioner: str | None,
 ) -> None:
     """Write each line of FILE, or of standard input, to a topic as a record."""
     if as_json and (key or key_separator or null):
@@ -148,14 +157,13 @@ def produce(
         else:
             errors.append(error)
 
-    settings: dict[str, Any] = {
-        "compression.type": compression,
-        "queue.buffering.max.kbytes": _QUEUED_KIB,
-        "linger.ms": 5,
-    }
+    required = {"compression.type": compression}
+    if partitioner is not None:
+        required["partitioner"] = _PARTITIONERS[partitioner]
+    cluster.check_access()
     with explain_errors(cluster), progress("records") as advance:
-        producer = cluster.producer(**settings)
-        # Otherwise the library would wait five minutes for a server that is not a broker.
+        producer = make_producer(cluster.properties, {"queue.buffering.max.kbytes": _QUEUED_KIB}, required)
+        # librdkafka would wait five minutes for a broker that it cannot use.
         producer.list_topics(name, timeout=TIMEOUT_S)
         for number, line in lines_of(file):
             if not line.strip() and (as_json or (separator and separator not in line)):

@@ -8,26 +8,19 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.messaging.cluster import Cluster, cluster_options
-from corral.cli.messaging.copying import Move, Sizes, copying_progress
-from corral.cli.messaging.direct import check, direct_client
+from corral.cli.messaging.cluster import Cluster, cluster_options, require
+from corral.cli.messaging.copying import Sizes, copying_progress
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
-from corral.cli.messaging.replicas import choose_partitions, moving_partitions, racks_of, read_state
 from corral.cli.messaging.throttle import throttled
+from corral.kafka.admin.cluster import describe_cluster
+from corral.kafka.admin.replicas import Reassignment, alter_reassignments, list_reassignments
 from corral.kafka.controller.redistribution import plan_replicas
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.topics import (
-    AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse,
-    ReassignablePartition,
-    ReassignableTopic,
-)
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Collection, Mapping
 
-    from corral.cli.messaging.direct import DirectClient
-    from corral.cli.messaging.replicas import ClusterState, PartitionState
+    from corral.kafka.admin.cluster import PartitionState
+    from corral.kafka.protocol.partitions import TopicPartition
 
 POLL_S: Final = 0.25
 POLL_MAX_S: Final = 2.0
@@ -71,20 +64,22 @@ def reassign(
     """
     if throttle is not None and no_wait:
         raise click.UsageError("--throttle ends with the command, so it needs to wait")
-    state = read_state(cluster)
-    chosen = choose_partitions(cluster, state, names, wants_all=wants_all)
+    if wants_all == bool(names):
+        raise click.UsageError("name topics, or use --all")
+    chosen = cluster.partition_states(names)
     if cancel:
         _cancel(cluster, chosen, as_json=as_json, dry_run=dry_run)
         return
     if watch:
-        _watch(cluster, state, chosen, throttle)
+        _watch(cluster, chosen, throttle)
         return
+    state = cluster.run(describe_cluster, with_topics=False)
     allowed = _parse_brokers(brokers, state.brokers)
     if copies is not None and copies > len(allowed):
         raise click.ClickException(f"{copies} copies need {copies} brokers; there are {len(allowed)}")
-    plan = plan_replicas(chosen, allowed, racks_of(cluster), copies)
-    changed = [each for each in chosen if plan[each.place] != each.replicas]
-    rows = [(*each.place, each.replicas, plan[each.place]) for each in changed]
+    plan = plan_replicas(chosen, allowed, state.racks, copies)
+    changed = [each for each in chosen if plan[each.topic_partition] != each.replicas]
+    rows = [(*each.topic_partition, each.replicas, plan[each.topic_partition]) for each in changed]
     if rows or as_json:
         print_rows(("TOPIC", "PARTITION", "REPLICAS", "WOULD BE" if dry_run else "NEW"), rows, as_json=as_json)
     if not rows:
@@ -98,13 +93,15 @@ def reassign(
         )
     if dry_run or not rows:
         return
-    moves = {
-        (topic, partition): Move(old, [each for each in new if each not in old]) for topic, partition, old, new in rows
-    }
-    with direct_client(cluster) as client, _limit(cluster, throttle, moves):
-        _submit(client, {(topic, partition): new for topic, partition, _, new in rows})
+    new_replicas = {each.topic_partition: plan[each.topic_partition] for each in changed}
+    moves = {}
+    for partition in changed:
+        adding = [broker for broker in new_replicas[partition.topic_partition] if broker not in partition.replicas]
+        moves[partition.topic_partition] = Reassignment([*adding, *partition.replicas], adding)
+    with _limit(cluster, throttle, moves):
+        require(cluster.run(alter_reassignments, new_replicas), "reassign")
         if not no_wait:
-            _wait(client, state.brokers, moves, has_limit=throttle is not None)
+            _wait(cluster, moves, has_limit=throttle is not None)
 
 
 def _parse_brokers(given: str | None, running: Collection[int]) -> list[int]:
@@ -120,38 +117,19 @@ def _parse_brokers(given: str | None, running: Collection[int]) -> list[int]:
     return wanted
 
 
-def _submit(client: DirectClient, plan: Mapping[tuple[str, int], Sequence[int] | None]) -> None:
-    """Ask for other replicas; None cancels. Exits with status 1 if a partition was refused."""
-    topics: dict[str, ReassignableTopic] = {}
-    for (topic, partition), replicas in plan.items():
-        wanted = ReassignablePartition(partition_index=partition, replicas=None if replicas is None else list(replicas))
-        topics.setdefault(topic, ReassignableTopic(name=topic)).partitions.append(wanted)
-    request = AlterPartitionReassignmentsRequest(topics=list(topics.values()))
-    answer = client.ask_controller(request, AlterPartitionReassignmentsResponse)
-    check(answer.error_code, answer.error_message)
-    refused = [(topic.name, each) for topic in answer.responses for each in topic.partitions if each.error_code]
-    for name, each in refused:
-        reason = each.error_message or ErrorCode(each.error_code).name
-        click.echo(f"Error: {name}, partition {each.partition_index}: {reason}", err=True)
-    if refused:
-        raise click.exceptions.Exit(1)
-
-
 def _limit(
-    cluster: Cluster, throttle: int | None, moves: Mapping[tuple[str, int], Move]
+    cluster: Cluster, throttle: int | None, moves: Mapping[TopicPartition, Reassignment]
 ) -> AbstractContextManager[None]:
     return nullcontext() if throttle is None else throttled(cluster, throttle, moves)
 
 
-def _wait(
-    client: DirectClient, brokers: Mapping[int, str], moves: Mapping[tuple[str, int], Move], *, has_limit: bool
-) -> None:
+def _wait(cluster: Cluster, moves: Mapping[TopicPartition, Reassignment], *, has_limit: bool) -> None:
     """Show progress until no partition is moved any more."""
-    sizes = Sizes(client, brokers, moves)
+    sizes = Sizes(cluster, moves)
     pause_s = POLL_S
     try:
         with copying_progress(len(moves)) as show:
-            while left := moves.keys() & moving_partitions(client).keys():
+            while left := moves.keys() & cluster.run(list_reassignments).keys():
                 show(len(left), sizes.read(left))
                 time.sleep(pause_s)
                 pause_s = min(pause_s * 1.2, POLL_MAX_S)
@@ -162,36 +140,27 @@ def _wait(
     click.echo("Done. Let the new replicas lead where they should: corral topic elect", err=True)
 
 
-def _watch(cluster: Cluster, state: ClusterState, chosen: list[PartitionState], throttle: int | None) -> None:
-    """Wait for the moves that are under way, also those of other programs."""
-    with direct_client(cluster) as client:
-        found = moving_partitions(client)
-        moves = {
-            each.place: Move(
-                [broker for broker in found[each.place].replicas if broker not in found[each.place].adding_replicas],
-                found[each.place].adding_replicas,
-            )
-            for each in chosen
-            if each.place in found
-        }
-        if not moves:
-            click.echo("No replica is being moved.", err=True)
-            return
-        with _limit(cluster, throttle, moves):
-            _wait(client, state.brokers, moves, has_limit=throttle is not None)
+def _in_progress(cluster: Cluster, chosen: list[PartitionState]) -> dict[TopicPartition, Reassignment]:
+    moves = cluster.run(list_reassignments)
+    return {each.topic_partition: moves[each.topic_partition] for each in chosen if each.topic_partition in moves}
+
+
+def _watch(cluster: Cluster, chosen: list[PartitionState], throttle: int | None) -> None:
+    """Wait for the moves that are in progress, also those of other programs."""
+    moves = _in_progress(cluster, chosen)
+    if not moves:
+        click.echo("No replica is being moved.", err=True)
+        return
+    with _limit(cluster, throttle, moves):
+        _wait(cluster, moves, has_limit=throttle is not None)
 
 
 def _cancel(cluster: Cluster, chosen: list[PartitionState], *, as_json: bool, dry_run: bool) -> None:
-    with direct_client(cluster) as client:
-        found = moving_partitions(client)
-        moving = {each.place: found[each.place] for each in chosen if each.place in found}
-        rows = [
-            (*place, move.replicas, [each for each in move.replicas if each not in move.adding_replicas])
-            for place, move in moving.items()
-        ]
-        if rows or as_json:
-            print_rows(("TOPIC", "PARTITION", "REPLICAS", "WOULD BE" if dry_run else "NEW"), rows, as_json=as_json)
-        else:
-            click.echo("No replica is being moved.", err=True)
-        if moving and not dry_run:
-            _submit(client, dict.fromkeys(moving))
+    moves = _in_progress(cluster, chosen)
+    rows = [(*partition, move.replicas, move.original) for partition, move in moves.items()]
+    if rows or as_json:
+        print_rows(("TOPIC", "PARTITION", "REPLICAS", "WOULD BE" if dry_run else "NEW"), rows, as_json=as_json)
+    else:
+        click.echo("No replica is being moved.", err=True)
+    if not dry_run:
+        require(cluster.run(alter_reassignments, dict.fromkeys(moves)), "cancel the reassignment of")

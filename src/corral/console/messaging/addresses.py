@@ -2,30 +2,23 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.client import NoNodeError
 from corral.console.errors import ConsoleError
-from corral.console.messaging.brokers import Address
 from corral.kafka.metadata.znodes import BROKERS, Registration, ZnodeDataError, broker_path
+from corral.system.net.address import Address, parse_bootstrap_servers
 
 if TYPE_CHECKING:
     from corral.client import Client
 
-DEFAULT_PORT: Final = 9092
-
 
 def parse_addresses(text: str) -> list[Address]:
     """Read ``host:port,host:port``. Raises ConsoleError."""
-    found = []
-    for each in filter(None, (each.strip() for each in text.split(","))):
-        host, separator, port = each.rpartition(":")
-        if not separator or each.endswith("]"):
-            host, port = each, str(DEFAULT_PORT)
-        if not port.isdecimal() or not 0 < int(port) < 65536:
-            raise ConsoleError(f"{each!r} is not the address of a broker: it has to be HOST:PORT")
-        found.append(Address(host.strip("[]"), int(port)))
-    return found
+    try:
+        return parse_bootstrap_servers(text)
+    except ValueError as error:
+        raise ConsoleError(str(error)) from None
 
 
 async def find_registered(client: Client, protocol: str) -> list[Address]:

@@ -2,36 +2,23 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.console.errors import ConsoleError
-from corral.console.messaging.brokers import check
-from corral.console.messaging.groups import SHARE, describe_group
-from corral.console.messaging.offsets import find_offsets, find_range
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.groups import DeleteGroupsRequest, DeleteGroupsResponse
-from corral.kafka.protocol.messages.offsets import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-)
-from corral.kafka.protocol.messages.share_groups import (
-    AlterShareGroupOffsetsRequest,
-    AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-    AlterShareGroupOffsetsResponse,
-)
+from corral.console.messaging.groups import find_group
+from corral.kafka.admin.group_offsets import HAS_MEMBERS, GroupOffset, alter_group_offsets, fetch_group_offsets
+from corral.kafka.admin.groups import delete_groups
+from corral.kafka.admin.offsets import offset_ranges
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from corral.console.messaging.brokers import Brokers
-    from corral.console.messaging.offsets import Offsets, Place
+    from corral.kafka.admin.offsets import OffsetRange
+    from corral.kafka.admin.results import Results
+    from corral.kafka.protocol.partitions import TopicPartition
 
 POSITIONS: Final = ("beginning", "end", "offset", "time", "distance")
-_HAS_MEMBERS: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.NON_EMPTY_GROUP, ErrorCode.STALE_MEMBER_EPOCH)
 
 
 class Position(NamedTuple):
@@ -47,118 +34,60 @@ async def move_group(
     brokers: Brokers, name: str, topics: Sequence[str], position: Position, *, only_check: bool
 ) -> list[dict[str, Any]]:
     """Let a group without members read on elsewhere. Returns what it skips and what it reads again."""
-    group = await describe_group(brokers, name)
-    if group["members"]:
+    group, _, members = await find_group(brokers, name)
+    if members:
         raise ConsoleError(f"{name} has members, which would not notice: stop them first", 409)
-    now: Offsets = {
-        (each["topic"], each["partition"]): each["committed"]
-        for each in group["partitions"]
-        if each["committed"] is not None and each["topic"] in topics
-    }
-    described = await asyncio.gather(*(brokers.topic(each) for each in topics))
-    places: list[Place] = [
-        (str(topic.name), partition.partition_index) for topic in described for partition in topic.partitions
-    ]
-    ranges = await find_range(brokers, places)
-    if missing := [each for each in places if each not in ranges]:
-        topic, partition = missing[0]
-        raise ConsoleError(f"partition {partition} of {topic} has no leader, so the group cannot be moved now", 409)
-    then = await _find(brokers, position, ranges, now)
+    stored = (await fetch_group_offsets(brokers, [group])).complete("the offsets of {}")[name]
+    now = {partition: entry.offset for partition, entry in stored.items()}
+    partitions = [partition for topic in topics for partition in (await brokers.topic(topic)).topic_partitions]
+    ranges = (await offset_ranges(brokers, partitions)).complete("the group cannot be moved now in {}")
+    then = {key: ranges[key].clamp(offset) for key, offset in (await _find(brokers, position, ranges, now)).items()}
     rows = []
-    for place in places:
-        first, end = ranges[place]
-        before = now.get(place)
-        wanted = min(max(then[place], first), end)
-        position_now = min(max(before, first), end) if before is not None else first
+    for partition, bounds in ranges.items():
+        distance = then[partition] - bounds.clamp(now.get(partition, 0))
         rows.append(
             {
-                "topic": place[0],
-                "partition": place[1],
-                "now": before,
-                "then": wanted,
-                "skipped": max(0, wanted - position_now),
-                "again": max(0, position_now - wanted),
+                **partition._asdict(),
+                "now": now.get(partition),
+                "then": then[partition],
+                "skipped": max(0, distance),
+                "again": max(0, -distance),
             }
         )
     if not only_check:
-        wanted_offsets = {place: min(max(then[place], first), end) for place, (first, end) in ranges.items()}
-        if group["type"] == SHARE:
-            await _move_share_group(brokers, group["coordinator"], name, wanted_offsets)
-        else:
-            ids = {str(topic.name): topic.topic_id for topic in described}
-            await _commit(brokers, group["coordinator"], name, wanted_offsets, ids)
+        offsets = {partition: GroupOffset(offset) for partition, offset in then.items()}
+        _check(await alter_group_offsets(brokers, group, offsets), name)
     return rows
 
 
-async def _find(brokers: Brokers, position: Position, ranges: dict[Place, tuple[int, int]], now: Offsets) -> Offsets:
+async def _find(
+    brokers: Brokers,
+    position: Position,
+    ranges: Mapping[TopicPartition, OffsetRange],
+    now: Mapping[TopicPartition, int],
+) -> dict[TopicPartition, int]:
     match position.kind:
         case "beginning":
-            return {place: first for place, (first, _) in ranges.items()}
+            return {partition: first for partition, (first, _) in ranges.items()}
         case "end":
-            return {place: end for place, (_, end) in ranges.items()}
+            return {partition: end for partition, (_, end) in ranges.items()}
         case "offset":
             return dict.fromkeys(ranges, position.value)
         case "distance":
-            return {place: now.get(place, first) + position.value for place, (first, _) in ranges.items()}
+            return {partition: now.get(partition, first) + position.value for partition, (first, _) in ranges.items()}
         case "time":
-            found = await find_offsets(brokers, ranges, position.value)
+            offsets = await brokers.offsets_at(ranges, position.value)
             # Without a record after that time, the group waits for the next one.
-            return {place: found.get(place, end) for place, (_, end) in ranges.items()}
+            return {partition: offsets.get(partition, end) for partition, (_, end) in ranges.items()}
     raise ConsoleError(f"{position.kind!r} is not a position; there are {', '.join(POSITIONS)}")
 
 
-def _by_topic(offsets: Offsets) -> dict[str, dict[int, int]]:
-    topics: dict[str, dict[int, int]] = {}
-    for (topic, partition), offset in offsets.items():
-        topics.setdefault(topic, {})[partition] = offset
-    return topics
-
-
-async def _commit(brokers: Brokers, coordinator: int, name: str, offsets: Offsets, ids: dict[str, bytes]) -> None:
-    topics = [
-        OffsetCommitRequestTopic(
-            name=topic,
-            topic_id=ids[topic],
-            partitions=[
-                OffsetCommitRequestPartition(partition_index=partition, committed_offset=offset, committed_metadata="")
-                for partition, offset in partitions.items()
-            ],
-        )
-        for topic, partitions in _by_topic(offsets).items()
-    ]
-    answer = await brokers.ask(coordinator, OffsetCommitRequest(group_id=name, topics=topics), OffsetCommitResponse)
-    for code in {each.error_code for topic in answer.topics for each in topic.partitions}:
-        _check(code, name)
-
-
-async def _move_share_group(brokers: Brokers, coordinator: int, name: str, offsets: Offsets) -> None:
-    topics = [
-        AlterShareGroupOffsetsRequestTopic(
-            topic_name=topic,
-            partitions=[
-                AlterShareGroupOffsetsRequestPartition(partition_index=partition, start_offset=offset)
-                for partition, offset in partitions.items()
-            ],
-        )
-        for topic, partitions in _by_topic(offsets).items()
-    ]
-    request = AlterShareGroupOffsetsRequest(group_id=name, topics=topics)
-    answer = await brokers.ask(coordinator, request, AlterShareGroupOffsetsResponse)
-    _check(answer.error_code, name, answer.error_message)
-    for topic in answer.responses:
-        for each in topic.partitions:
-            _check(each.error_code, name, each.error_message)
-
-
 async def delete_group(brokers: Brokers, name: str) -> None:
-    """Delete a group with its offsets. Raises ConsoleError, for example if it has members."""
-    coordinator = await brokers.coordinator(name)
-    answer = await brokers.ask(coordinator, DeleteGroupsRequest(groups_names=[name]), DeleteGroupsResponse)
-    (found,) = answer.results
-    _check(found.error_code, name, found.error_message)
+    """Delete a group that has no members, with its offsets."""
+    _check(await delete_groups(brokers, [name]), name)
 
 
-def _check(code: int, name: str, message: str | None = None) -> None:
-    if code in _HAS_MEMBERS:
+def _check(results: Results[Any, None], name: str) -> None:
+    if any(error.code in HAS_MEMBERS for error in results.split()[1].values()):
         raise ConsoleError(f"{name} has members again: stop them first", 409)
-    check(code, f"group {name}", message)
+    results.complete(f"group {name}")

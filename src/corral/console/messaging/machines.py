@@ -5,103 +5,81 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.console.errors import ConsoleError
-from corral.console.messaging.offsets import LATEST, find_offsets
-from corral.kafka.protocol.messages.cluster import (
-    ApiVersionsRequest,
-    ApiVersionsResponse,
-    DescribeLogDirsRequest,
-    DescribeLogDirsResponse,
-)
-from corral.kafka.protocol.messages.configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-)
+from corral.kafka.admin.cluster import describe_log_dirs
+from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
+from corral.kafka.admin.offsets import list_offsets
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
+from corral.kafka.protocol.partitions import LATEST
 
 if TYPE_CHECKING:
     from corral.console.messaging.brokers import Brokers
+    from corral.kafka.admin.cluster import LogDirectory
 
-_BROKER: Final = 4
-"""Kind of resource that has settings: a broker."""
 _VERSION_SETTING: Final = "inter.broker.protocol.version"
 _VERSION_FEATURE: Final = "metadata.version"
 
 
 async def describe_brokers(brokers: Brokers) -> dict[str, Any]:
     """All brokers that run. What one of them does not tell is None."""
-    metadata = await brokers.metadata(is_new=True)
-    numbers = [each.node_id for each in metadata.brokers]
-    disks, versions = await asyncio.gather(
-        brokers.ask_all(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse),
-        asyncio.gather(*(_find_version(brokers, each) for each in numbers)),
+    state = await brokers.state(is_new=True)
+    log_dirs, versions = await asyncio.gather(
+        describe_log_dirs(brokers, state.brokers),
+        asyncio.gather(*(_find_version(brokers, number) for number in state.brokers)),
     )
-    partitions = [each for topic in metadata.topics for each in topic.partitions]
-    rows = []
-    for each, version in sorted(zip(metadata.brokers, versions, strict=True), key=lambda pair: pair[0].node_id):
-        number = each.node_id
-        answer = disks.get(number)
-        rows.append(
-            {
-                "id": number,
-                "place": f"{each.host}:{each.port}",
-                "rack": each.rack,
-                "version": version,
-                "leads": sum(part.leader_id == number for part in partitions),
-                "replicas": sum(number in part.replica_nodes for part in partitions),
-                "late": sum(number in part.replica_nodes and number not in part.isr_nodes for part in partitions),
-                "disks": _show_disks(answer) if isinstance(answer, DescribeLogDirsResponse) else None,
-            }
-        )
-    missing = {number for part in partitions for number in part.replica_nodes} - set(numbers)
-    return {
-        "id": metadata.cluster_id,
-        "controller": metadata.controller_id if metadata.controller_id in numbers else None,
-        "brokers": rows,
-        "missing": sorted(missing),
-    }
-
-
-def _show_disks(answer: DescribeLogDirsResponse) -> list[dict[str, Any]]:
-    return [
+    directories, _ = log_dirs.split()
+    partitions = state.partitions
+    rows = [
         {
-            "path": each.log_dir,
-            "used": sum(partition.partition_size for topic in each.topics for partition in topic.partitions),
-            "total": each.total_bytes if each.total_bytes >= 0 else None,
-            "free": each.usable_bytes if each.usable_bytes >= 0 else None,
-            "is_failed": bool(each.error_code),
+            "id": number,
+            "place": str(address),
+            "rack": state.racks[number],
+            "version": version,
+            "leads": sum(partition.leader == number for partition in partitions),
+            "replicas": sum(number in partition.replicas for partition in partitions),
+            "late": sum(number in partition.replicas and number not in partition.in_sync for partition in partitions),
+            "disks": list(map(_show_disk, directories[number])) if number in directories else None,
         }
-        for each in answer.results
+        for (number, address), version in zip(state.brokers.items(), versions, strict=True)
     ]
+    missing = {number for partition in partitions for number in partition.replicas} - state.brokers.keys()
+    return {"id": state.cluster_id or None, "controller": state.controller, "brokers": rows, "missing": sorted(missing)}
+
+
+def _show_disk(directory: LogDirectory) -> dict[str, Any]:
+    return {
+        "path": directory.path,
+        "used": sum(directory.sizes.values()) + directory.future_bytes,
+        "total": directory.total_bytes,
+        "free": directory.usable_bytes,
+        "is_failed": directory.is_failed,
+    }
 
 
 async def _find_version(brokers: Brokers, number: int) -> str | None:
     """The version of Kafka whose protocol a broker speaks with the others."""
-    resource = DescribeConfigsResource(
-        resource_type=_BROKER, resource_name=str(number), configuration_keys=[_VERSION_SETTING]
-    )
+    resource = ConfigResource(ConfigType.BROKER, str(number))
+    configs, _ = (await describe_configs(brokers, [resource], [_VERSION_SETTING], retry_s=0)).split()
+    for entry in configs.get(resource, {}).values():
+        if entry.value:
+            return entry.value.partition("-")[0]
     try:
-        (found,) = (
-            await brokers.ask(number, DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
-        ).results
-        for each in found.configs:
-            if each.value:
-                return each.value.partition("-")[0]
-        features = (await brokers.ask(number, ApiVersionsRequest(), ApiVersionsResponse)).finalized_features
-    except ConsoleError:
+        response = await (await brokers.broker(number)).request(ApiVersionsRequest(), ApiVersionsResponse)
+    except ClientError:
         return None
-    level = next((each.max_version_level for each in features if each.name == _VERSION_FEATURE), None)
+    level = next((row.max_version_level for row in response.finalized_features if row.name == _VERSION_FEATURE), None)
     return None if level is None else f"{_VERSION_FEATURE} {level}"
 
 
 async def count_written(brokers: Brokers) -> dict[int, int]:
     """The number of records that were ever written to the partitions that each broker leads now."""
-    metadata = await brokers.metadata()
-    places = [(str(topic.name), each.partition_index) for topic in metadata.topics for each in topic.partitions]
-    ends = await find_offsets(brokers, places, LATEST)
-    counts = dict.fromkeys((each.node_id for each in metadata.brokers), 0)
-    for topic in metadata.topics:
-        for each in topic.partitions:
-            if each.leader_id in counts:
-                counts[each.leader_id] += ends.get((str(topic.name), each.partition_index), 0)
+    state = await brokers.state()
+    leaders = {row.topic_partition: row.leader for row in state.partitions if row.leader in state.brokers}
+    ends, errors = (await list_offsets(brokers, leaders, LATEST, retry_s=0)).split()
+    if errors:
+        brokers.forget_state()
+    counts = dict.fromkeys(state.brokers, 0)
+    for partition, leader in leaders.items():
+        assert leader is not None
+        counts[leader] += ends.get(partition, 0)
     return counts

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from corral.console.errors import ConsoleError, UnavailableError
-from corral.console.messaging.brokers import check
+from corral.kafka.client.errors import BrokerError, DisconnectedError
 from corral.kafka.protocol.messages.data import (
     PartitionProduceData,
     ProduceRequest,
@@ -34,31 +34,33 @@ async def produce(
     value: bytes | None,
     headers: Sequence[tuple[str, bytes | None]],
 ) -> tuple[int, int]:
-    """Write a message, and return its partition and offset. Raises ConsoleError.
+    """Write a message, and return its partition and offset. Raises ClientError, ConsoleError.
 
     Without a partition the key decides.
     """
     topic = await brokers.topic(name)
-    leaders = {each.partition_index: each.leader_id for each in topic.partitions}
+    leaders = {each.partition: each.leader for each in topic.partitions}
     if partition is None:
         partition = random.choice(sorted(leaders)) if key is None else partition_for_key(key, len(leaders))
     if partition not in leaders:
         raise ConsoleError(f"{name} has no partition {partition}; it has {len(leaders)}")
-    if leaders[partition] < 0:
+    leader = leaders[partition]
+    if leader is None:
         raise UnavailableError(f"partition {partition} of {name} has no leader now: nothing was written")
     record = Record(0, time.time_ns() // 1_000_000, key, value, tuple(headers))
     data = PartitionProduceData(index=partition, records=build_batch([record]))
     request = ProduceRequest(
         acks=_ALL_IN_SYNC,
         timeout_ms=_TIMEOUT_MS,
-        topic_data=[TopicProduceData(name=name, topic_id=topic.topic_id, partition_data=[data])],
+        topic_data=[TopicProduceData(name=name, partition_data=[data])],
     )
     try:
-        answer = await brokers.ask(leaders[partition], request, ProduceResponse)
-    except UnavailableError as error:
+        answer = await (await brokers.broker(leader)).request(request, ProduceResponse)
+    except DisconnectedError as error:
         raise UnavailableError(
             f"{error}. The message may have been written, or not: look before you send it again"
         ) from None
     (result,) = answer.responses[0].partition_responses
-    check(result.error_code, f"partition {partition} of {name}", result.error_message)
+    if result.error_code:
+        raise BrokerError(result.error_code, result.error_message).about(f"partition {partition} of {name}")
     return partition, result.base_offset

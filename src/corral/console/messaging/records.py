@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.console.errors import ConsoleError, UnavailableError
-from corral.console.messaging.brokers import ask, check
+from corral.kafka.client.errors import BrokerError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from corral.kafka.protocol.primitives import ProtocolError
@@ -17,8 +17,8 @@ from corral.kafka.records.legacy import read_message_set
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from corral.kafka.admin.cluster import TopicState
     from corral.kafka.client.connection import BrokerConnection
-    from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
     from corral.kafka.protocol.messages.data import AbortedTransaction, FetchPartitionData
 
 _PARTITION_BYTES: Final = 1 << 20
@@ -58,13 +58,13 @@ class Chunk(NamedTuple):
 
 async def fetch(
     connection: BrokerConnection,
-    topic: MetadataResponseTopic,
+    topic: TopicState,
     offsets: Mapping[int, int],
     *,
     wait_ms: int = 0,
     only_committed: bool = False,
 ) -> dict[int, Chunk]:
-    """Records from these offsets on, by partition. Raises ConsoleError.
+    """Records from these offsets on, by partition. Raises ClientError, ConsoleError.
 
     With ``only_committed`` records of transactions that were aborted or have not ended are left out, and markers.
     """
@@ -77,10 +77,11 @@ async def fetch(
         min_bytes=1,
         max_bytes=_ANSWER_BYTES,
         isolation_level=int(only_committed),
-        topics=[FetchTopic(topic=str(topic.name), topic_id=topic.topic_id, partitions=partitions)],
+        topics=[FetchTopic(topic=topic.name, partitions=partitions)],
     )
-    answer = await ask(connection, request, FetchResponse, _copy_records)
-    check(answer.error_code, f"topic {topic.name}")
+    answer = await connection.request_decoded(request, _decode_copy)
+    if answer.error_code:
+        raise BrokerError(answer.error_code).about(f"topic {topic.name}")
     found = {}
     for each in (each for part in answer.responses for each in part.partitions):
         number = each.partition_index
@@ -88,16 +89,16 @@ async def fetch(
             # The oldest records were deleted meanwhile.
             found[number] = Chunk([], each.log_start_offset, each.high_watermark)
             continue
-        check(each.error_code, f"partition {number} of {topic.name}")
+        if each.error_code:
+            raise BrokerError(each.error_code).about(f"partition {number} of {topic.name}")
         # Unpacking a megabyte takes a while, and others want to be served meanwhile.
         found[number] = await asyncio.to_thread(_unpack, each, offsets[number], only_committed=only_committed)
     return found
 
 
-def _copy_records(answer: FetchResponse) -> None:
-    for topic in answer.responses:
-        for partition in topic.partitions:
-            partition.records = bytes(partition.records or b"")
+def _decode_copy(frame: memoryview, version: int, position: int) -> FetchResponse:
+    """The next response overwrites the frame."""
+    return FetchResponse.decode(bytes(frame), version, position)
 
 
 def _unpack(answer: FetchPartitionData, wanted: int, *, only_committed: bool) -> Chunk:
@@ -160,14 +161,14 @@ def _read_batch(batch: bytes, header: BatchHeader, partition: int) -> list[Found
     ]
 
 
-def leaders_of(topic: MetadataResponseTopic, partitions: Sequence[int] | None) -> dict[int, int]:
+def leaders_of(topic: TopicState, partitions: Sequence[int] | None) -> dict[int, int]:
     """The leader of each partition that can be read. Raises ConsoleError if one is missing."""
-    leaders = {each.partition_index: each.leader_id for each in topic.partitions}
+    leaders = {each.partition: each.leader for each in topic.partitions}
     if partitions is not None:
         if missing := set(partitions) - leaders.keys():
             raise ConsoleError(f"{topic.name} has no partition {min(missing)}; it has {len(leaders)}")
         leaders = {each: leaders[each] for each in partitions}
-    running = {partition: leader for partition, leader in leaders.items() if leader >= 0}
+    running = {partition: leader for partition, leader in leaders.items() if leader is not None}
     if not running and leaders:
         raise UnavailableError(f"no partition of {topic.name} has a leader now, so nothing can be read")
     return running

@@ -1,24 +1,15 @@
-"""Access rights for a topic: the rules of Kafka's authorizer."""
+"""The ACLs of a topic, which the page calls rules."""
 
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from corral.console.errors import ConsoleError
-from corral.console.messaging.brokers import check
+from corral.kafka.admin.acls import AclBinding, create_acls, delete_acls, describe_acls
+from corral.kafka.client.errors import BrokerError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.security import (
-    AclCreation,
-    CreateAclsRequest,
-    CreateAclsResponse,
-    DeleteAclsFilter,
-    DeleteAclsRequest,
-    DeleteAclsResponse,
-    DescribeAclsRequest,
-    DescribeAclsResponse,
-)
-from corral.kafka.security.acls import Operation, PatternType, Permission, ResourceType, title
+from corral.kafka.security.acls import Entry, Filter, Operation, Pattern, PatternType, Permission, ResourceType, title
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -27,72 +18,47 @@ if TYPE_CHECKING:
 
 E = TypeVar("E", bound=enum.IntEnum)
 
-_ANY: Final = 1
-"""In a filter: every operation, or every permission."""
-
 
 async def list_rules(brokers: Brokers, topic: str) -> dict[str, Any]:
-    """The rules that are for a topic, also by a prefix or by ``*``; None if the brokers check no rights."""
-    request = DescribeAclsRequest(
-        resource_type_filter=ResourceType.TOPIC,
-        resource_name_filter=topic,
-        pattern_type_filter=PatternType.MATCH,
-        principal_filter=None,
-        host_filter=None,
-        operation=_ANY,
-        permission_type=_ANY,
-    )
-    found = await brokers.ask_any(request, DescribeAclsResponse)
-    if found.error_code == ErrorCode.SECURITY_DISABLED:
-        return {"rules": None}
-    check(found.error_code, f"the rules for {topic}", found.error_message)
+    """The rules that are for a topic, also by a prefix or by ``*``; None if the brokers have no authorizer."""
+    try:
+        bindings = await describe_acls(brokers, Filter(ResourceType.TOPIC, topic, PatternType.MATCH))
+    except BrokerError as error:
+        if error.code == ErrorCode.SECURITY_DISABLED:
+            return {"rules": None}
+        raise error.about(f"the rules for {topic}") from None
     rules = [
         {
-            "resource": resource.resource_name,
-            "is_prefix": resource.pattern_type == PatternType.PREFIXED,
-            "principal": each.principal,
-            "host": each.host,
-            "operation": title(Operation(each.operation)),
-            "permission": title(Permission(each.permission_type)),
+            "resource": pattern.name,
+            "is_prefix": pattern.pattern_type == PatternType.PREFIXED,
+            "principal": entry.principal,
+            "host": entry.host,
+            "operation": title(Operation(entry.operation)),
+            "permission": title(Permission(entry.permission)),
         }
-        for resource in found.resources
-        for each in resource.acls
+        for pattern, entry in bindings
     ]
     return {"rules": sorted(rules, key=lambda each: (each["permission"] != "Deny", *map(str, each.values())))}
 
 
 async def add_rule(brokers: Brokers, rule: Mapping[str, Any]) -> None:
-    """Add a rule as :func:`list_rules` describes it. Raises ConsoleError."""
-    creation = AclCreation(
-        resource_type=ResourceType.TOPIC,
-        resource_name=_text(rule, "resource"),
-        resource_pattern_type=_pattern(rule),
-        principal=_principal(rule),
-        host=_text(rule, "host"),
-        operation=_member(Operation, rule, "operation"),
-        permission_type=_member(Permission, rule, "permission"),
-    )
-    (result,) = (await brokers.ask_any(CreateAclsRequest(creations=[creation]), CreateAclsResponse)).results
-    check(result.error_code, "the rule", result.error_message)
+    """Add a rule as :func:`list_rules` describes it."""
+    (await create_acls(brokers, [_binding(rule, _principal(rule))])).complete("the rule")
 
 
 async def delete_rule(brokers: Brokers, rule: Mapping[str, Any]) -> None:
-    """Delete a rule as :func:`list_rules` describes it. Raises ConsoleError."""
-    deletion = DeleteAclsFilter(
-        resource_type_filter=ResourceType.TOPIC,
-        resource_name_filter=_text(rule, "resource"),
-        pattern_type_filter=_pattern(rule),
-        principal_filter=_text(rule, "principal"),
-        host_filter=_text(rule, "host"),
-        operation=_member(Operation, rule, "operation"),
-        permission_type=_member(Permission, rule, "permission"),
+    """Delete a rule as :func:`list_rules` describes it."""
+    pattern, entry = _binding(rule, _text(rule, "principal"))
+    (await delete_acls(brokers, [Filter(*pattern, **entry._asdict())])).complete("the rule")
+
+
+def _binding(rule: Mapping[str, Any], principal: str) -> AclBinding:
+    pattern_type = PatternType.PREFIXED if rule.get("is_prefix") else PatternType.LITERAL
+    operation, permission = _member(Operation, rule, "operation"), _member(Permission, rule, "permission")
+    return AclBinding(
+        Pattern(ResourceType.TOPIC, _text(rule, "resource"), pattern_type),
+        Entry(principal, _text(rule, "host"), operation, permission),
     )
-    (result,) = (await brokers.ask_any(DeleteAclsRequest(filters=[deletion]), DeleteAclsResponse)).filter_results
-    check(result.error_code, "the rule", result.error_message)
-
-
-def _pattern(rule: Mapping[str, Any]) -> PatternType:
-    return PatternType.PREFIXED if rule.get("is_prefix") else PatternType.LITERAL
 
 
 def _principal(rule: Mapping[str, Any]) -> str:

@@ -10,16 +10,17 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.console.errors import ConsoleError
-from corral.console.messaging.offsets import EARLIEST, find_offsets, find_range
 from corral.console.messaging.records import fetch, leaders_of
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 
     from corral.console.messaging.brokers import Brokers
     from corral.console.messaging.records import FoundRecord
+    from corral.kafka.admin.cluster import TopicState
     from corral.kafka.client.connection import BrokerConnection
-    from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
 
 _BLOCK_MIN: Final = 50
 _BLOCK_MAX: Final = 20_000
@@ -63,7 +64,7 @@ class Search:
     def __init__(
         self,
         brokers: Brokers,
-        topic: MetadataResponseTopic,
+        topic: TopicState,
         keep: Callable[[FoundRecord], bool],
         *,
         is_newest_first: bool,
@@ -84,23 +85,21 @@ class Search:
 
         ``start`` has offsets, or is :data:`EARLIEST` or a time in ms since the epoch. ``end`` has offsets.
         """
-        name = str(self._topic.name)
+        name = self._topic.name
         leaders = leaders_of(self._topic, partitions)
-        ranges = await find_range(self._brokers, ((name, each) for each in leaders))
+        ranges = await self._brokers.known_ranges(TopicPartition(name, each) for each in leaders)
         first: Mapping[int, int] = {}
         if isinstance(start, int):
             if start != EARLIEST:
-                found = await find_offsets(self._brokers, ((name, each) for each in leaders), start)
-                first = {
-                    each: found.get((name, each), ranges[name, each][1]) for each in leaders if (name, each) in ranges
-                }
+                offsets = await self._brokers.offsets_at(ranges, start)
+                first = {key.partition: offsets.get(key, end) for key, (_, end) in ranges.items()}
         else:
             first = start
         parts = []
         for number in leaders:
-            if (name, number) not in ranges:
+            if TopicPartition(name, number) not in ranges:
                 continue
-            low, high = ranges[name, number]
+            low, high = ranges[TopicPartition(name, number)]
             low, high = max(low, first.get(number, low)), min(high, end.get(number, high))
             block = max(_BLOCK_MIN, limit // len(leaders))
             parts.append(_Part(number, low, max(low, high), block, -self._sign * math.inf))
@@ -122,7 +121,7 @@ class Search:
         """Connections of its own, so that large answers do not delay other requests."""
         try:
             for leader in set(leaders.values()):
-                self._connections[leader] = await self._brokers.open(await self._brokers.address(leader))
+                self._connections[leader] = await self._brokers.open_broker(leader)
             yield
         finally:
             for connection in self._connections.values():
@@ -200,22 +199,22 @@ def _filter(keep: Callable[[FoundRecord], bool], records: list[FoundRecord]) -> 
 
 async def follow(
     brokers: Brokers,
-    topic: MetadataResponseTopic,
+    topic: TopicState,
     partitions: Sequence[int] | None,
     keep: Callable[[FoundRecord], bool],
     *,
     only_committed: bool = True,
 ) -> AsyncGenerator[Progress]:
     """Records as they are written, from now on."""
-    name = str(topic.name)
+    name = topic.name
     leaders = leaders_of(topic, partitions)
-    ranges = await find_range(brokers, ((name, each) for each in leaders))
-    positions = {number: ranges[name, number][1] for number in leaders if (name, number) in ranges}
-    found: asyncio.Queue[tuple[list[FoundRecord], int] | ConsoleError] = asyncio.Queue(_QUEUED_MAX)
+    ranges = await brokers.known_ranges(TopicPartition(name, each) for each in leaders)
+    positions = {partition.partition: end for partition, (_, end) in ranges.items()}
+    found: asyncio.Queue[tuple[list[FoundRecord], int] | ClientError | ConsoleError] = asyncio.Queue(_QUEUED_MAX)
 
     async def read(leader: int) -> None:
         own = {each: offset for each, offset in positions.items() if leaders[each] == leader}
-        connection = await brokers.open(await brokers.address(leader))
+        connection = await brokers.open_broker(leader)
         try:
             while True:
                 answer = await fetch(connection, topic, own, wait_ms=_LIVE_WAIT_MS, only_committed=only_committed)
@@ -230,7 +229,7 @@ async def follow(
     async def read_until_it_fails(leader: int) -> None:
         try:
             await read(leader)
-        except ConsoleError as error:
+        except (ClientError, ConsoleError) as error:
             await found.put(error)
 
     looked_at = 0
@@ -239,7 +238,7 @@ async def follow(
         yield Progress([], 0, 0, dict(positions))
         while True:
             next_found = await found.get()
-            if isinstance(next_found, ConsoleError):
+            if isinstance(next_found, Exception):
                 raise next_found
             records, count = next_found
             looked_at += count

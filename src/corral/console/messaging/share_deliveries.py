@@ -6,14 +6,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.errors import ConsoleError
 from corral.console.messaging.internal_topics import SHARE_STATE
-from corral.console.messaging.offsets import EARLIEST, find_offsets
-from corral.console.messaging.records import fetch
+from corral.console.messaging.records import fetch, leaders_of
+from corral.kafka.client.errors import ClientError
 from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates
+from corral.kafka.protocol.partitions import EARLIEST
 from corral.kafka.replication.coordinators import coordinator_partition
 
 if TYPE_CHECKING:
     from corral.console.messaging.brokers import Brokers
-    from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
+    from corral.kafka.admin.cluster import TopicState
 
 _SHOWN_MAX: Final = 20
 _ANSWERS_MAX: Final = 64
@@ -34,11 +35,11 @@ class Deliveries:
         """Add ``deliveries`` to the partitions of the group, if the console has the right to read the topic."""
         try:
             stored = await self._brokers.topic(SHARE_STATE)
-            ids = {str(topic.name): topic.topic_id for topic in (await self._brokers.metadata()).topics}
+            ids = {name: topic.topic_id for name, topic in (await self._brokers.state()).topics.items()}
             keys = [ShareKey(self._group, ids.get(each["topic"], b""), each["partition"]) for each in partitions]
             for number in {coordinator_partition(str(key), len(stored.partitions)) for key in keys}:
                 await self._read(stored, number)
-        except ConsoleError:
+        except (ClientError, ConsoleError):
             return
         for key, partition in zip(keys, partitions, strict=True):
             state = self._states.get(key)
@@ -49,12 +50,12 @@ class Deliveries:
             ]
             partition["more"] = max(0, len(batches) - _SHOWN_MAX)
 
-    async def _read(self, topic: MetadataResponseTopic, number: int) -> None:
-        leader = topic.partitions[number].leader_id
+    async def _read(self, topic: TopicState, number: int) -> None:
+        leader = leaders_of(topic, [number])[number]
         if number not in self._positions:
-            found = await find_offsets(self._brokers, [(SHARE_STATE, number)], EARLIEST)
-            self._positions[number] = found.get((SHARE_STATE, number), 0)
-        connection = await self._brokers.open(await self._brokers.address(leader))
+            partition = topic.partitions[number].topic_partition
+            self._positions[number] = (await self._brokers.offsets_at([partition], EARLIEST))[partition]
+        connection = await self._brokers.open_broker(leader)
         try:
             for _ in range(_ANSWERS_MAX):
                 chunk = (await fetch(connection, topic, {number: self._positions[number]}))[number]

@@ -5,34 +5,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.errors import ConsoleError
-from corral.console.messaging.brokers import check
-from corral.console.messaging.topics import TOPIC
-from corral.kafka.protocol.messages.configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-    IncrementalAlterConfigsAlterableConfig,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource,
-    IncrementalAlterConfigsResponse,
-)
+from corral.kafka.admin.configs import ConfigResource, ConfigSource, ConfigType, alter_configs, describe_topic_configs
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.console.messaging.brokers import Brokers
-    from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult
+    from corral.kafka.admin.configs import ConfigEntry
 
-_SOURCES: Final = {
-    1: "this topic",
-    2: "the broker, changed while it ran",
-    3: "all brokers, changed while they ran",
-    4: "the broker's file",
-    5: "default",
+_SOURCES: Final[dict[int, str]] = {
+    ConfigSource.TOPIC: "this topic",
+    ConfigSource.DYNAMIC_BROKER: "the broker, changed while it ran",
+    ConfigSource.DYNAMIC_DEFAULT_BROKER: "all brokers, changed while they ran",
+    ConfigSource.STATIC_BROKER: "the broker's file",
+    ConfigSource.DEFAULT: "default",
 }
-_OF_TOPIC: Final = 1
 _TYPES: Final = ("", "boolean", "text", "int", "short", "long", "double", "list", "class", "password")
-_SET, _DELETE = 0, 1
 
 _MEANINGS: Final = {
     "cleanup.policy": "delete: old records are removed by age and size. compact: the newest record of each key stays.",
@@ -74,25 +62,20 @@ _MEANINGS: Final = {
 
 async def list_settings(brokers: Brokers, topic: str) -> list[dict[str, Any]]:
     """All settings of a topic."""
-    resource = DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=None)
-    request = DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
-    (found,) = (await brokers.ask_any(request, DescribeConfigsResponse)).results
-    check(found.error_code, f"the settings of {topic}", found.error_message)
-    return [_show(each) for each in sorted(found.configs, key=lambda each: each.name)]
+    entries = (await describe_topic_configs(brokers, [topic], with_details=True)).complete("the settings of {}")[topic]
+    return [_show(name, entry) for name, entry in entries.items()]
 
 
-def _show(setting: DescribeConfigsResourceResult) -> dict[str, Any]:
-    own = setting.config_source == _OF_TOPIC
-    inherited = [each for each in setting.synonyms if each.source != _OF_TOPIC]
+def _show(name: str, entry: ConfigEntry) -> dict[str, Any]:
     return {
-        "name": setting.name,
-        "value": None if setting.is_sensitive else setting.value,
-        "source": _SOURCES.get(setting.config_source, "unknown"),
-        "is_own": own,
-        "default": inherited[0].value if inherited else None if own else setting.value,
-        "type": _TYPES[setting.config_type] if 0 <= setting.config_type < len(_TYPES) else "",
-        "meaning": _MEANINGS.get(setting.name) or setting.documentation or "",
-        "is_read_only": setting.read_only,
+        "name": name,
+        "value": entry.value,
+        "source": _SOURCES.get(entry.source, "unknown"),
+        "is_own": entry.is_own,
+        "default": entry.inherited,
+        "type": _TYPES[entry.value_type] if 0 <= entry.value_type < len(_TYPES) else "",
+        "meaning": _MEANINGS.get(name) or entry.documentation,
+        "is_read_only": entry.is_read_only,
     }
 
 
@@ -100,16 +83,8 @@ async def change_settings(brokers: Brokers, topic: str, changes: Mapping[str, st
     """Give a topic settings; None goes back to the default. Raises ConsoleError."""
     if not changes:
         raise ConsoleError("there is nothing to change")
-    configs = [
-        IncrementalAlterConfigsAlterableConfig(
-            name=name, config_operation=_DELETE if value is None else _SET, value=value
-        )
-        for name, value in changes.items()
-    ]
-    resource = IncrementalAlterConfigsResource(resource_type=TOPIC, resource_name=topic, configs=configs)
-    request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=only_check)
-    (found,) = (await brokers.ask_controller(request, IncrementalAlterConfigsResponse)).responses
-    check(found.error_code, f"the settings of {topic}", found.error_message)
+    results = await alter_configs(brokers, {ConfigResource(ConfigType.TOPIC, topic): changes}, validate_only=only_check)
+    results.complete(f"the settings of {topic}")
     if only_check:
         return
 

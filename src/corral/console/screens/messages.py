@@ -14,9 +14,9 @@ from corral.console.errors import ConsoleError
 from corral.console.messaging import producing
 from corral.console.messaging.contents import FORMATS
 from corral.console.messaging.messages import Message, Reading, make_filter
-from corral.console.messaging.offsets import EARLIEST, find_offsets
 from corral.console.messaging.records import fetch, leaders_of
 from corral.console.messaging.search import Search, follow
+from corral.kafka.protocol.partitions import EARLIEST
 from corral.schemas.kinds import SchemaError
 from corral.system.http.users import Role
 
@@ -90,8 +90,8 @@ async def _search(call: Call) -> AsyncGenerator[Progress]:
     until = call.number("until", -1)
     if until >= 0:
         # Nothing after that time has to be read.
-        places = ((reading.topic, each.partition_index) for each in topic.partitions)
-        for (_, partition), offset in (await find_offsets(brokers, places, until + 1)).items():
+        led = [row.topic_partition for row in topic.partitions if row.leader is not None]
+        for (_, partition), offset in (await brokers.offsets_at(led, until + 1)).items():
             before[partition] = min(before.get(partition, offset), offset)
     search = Search(brokers, topic, keep, is_newest_first=order == "newest", only_committed=only_committed)
     limit = min(max(call.number("limit", 100), 1), _EXPORT_MAX)
@@ -141,7 +141,7 @@ async def _show(call: Call) -> object:
     partition, offset = call.number("partition", 0), call.number("offset", 0)
     brokers = call.cluster.brokers
     topic = await brokers.topic(reading.topic)
-    connection = await brokers.open(await brokers.address(leaders_of(topic, [partition])[partition]))
+    connection = await brokers.open_broker(leaders_of(topic, [partition])[partition])
     try:
         chunk = (await fetch(connection, topic, {partition: offset}))[partition]
     finally:

@@ -9,6 +9,7 @@ from corral.console.api import api
 from corral.console.errors import ConsoleError
 from corral.console.messaging import groups, topics
 from corral.console.screens.health import look
+from corral.kafka.client.errors import ClientError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -38,7 +39,7 @@ async def _answer_or_error(part: Awaitable[Any]) -> Any:
     """One part that does not answer must not hide the others."""
     try:
         return await part
-    except ConsoleError as error:
+    except (ClientError, ConsoleError) as error:
         return {"error": str(error)}
 
 

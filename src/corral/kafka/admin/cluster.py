@@ -161,7 +161,7 @@ async def describe_log_dirs(
             )
         return {batch[0]: directories}
 
-    return await scatter(client, broker_ids, to_each_broker, send, retry=False)
+    return await scatter(client, broker_ids, to_each_broker, send, retry_s=0)
 
 
 def replica_sizes(directories: Mapping[int, list[LogDirectory]]) -> dict[TopicPartition, dict[int, int]]:

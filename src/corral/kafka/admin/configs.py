@@ -105,7 +105,7 @@ async def describe_configs(
     keys: Sequence[str] | None = None,
     *,
     with_details: bool = False,
-    retry: bool = True,
+    retry_s: float | None = None,
 ) -> Results[ConfigResource, dict[str, ConfigEntry]]:
     """Some configs of resources, or all, sorted by name."""
 
@@ -131,7 +131,7 @@ async def describe_configs(
             outcomes[resource] = outcome(entries, result.error_code, result.error_message)
         return outcomes
 
-    return await scatter(client, resources, route, send, retry=retry)
+    return await scatter(client, resources, route, send, retry_s=retry_s)
 
 
 async def describe_topic_configs(

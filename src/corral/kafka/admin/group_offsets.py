@@ -58,7 +58,7 @@ GroupOffsets = dict[TopicPartition, GroupOffset]
 
 
 async def fetch_group_offsets(
-    client: KafkaClient, groups: Iterable[Group], *, retry: bool = True
+    client: KafkaClient, groups: Iterable[Group], *, retry_s: float | None = None
 ) -> Results[str, GroupOffsets]:
     """All offsets of groups, by name. An error in one partition is an error of its whole group."""
     by_name = {group.name: group for group in groups}
@@ -76,7 +76,7 @@ async def fetch_group_offsets(
                 outcomes[name] = await _fetch_start_offsets(connection, name)
         return outcomes
 
-    return await scatter(client, by_name, route, send, retry=retry)
+    return await scatter(client, by_name, route, send, retry_s=retry_s)
 
 
 async def _fetch_committed(connection: BrokerConnection, names: list[str]) -> dict[str, GroupOffsets | ClientError]:

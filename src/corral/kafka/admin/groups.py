@@ -93,7 +93,7 @@ class GroupDescription(NamedTuple):
         return owners
 
 
-async def list_groups(client: KafkaClient, *, retry: bool = True) -> Results[int, list[Group]]:
+async def list_groups(client: KafkaClient, *, retry_s: float | None = None) -> Results[int, list[Group]]:
     """The groups of each broker. A broker that is down has an error if no other one has taken over its groups."""
 
     async def send(connection: BrokerConnection, batch: list[int]) -> dict[int, list[Group]]:
@@ -116,12 +116,12 @@ async def list_groups(client: KafkaClient, *, retry: bool = True) -> Results[int
         ]
         return {batch[0]: groups}
 
-    backoff = client.backoff(None if retry else 0)
+    backoff = client.backoff(retry_s)
     while True:
         # Each attempt asks all brokers, because the groups of one that fails move to others.
         metadata = await client.retry(lambda: client.metadata([_OFFSETS_TOPIC]))
         running = {broker.node_id for broker in metadata.brokers}
-        groups, errors = (await scatter(client, sorted(running), to_each_broker, send, retry=False)).split()
+        groups, errors = (await scatter(client, sorted(running), to_each_broker, send, retry_s=0)).split()
         for topic in metadata.topics:
             for row in topic.partitions:
                 if row.leader_id not in running:

@@ -51,7 +51,7 @@ async def list_offsets(
     timestamp: int,
     *,
     read_committed: bool = False,
-    retry: bool = True,
+    retry_s: float | None = None,
 ) -> Results[TopicPartition, int]:
     """The offsets at ``EARLIEST``, ``LATEST``, or a time in ms since the epoch; -1 if no record is that new.
 
@@ -77,15 +77,19 @@ async def list_offsets(
             for row in topic.partitions
         }
 
-    return await scatter(client, partitions, client.leaders, send, retry=retry)
+    return await scatter(client, partitions, client.leaders, send, retry_s=retry_s)
 
 
 async def offset_ranges(
-    client: KafkaClient, partitions: Iterable[TopicPartition], *, read_committed: bool = False, retry: bool = True
+    client: KafkaClient,
+    partitions: Iterable[TopicPartition],
+    *,
+    read_committed: bool = False,
+    retry_s: float | None = None,
 ) -> Results[TopicPartition, OffsetRange]:
     """Where partitions begin and end."""
-    firsts, errors = (await list_offsets(client, partitions, EARLIEST, retry=retry)).split()
-    ends, later = (await list_offsets(client, firsts, LATEST, read_committed=read_committed, retry=retry)).split()
+    firsts, errors = (await list_offsets(client, partitions, EARLIEST, retry_s=retry_s)).split()
+    ends, later = (await list_offsets(client, firsts, LATEST, read_committed=read_committed, retry_s=retry_s)).split()
     ranges = {partition: OffsetRange(firsts[partition], max(firsts[partition], end)) for partition, end in ends.items()}
     return Results({**ranges, **errors, **later})
 

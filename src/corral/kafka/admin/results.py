@@ -88,15 +88,15 @@ async def to_each_broker(broker_ids: list[int]) -> dict[int, int]:
 
 
 async def scatter(
-    client: KafkaClient, keys: Iterable[K], route: Route[K], send: Send[K, V], *, retry: bool = True
+    client: KafkaClient, keys: Iterable[K], route: Route[K], send: Send[K, V], *, retry_s: float | None = None
 ) -> Results[K, V]:
     """Send each key to its broker, all brokers at once, and repeat for the keys with retriable errors.
 
-    Raises ClientError only if no key could be routed, so that nothing was sent.
+    ``retry_s`` replaces the client's limit. Raises ClientError only if routing fails before anything was sent.
     """
     pending = list(dict.fromkeys(keys))
     outcomes: dict[K, V | ClientError] = dict.fromkeys(pending, ClientError("the response does not mention it"))
-    backoff = client.backoff(None if retry else 0)
+    backoff = client.backoff(retry_s)
     has_sent = False
 
     async def send_to(broker_id: int, batch: list[K]) -> None:

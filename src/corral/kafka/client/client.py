@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Self, TypeVar
 
 from corral.kafka.client.connection import AuthenticationFailedError, BrokerConnection
 from corral.kafka.client.diagnosis import explain_failure, is_refusal
-from corral.kafka.client.errors import BrokerError, ClientError, UnavailableError, check
+from corral.kafka.client.errors import BrokerError, ClientError, NoBrokerError, RefusedError, UnavailableError, check
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from corral.kafka.protocol.messages.data import FetchRequest, ProduceRequest
@@ -152,13 +152,13 @@ class KafkaClient:
                     *address, self.client_id, timeout_s=self.timeout_s, login=authenticator, tls=tls
                 )
         except AuthenticationFailedError as error:
-            raise UnavailableError(str(error), is_retriable=False) from error
+            raise RefusedError(str(error)) from error
         except OSError as error:
-            is_unresolved = isinstance(error, socket.gaierror)
-            raise UnavailableError(
-                f"{address}: {explain_failure(error, uses_tls=tls is not None)}",
-                is_retriable=not (is_refusal(error) or (is_unresolved and self._fail_fast)),
-            ) from error
+            reason = explain_failure(error, uses_tls=tls is not None)
+            if is_refusal(error):
+                raise RefusedError(f"the broker at {address} cannot be used: {reason}") from error
+            is_final = self._fail_fast and isinstance(error, socket.gaierror)
+            raise UnavailableError(f"{address}: {reason}", is_retriable=not is_final) from error
         connection.limit_versions(self.max_versions)
         return connection
 
@@ -205,10 +205,11 @@ class KafkaClient:
                 if not attempt.cancel():
                     attempt.exception()
         may_wait = self._preferred is not None or not self._fail_fast
-        raise UnavailableError(
-            f"no broker answers ({'; '.join(map(str, errors)) or 'none is known'})",
-            is_retriable=may_wait and any(error.is_retriable for error in errors),
-        )
+        is_retriable = may_wait and any(error.is_retriable for error in errors)
+        refusals = [error for error in errors if isinstance(error, RefusedError)]
+        if refusals and not is_retriable:
+            raise refusals[0]
+        raise NoBrokerError("; ".join(map(str, errors)) or "none is known", is_retriable=is_retriable)
 
     async def address_of(self, broker_id: int) -> Address:
         """The advertised address of a broker."""
@@ -223,6 +224,8 @@ class KafkaClient:
         address = await self.address_of(broker_id)
         try:
             return await self.connect(address)
+        except RefusedError:
+            raise
         except UnavailableError as error:
             # The broker may come back with another address, and others take over its partitions.
             self._brokers.pop(broker_id, None)

@@ -42,6 +42,21 @@ class UnavailableError(ClientError):
         super().__init__(message, is_retriable=is_retriable)
 
 
+class RefusedError(UnavailableError):
+    """TLS or SASL has failed, which retries do not change."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, is_retriable=False)
+
+
+class NoBrokerError(UnavailableError):
+    """No bootstrap server and no known broker can be reached."""
+
+    def __init__(self, reasons: str, *, is_retriable: bool) -> None:
+        super().__init__(f"no broker answers ({reasons})", is_retriable=is_retriable)
+        self.reasons = reasons
+
+
 class DisconnectedError(UnavailableError):
     """The connection was lost before the response. The broker may have handled the request."""
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Protocol
 
+from corral.kafka.protocol.partitions import TopicPartition
+
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
-Plan = dict[tuple[str, int], tuple[int, ...]]
+Plan = dict[TopicPartition, tuple[int, ...]]
 """The replicas of partitions, by topic and partition. The first one is the preferred leader."""
 
 
@@ -16,7 +18,7 @@ class PlacedPartition(Protocol):
     """A partition, and where its replicas are now."""
 
     @property
-    def place(self) -> tuple[str, int]:
+    def topic_partition(self) -> TopicPartition:
         """Topic and partition."""
 
     @property
@@ -39,14 +41,14 @@ def plan_replicas(
         copies: the number of replicas of each partition; None: as many as it has.
     """
     load: Counter[int] = Counter(dict.fromkeys(sorted(brokers), 0))
-    plan: dict[tuple[str, int], list[int]] = {}
+    plan: dict[TopicPartition, list[int]] = {}
     for each in partitions:
         wanted = copies or len(each.replicas)
         kept = [broker for broker in each.replicas if broker in load][:wanted]
-        plan[each.place] = kept
+        plan[each.topic_partition] = kept
         load.update(kept)
     for each in partitions:
-        replicas = plan[each.place]
+        replicas = plan[each.topic_partition]
         while len(replicas) < min(copies or len(each.replicas), len(load)):
             used = {racks.get(broker) for broker in replicas} - {None}
             free = [broker for broker in load if broker not in replicas]
@@ -57,7 +59,7 @@ def plan_replicas(
     return _choose_leaders(plan, load)
 
 
-def _even_out(plan: dict[tuple[str, int], list[int]], load: Counter[int], racks: Mapping[int, str | None]) -> None:
+def _even_out(plan: dict[TopicPartition, list[int]], load: Counter[int], racks: Mapping[int, str | None]) -> None:
     """Move replicas from full brokers to empty ones of the same rack, or of one that the partition does not use."""
     for replicas in plan.values():
         for position, broker in enumerate(replicas):
@@ -70,7 +72,7 @@ def _even_out(plan: dict[tuple[str, int], list[int]], load: Counter[int], racks:
                 load[chosen] += 1
 
 
-def _choose_leaders(plan: dict[tuple[str, int], list[int]], load: Counter[int]) -> Plan:
+def _choose_leaders(plan: dict[TopicPartition, list[int]], load: Counter[int]) -> Plan:
     """Put the broker with the fewest partitions to lead first, and leave the order alone where it does no harm."""
     leads: Counter[int] = Counter(dict.fromkeys(load, 0))
     chosen: Plan = {}

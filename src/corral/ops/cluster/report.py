@@ -7,12 +7,10 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.cli.messaging.replicas import PartitionState, below_minimum
-
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from corral.cli.messaging.replicas import ClusterState
+    from corral.kafka.admin.cluster import ClusterState, PartitionState
 
 IF_LOST: Final = "if its machine is lost, a new one with the same broker.id copies everything"
 _NAMES_SHOWN: Final = 5
@@ -63,7 +61,8 @@ class ClusterReport:
 
         ``failed_directories`` are those that brokers have given up.
         """
-        return cls(state, below_minimum(state.partitions, minimums), failed_directories or {})
+        below = [row for row in state.partitions if row.is_below_minimum(minimums.get(row.topic, 1))]
+        return cls(state, below, failed_directories or {})
 
     @property
     def missing_brokers(self) -> list[int]:
@@ -147,7 +146,7 @@ class ClusterReport:
         return [
             (
                 broker,
-                self.state.brokers.get(broker),
+                str(self.state.brokers[broker]) if broker in self.state.brokers else None,
                 sum(each.leader == broker for each in partitions),
                 sum(broker in each.replicas for each in partitions),
                 sum(broker in each.missing for each in partitions),

@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
-import ssl
-from typing import TYPE_CHECKING, Any, Final
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
-import click
-
-from corral.cli.messaging.cluster import Cluster
-from corral.cli.messaging.replicas import minimums, read_state, without_coming_replicas, without_ended_brokers
 from corral.client.addresses import parse_hosts
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.properties import ClientProperties
+from corral.kafka.client.tls_properties import ClientTls
 from corral.kafka.log.dirs.directory import LOCK_FILE
 from corral.kafka.metadata.topic_configs import TopicConfigs
-from corral.ops.cluster.report import ClusterReport, Condition
+from corral.ops.cluster.inspection import inspect_cluster
+from corral.ops.cluster.report import Condition
 from corral.ops.doctor import machine
 from corral.ops.doctor.certificates import check_certificates
 from corral.ops.doctor.coordination import ANSWER_S, ask_member, log_in
@@ -26,7 +26,6 @@ from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_fi
 from corral.ops.processes.server_arguments import reachable
 from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError
-from corral.system.tls.key_stores import read_key, read_trusted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -247,31 +246,20 @@ def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Fin
         )
 
 
-def _own_access(tls: TlsSettings | None) -> dict[str, Any]:
-    """Settings for a client that shows the certificate of this broker. Raises ConfigError."""
+def _own_access(tls: TlsSettings | None) -> ClientProperties:
+    """Properties for a client that shows the certificate of this broker."""
     if tls is None:
-        return {}
-    settings: dict[str, Any] = {"security.protocol": "SSL", "ssl.endpoint.identification.algorithm": "none"}
-    if tls.trust_store is not None:
-        certificates = (ssl.DER_cert_to_PEM_cert(each) for each in read_trusted(tls.trust_store))
-        settings["ssl.ca.pem"] = "".join(certificates)
-    if tls.key_store is not None:
-        key = read_key(tls.key_store)
-        settings |= {"ssl.certificate.pem": key.pem.decode("latin-1"), "ssl.key.pem": key.pem.decode("latin-1")}
-        if key.password:
-            settings["ssl.key.password"] = key.password
-    return settings
+        return ClientProperties()
+    return ClientProperties(security_protocol="SSL", tls_settings=ClientTls(replace(tls, checks_host_names=False)))
 
 
-def check_cluster(address: str, settings: Mapping[str, Any] | None = None) -> Iterator[Finding]:
-    """All brokers and partitions of a cluster, as one broker knows them. ``settings`` are those of librdkafka."""
-    cluster = Cluster({**(settings or {}), "bootstrap.servers": address})
+def check_cluster(address: str, properties: ClientProperties | None = None) -> Iterator[Finding]:
+    """All brokers and partitions of a cluster, as one broker knows them."""
     try:
-        state = without_coming_replicas(cluster, without_ended_brokers(read_state(cluster)))
-        report = ClusterReport.of(state, minimums(cluster, {each.topic for each in state.partitions if each.missing}))
-    except click.ClickException as problem:
+        report = inspect_cluster(replace(properties or ClientProperties(), bootstrap_servers=address))
+    except ClientError as problem:
         yield error(
-            f"{address} does not describe its cluster: {problem.message}",
+            f"{address} does not describe its cluster: {problem}",
             "clients may fail, too",
             "see its log",
         )
@@ -280,6 +268,7 @@ def check_cluster(address: str, settings: Mapping[str, Any] | None = None) -> It
         # What follows from a problem stands after a colon.
         text, _, consequence = each.problem.partition(": ")
         yield Finding(_LEVELS[each.condition], text, consequence or "the next fault may stop clients", each.remedy)
+    state = report.state
     brokers = len(state.brokers)
     single = sorted({each.topic for each in state.partitions if len(each.replicas) == 1})
     if brokers > 1 and single:

@@ -68,10 +68,14 @@ def _examine_as_client(address: str, properties: Path) -> Iterable[Finding]:
     if "client.secure" in properties.read_text("latin-1") or "java.security.auth" in properties.read_text("latin-1"):
         problem = asyncio.run(log_in(address, properties)).problem
         return [error(problem, "clients with these settings fail, too", "see its log")] if problem else []
-    from corral.cli.messaging.client_properties import read_client_properties
+    from corral.kafka.client.properties import read_client_properties
     from corral.ops.doctor.brokers import check_cluster
 
-    return check_cluster(address, read_client_properties(properties))
+    try:
+        loaded = read_client_properties(properties)
+    except ConfigError as failure:
+        return [error(str(failure), "clients with these settings fail, too", f"correct {properties}")]
+    return check_cluster(address, loaded)
 
 
 def _examine_address(host: str, port: int) -> Iterable[Finding]:

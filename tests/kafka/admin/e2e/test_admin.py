@@ -135,10 +135,10 @@ def test_a_broker_that_fails_is_part_of_the_result():
             await asyncio.to_thread(cluster.drop_connections, victim)
             assert (await offsets.list_offsets(client, partitions, LATEST)).complete() == dict.fromkeys(partitions, 0)
             await asyncio.to_thread(cluster.stop, victim)
-            ends, errors = (await offsets.list_offsets(client, partitions, LATEST, retry=False)).split()
+            ends, errors = (await offsets.list_offsets(client, partitions, LATEST, retry_s=0)).split()
             assert (list(ends), list(errors)) == ([partitions[0]], [partitions[1]])
             # Whether or not the metadata still has the broker, its groups are reported as missing.
-            assert list((await groups.list_groups(client, retry=False)).split()[1]) == [victim]
+            assert list((await groups.list_groups(client, retry_s=0)).split()[1]) == [victim]
 
         run(cluster, test)
 

@@ -11,9 +11,8 @@ from click import ClickException
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient
 
-from corral.cli.messaging.client_properties import read_client_properties
 from corral.cli.messaging.cluster import Cluster
-from corral.cli.messaging.newer_groups import newer_groups
+from corral.kafka.client.properties import parse_client_properties
 from corral.kafka.server.config import ConfigError
 from corral.kafka.server.config.principal_rules import map_name, parse_rules
 from tests.support.certificates import PASSWORD, authority, stranger, write_pem, write_trust
@@ -96,41 +95,34 @@ def test_listeners_with_tls(tmp_path, caplog):
             admin = AdminClient(login)
             await asyncio.to_thread(admin.list_topics, timeout=60)
             assert "User:bob" in {connection.principal for connection in broker.connections}
-            # What librdkafka cannot ask goes over a connection of the commands.
             for allowed in (known, nameless, login):
-                assert await asyncio.to_thread(newer_groups, Cluster(allowed)) == {}
-            with pytest.raises(ClickException, match="cannot log in at the broker"):
-                await asyncio.to_thread(newer_groups, Cluster({**login, "sasl.password": "wrong"}))
-            # The stores of Java's clients.
-            stores = [tmp_path / "trust.p12", tmp_path / "alice.p12"]
-            stores[0].write_bytes(authority().pkcs12_to_trust(PASSWORD))
-            stores[1].write_bytes(authority().issue("CN=alice,O=Example").pkcs12(PASSWORD))
-            properties = tmp_path / "client.properties"
-            lines = {"security.protocol": "SSL", "bootstrap.servers": places["SSL"]}
-            for kind, store in zip(("truststore", "keystore"), stores, strict=True):
-                lines |= {
-                    f"ssl.{kind}.location": str(store),
-                    f"ssl.{kind}.password": PASSWORD,
-                    f"ssl.{kind}.type": "JKS",
-                }
-            properties.write_text("".join(f"{key}={value}\n" for key, value in lines.items()))
-            admin = AdminClient(read_client_properties(properties))
-            await asyncio.to_thread(admin.list_topics, timeout=60)
+                await asyncio.to_thread(check_access, allowed)
             for refused, reason in (
                 ({**login, "sasl.password": "wrong"}, "Authentication failed: Invalid username or password"),
                 ({**login, "sasl.mechanism": "SCRAM-SHA-512"}, "supported mechanisms: PLAIN"),
-                ({**nameless, "bootstrap.servers": places["SSL"]}, "the broker wants a certificate"),
-                ({**known, **security(tmp_path, forged)}, "does not know the authority"),
+                (
+                    {**nameless, "bootstrap.servers": places["SSL"]},
+                    "wants a certificate|refuses the client's certificate",
+                ),
+                (
+                    {**known, **security(tmp_path, forged)},
+                    "does not know the authority|refuses the client's certificate",
+                ),
                 ({**known, "ssl.ca.location": str(alice)}, "is not from an authority in ssl.truststore.location"),
                 ({"bootstrap.servers": places["SSL"], "log_level": "0"}, "the port may need TLS"),
                 ({**known, "bootstrap.servers": places["PLAINTEXT"]}, "this port does not speak TLS"),
             ):
                 with pytest.raises(ClickException, match=reason):
-                    await asyncio.to_thread(Cluster(refused).check_access)
+                    await asyncio.to_thread(check_access, refused)
             for reason in ("shows no certificate", "its certificate is refused", "it speaks plain text"):
                 assert reason in caplog.text
 
     asyncio.run(main())
+
+
+def check_access(settings):
+    with Cluster(parse_client_properties({key: str(value) for key, value in settings.items()}, "test")) as cluster:
+        cluster.check_access()
 
 
 def test_names_from_certificates():

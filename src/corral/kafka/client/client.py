@@ -22,7 +22,7 @@ from corral.system.backoff import Backoff
 from corral.system.net.address import Address, parse_bootstrap_servers
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
@@ -112,7 +112,7 @@ class KafkaClient:
         self.client_id = properties.client_id or client_id
         self.timeout_s = properties.request_timeout_s or timeout_s
         self.retry_s = retry_s
-        self.max_versions = _MAX_VERSIONS
+        self.max_versions: Mapping[int, int] = _MAX_VERSIONS
         """By API key, for connections that are opened from now on."""
         self._fail_fast = fail_fast
         self._rng = rng or random.Random()

@@ -105,12 +105,12 @@ class Administrator(KafkaClient):
             num_partitions=self.chance.randint(1, 4),
             replication_factor=self.chance.randint(1, len(self._broker_ids)),
         )
-        controller = await self.routes.controller()
+        controller = await self.routes.to_controller()
         request = CreateTopicsRequest(topics=[topic], timeout_ms=_TIMEOUT_MS)
         return _codes((await controller.ask(request, CreateTopicsResponse)).topics)
 
     async def _delete_topic(self) -> Sequence[int]:
-        controller = await self.routes.controller()
+        controller = await self.routes.to_controller()
         request = DeleteTopicsRequest(topics=[DeleteTopicState(name=OTHER_TOPIC)], timeout_ms=_TIMEOUT_MS)
         return _codes((await controller.ask(request, DeleteTopicsResponse)).responses)
 
@@ -124,7 +124,7 @@ class Administrator(KafkaClient):
         """Also to the topic of all clients. Its new partitions stay empty, but members of the group get them."""
         name = self.chance.choice((TOPIC, OTHER_TOPIC))
         topic = CreatePartitionsTopic(name=name, count=self.chance.randint(2, 6), assignments=None)
-        controller = await self.routes.controller()
+        controller = await self.routes.to_controller()
         request = CreatePartitionsRequest(topics=[topic], timeout_ms=_TIMEOUT_MS)
         return _codes((await controller.ask(request, CreatePartitionsResponse)).results)
 
@@ -138,18 +138,18 @@ class Administrator(KafkaClient):
         request = AlterPartitionReassignmentsRequest(
             timeout_ms=_TIMEOUT_MS, topics=[ReassignableTopic(name=name, partitions=partitions)]
         )
-        controller = await self.routes.controller()
+        controller = await self.routes.to_controller()
         answer = await controller.ask(request, AlterPartitionReassignmentsResponse)
         return [answer.error_code, *(code for each in answer.responses for code in _codes(each.partitions))]
 
     async def _are_replicas_moving(self) -> bool:
-        controller = await self.routes.controller()
+        controller = await self.routes.to_controller()
         answer = await controller.ask(ListPartitionReassignmentsRequest(), ListPartitionReassignmentsResponse)
         self.routes.passes(answer.error_code)
         return bool(answer.error_code or answer.topics)
 
     async def _elect_preferred_leaders(self) -> Sequence[int]:
-        controller = await self.routes.controller()
+        controller = await self.routes.to_controller()
         request = ElectLeadersRequest(topic_partitions=None, timeout_ms=_TIMEOUT_MS)
         answer = await controller.ask(request, ElectLeadersResponse)
         return [

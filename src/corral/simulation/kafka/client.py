@@ -7,13 +7,13 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.messages.topics import (
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-from corral.simulation.kafka.connection import NoAnswerError
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.routes import RETRY_S, Routes
 from corral.simulation.kafka.testimony import PARTITIONS, TOPIC
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Sequence
 
+    from corral.kafka.client.links import Address
     from corral.simulation.kafka.invariants import Broke
-    from corral.simulation.kafka.routes import Address
     from corral.simulation.kafka.testimony import Testimony
     from corral.simulation.world.network import Host
     from corral.simulation.world.trace import Trace
@@ -126,7 +126,7 @@ class KafkaClient(ABC):
                 await self._find_topic()
                 await self.work()
                 is_done = True
-            except NoAnswerError:
+            except UnavailableError:
                 self._trace.tell(self.host.name, "has lost a connection")
                 await asyncio.sleep(RETRY_S)
             finally:
@@ -140,7 +140,7 @@ class KafkaClient(ABC):
 
     @abstractmethod
     async def work(self) -> None:
-        """Work until the program is asked to stop, and everything is finished. Raises NoAnswerError."""
+        """Work until the program is asked to stop, and everything is finished. Raises UnavailableError."""
 
     async def rest(self) -> None:
         """Wait for some time between two pieces of work."""
@@ -165,6 +165,6 @@ class KafkaClient(ABC):
                         ),
                     ],
                 )
-                controller = await self.routes.controller()
+                controller = await self.routes.to_controller()
                 await controller.ask(CreateTopicsRequest(topics=[topic], timeout_ms=2000), CreateTopicsResponse)
             await asyncio.sleep(RETRY_S)

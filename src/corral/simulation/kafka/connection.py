@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from corral.kafka.client.connection import BrokerConnection
+from corral.kafka.client.errors import DisconnectedError
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetFetchRequest
 from corral.kafka.protocol.messages.transactions import AddPartitionsToTxnRequest
@@ -13,8 +14,6 @@ from corral.system.net.address import Address
 from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from corral.kafka.protocol.schema import Message
 
 NEWEST: Final = {
@@ -29,15 +28,8 @@ _VERSIONS: Final = {key: api.request.VERSIONS[-1] for key, api in APIS.items()}
 T = TypeVar("T")
 
 
-class NoAnswerError(Exception):
-    """The connection is gone. Whether the broker has handled the request is unknown."""
-
-
 class ClientConnection(BrokerConnection):
     """Requests may be sent before earlier ones are answered. The answers come in the same order."""
-
-    newest: Mapping[int, int] = NEWEST
-    """See :data:`NEWEST`."""
 
     @classmethod
     async def open(cls, host: str, port: int, client_id: str, *, timeout_s: float, **_options: object) -> Self:
@@ -51,10 +43,6 @@ class ClientConnection(BrokerConnection):
         connection._versions = _VERSIONS
         return connection
 
-    def version(self, request: type[Message]) -> int:
-        """See the base class."""
-        return min(super().version(request), self.newest.get(request.API_KEY, 99))
-
     def post(self, request: Message) -> asyncio.Future[Any]:
         """Send a request. The future gets the answer, or None if the connection is lost."""
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -67,14 +55,14 @@ class ClientConnection(BrokerConnection):
         return answer
 
     async def ask(self, request: Message, answer_type: type[T]) -> T:
-        """Send a request and wait for the answer. Raises NoAnswerError."""
+        """Send a request and wait for the answer. Raises UnavailableError."""
         return await answered(self.post(request), answer_type)
 
 
 async def answered(answer: asyncio.Future[Any], answer_type: type[T]) -> T:
-    """Wait for the answer to a request. Raises NoAnswerError."""
+    """Wait for the answer to a request. Raises UnavailableError."""
     found = await answer
     if found is None:
-        raise NoAnswerError
+        raise DisconnectedError("the connection was lost")
     assert isinstance(found, answer_type)
     return found

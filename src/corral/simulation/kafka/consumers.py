@@ -98,7 +98,7 @@ class Member(KafkaClient):
                 await self._read(partition)
             await self.rest()
         self._release()
-        coordinator = await self.routes.coordinator(0, GROUP)
+        coordinator = await self.routes.coordinator(GROUP)
         await coordinator.ask(self._make_heartbeat(_LEAVES), ConsumerGroupHeartbeatResponse)
 
     def _make_heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest:
@@ -118,7 +118,7 @@ class Member(KafkaClient):
         self,
     ) -> bool:
         """Stay in the group, and take and give partitions. False if the group does not know this member any more."""
-        coordinator = await self.routes.coordinator(0, GROUP)
+        coordinator = await self.routes.coordinator(GROUP)
         sent_at = self.now
         answer = await coordinator.ask(self._make_heartbeat(self._epoch), ConsumerGroupHeartbeatResponse)
         if answer.error_code in _FENCED:
@@ -182,7 +182,7 @@ class Member(KafkaClient):
             member_epoch=self._epoch,
             topics=[OffsetFetchRequestTopics(name=TOPIC, partition_indexes=[partition])],
         )
-        coordinator = await self.routes.coordinator(0, GROUP)
+        coordinator = await self.routes.coordinator(GROUP)
         answer = await coordinator.ask(OffsetFetchRequest(groups=[group], require_stable=True), OffsetFetchResponse)
         (of_group,) = answer.groups
         if of_group.error_code:
@@ -209,7 +209,7 @@ class Member(KafkaClient):
             member_id=self._member_id,
             topics=[OffsetCommitRequestTopic(name=TOPIC, partitions=[committed])],
         )
-        coordinator = await self.routes.coordinator(0, GROUP)
+        coordinator = await self.routes.coordinator(GROUP)
         self._is_committing = True
         answer = await coordinator.ask(request, OffsetCommitResponse)
         self._is_committing = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     PartitionProduceData,
@@ -14,7 +15,6 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.records.batch import Record, build_batch
 from corral.simulation.kafka.client import KafkaClient
-from corral.simulation.kafka.connection import NoAnswerError
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.routes import RETRY_S
 from corral.simulation.kafka.testimony import PARTITIONS, TOPIC, Sent
@@ -51,7 +51,7 @@ class PlainProducer(KafkaClient):
             is_last = self.is_stopping
             try:
                 has_shown = await self._send() and is_last
-            except NoAnswerError:
+            except UnavailableError:
                 self._begin_identity()
                 raise
             await self.rest()
@@ -59,7 +59,7 @@ class PlainProducer(KafkaClient):
     async def _send(self) -> bool:
         """Send a batch. Whether it was acknowledged."""
         partition = self.chance.randrange(PARTITIONS)
-        connection = await self.routes.leader(partition)
+        connection = await self.routes.to_leader(partition)
         leader, leader_epoch = self.routes.leader_id(partition), self.routes.leader_epoch(partition)
         records = []
         for _ in range(self.chance.randint(1, 3)):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from corral.kafka.client.client import CoordinatorType
+from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import ProduceRequest, ProduceResponse
 from corral.kafka.protocol.messages.offsets import (
@@ -28,7 +30,7 @@ from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 )
-from corral.simulation.kafka.connection import NEWEST, NoAnswerError
+from corral.simulation.kafka.connection import NEWEST
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.producers import Producer
 from corral.simulation.kafka.reading import fetch
@@ -75,7 +77,7 @@ class Processor(Producer):
         """See the base class."""
         super().begin()
         self.transactional_id = self.host.name
-        self.routes.newest = {**NEWEST, **_FIRST_PROTOCOL}
+        self.routes.max_versions = {**NEWEST, **_FIRST_PROTOCOL}
 
     async def work(self) -> None:
         """See the base class."""
@@ -106,7 +108,7 @@ class Processor(Producer):
         while True:
             try:
                 answer = await (await broker()).ask(request, kind)
-            except NoAnswerError:
+            except UnavailableError:
                 self.routes.close()
             else:
                 code = code_of(answer)
@@ -119,7 +121,7 @@ class Processor(Producer):
 
     def _coordinator(self, kind: int) -> Callable[[], Awaitable[ClientConnection]]:
         # The group has the name of the program, too.
-        return lambda: self.routes.coordinator(kind, self.host.name)
+        return lambda: self.routes.coordinator(self.host.name, CoordinatorType(kind))
 
     async def _initialize(self) -> None:
         request = InitProducerIdRequest(transactional_id=self.host.name, transaction_timeout_ms=TIMEOUT_MS)
@@ -134,7 +136,7 @@ class Processor(Producer):
         while True:
             try:
                 fetched = await fetch(self.routes, INPUT, position, only_committed=True)
-            except NoAnswerError:
+            except UnavailableError:
                 self.routes.close()
             else:
                 if not fetched.error:
@@ -197,7 +199,7 @@ class Processor(Producer):
                     record.offset = result.base_offset + delta
             return result.error_code
 
-        await self._ask(lambda: self.routes.leader(partition), self._make_request(batch), ProduceResponse, code_of)
+        await self._ask(lambda: self.routes.to_leader(partition), self._make_request(batch), ProduceResponse, code_of)
 
     async def _commit_position(self, producer_id: int, epoch: int, position: int) -> None:
         await self._ask(

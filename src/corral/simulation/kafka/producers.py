@@ -6,6 +6,8 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.client import CoordinatorType
+from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     PartitionProduceData,
@@ -24,7 +26,7 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.simulation.kafka.client import KafkaClient
-from corral.simulation.kafka.connection import NEWEST, NoAnswerError, answered
+from corral.simulation.kafka.connection import NEWEST, answered
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.routes import RETRY_S
 from corral.simulation.kafka.testimony import PARTITIONS, TOPIC, Outcome, Sent, Transaction
@@ -79,7 +81,9 @@ class Producer(KafkaClient):
         )
         while True:
             key = self.transactional_id
-            broker = await (self.routes.any_broker() if key is None else self.routes.coordinator(1, key))
+            broker = await (
+                self.routes.any_broker() if key is None else self.routes.coordinator(key, CoordinatorType.TRANSACTION)
+            )
             answer = await broker.ask(request, InitProducerIdResponse)
             if not answer.error_code:
                 self._begin_identity(answer)
@@ -145,7 +149,7 @@ class Producer(KafkaClient):
 
     async def _send_unfinished(self) -> None:
         partition = self._unfinished[0].partition
-        leader = await self.routes.leader(partition)
+        leader = await self.routes.to_leader(partition)
         # As with Apache's, a broker that does not know the producer begins with any sequence number. So if the first
         # batch were refused, the second one could take its place.
         batches = self._unfinished if partition in self._known_in else self._unfinished[:1]
@@ -182,7 +186,7 @@ class TransactionalProducer(Producer):
         super().begin()
         self.transactional_id = self.host.name
         if not self._is_second_protocol:
-            self.routes.newest = {**NEWEST, **_FIRST_PROTOCOL}
+            self.routes.max_versions = {**NEWEST, **_FIRST_PROTOCOL}
 
     async def work(self) -> None:
         """See the base class."""
@@ -211,7 +215,7 @@ class TransactionalProducer(Producer):
                 for _ in range(2):
                     if not await self._deliver(self._draw_batch(partition, transaction)):
                         return False
-        except NoAnswerError:
+        except UnavailableError:
             # Apache's client ends the transaction, too, although its records may still be on their way.
             await self._finish(transaction, commits=False)
             raise
@@ -221,7 +225,7 @@ class TransactionalProducer(Producer):
 
     async def _deliver(self, batch: _Batch) -> bool:
         while True:
-            leader = await self.routes.leader(batch.partition)
+            leader = await self.routes.to_leader(batch.partition)
             error = await self._acknowledged(batch, self._send(leader, batch))
             if not error:
                 return True
@@ -239,7 +243,7 @@ class TransactionalProducer(Producer):
             v3_and_below_topics=[AddPartitionsToTxnTopic(name=TOPIC, partitions=list(partitions))],
         )
         while True:
-            coordinator = await self.routes.coordinator(1, self.transactional_id)
+            coordinator = await self.routes.coordinator(self.transactional_id, CoordinatorType.TRANSACTION)
             answer = await coordinator.ask(request, AddPartitionsToTxnResponse)
             codes = {each.partition_error_code for each in answer.results_by_topic_v3_and_below[0].results_by_partition}
             if codes == {ErrorCode.NONE}:
@@ -260,7 +264,7 @@ class TransactionalProducer(Producer):
         if commits:
             transaction.outcome = Outcome.UNKNOWN
         while True:
-            coordinator = await self.routes.coordinator(1, self.transactional_id)
+            coordinator = await self.routes.coordinator(self.transactional_id, CoordinatorType.TRANSACTION)
             answer = await coordinator.ask(request, EndTxnResponse)
             if self.routes.passes(answer.error_code):
                 await asyncio.sleep(RETRY_S)

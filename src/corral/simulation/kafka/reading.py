@@ -36,8 +36,8 @@ class Fetched(NamedTuple):
 
 
 async def fetch(routes: Routes, partition: int, offset: int, *, only_committed: bool) -> Fetched:
-    """Ask for records from an offset on, and leave out those of aborted transactions. Raises NoAnswerError."""
-    leader = await routes.leader(partition)
+    """Ask for records from an offset on, and leave out those of aborted transactions. Raises UnavailableError."""
+    leader = await routes.to_leader(partition)
     wanted = FetchPartition(
         partition=partition,
         current_leader_epoch=routes.leader_epoch(partition),
@@ -75,8 +75,8 @@ async def fetch(routes: Routes, partition: int, offset: int, *, only_committed: 
 
 
 async def find_end(routes: Routes, partition: int, *, only_committed: bool) -> int:
-    """Where the records end that may be read; -1 if the leader does not know yet. Raises NoAnswerError."""
-    leader = await routes.leader(partition)
+    """Where the records end that may be read; -1 if the leader does not know yet. Raises UnavailableError."""
+    leader = await routes.to_leader(partition)
     wanted = ListOffsetsPartition(
         partition_index=partition, current_leader_epoch=routes.leader_epoch(partition), timestamp=_LATEST
     )

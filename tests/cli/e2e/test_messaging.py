@@ -225,6 +225,16 @@ def test_keys_go_where_java_puts_them_unless_told_otherwise(broker: Broker) -> N
         assert stored == {key: partition_of(key) for key in keys}
 
 
+def test_the_topic_decides_how_large_a_record_may_be(broker: Broker) -> None:
+    broker.create_topic("large", max_message_bytes=5_000_000)
+    broker.create_topic("small")
+    line = b"x" * 3_000_000 + b"\n"
+    assert run("topic produce large", given=line).exit_code == 0
+    assert run("topic consume large").stdout_bytes == line
+    assert "MSG_SIZE_TOO_LARGE" in failure("topic produce small", given=line)
+    assert run("topic produce small", given=(b"x" * 100_000 + b"\n") * 40).exit_code == 0
+
+
 def test_a_broker_that_is_not_there_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """At once, not after the half minute for which the library tries again."""
     with socket.create_server(("127.0.0.1", 0)) as unused:

@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.properties import parse_client_properties
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest
 from corral.kafka.protocol.messages.topics import CreatableTopic
@@ -50,6 +52,13 @@ def test_clients_and_brokers(tmp_path: Path, caplog: pytest.LogCaptureFixture) -
                 assert answer.error_code == ErrorCode.NONE
                 assert (await client.ask(MetadataRequest(), 1)).brokers
                 assert "User:alice" in {each.principal for each in leader.connections}
+            entries = {
+                "bootstrap.servers": f"127.0.0.1:{leader.port}",
+                "security.protocol": "SASL_PLAINTEXT",
+                "sasl.jaas.config": f'{MODULE} principal="alice" keyTab="{alice.keytab}";',
+            }
+            async with KafkaClient(parse_client_properties(entries, "test")) as own:
+                assert len((await own.metadata()).brokers) == 3
             async with await KafkaConnection.connect(leader.port) as client:
                 await choose(client, "GSSAPI")
                 answer = await prove(client, KerberosClient(bob, "kafka", "127.0.0.1"))

@@ -1,0 +1,57 @@
+"""The admin commands against Apache Kafka 4, with every type of group."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from corral.cli.main import corral
+from tests.support.interop.kraft_broker import KraftBroker
+from tests.support.kafka.random_cluster import create_group
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.interop
+
+
+def test_topics_groups_and_users(tmp_path):
+    with KraftBroker(tmp_path) as kafka:
+
+        def attempt(command, given=None):
+            return CliRunner().invoke(corral, [*command.split(), "-b", kafka.address], input=given)
+
+        def run(command, given=None):
+            result = attempt(command, given)
+            assert result.exit_code == 0, result.output
+            return result.stdout
+
+        def rows(command):
+            return [json.loads(line) for line in run(f"{command} --json").splitlines()]
+
+        run("topic create t -p 1 -c retention.ms=5000000")
+        run("topic produce t", "a\nb\nc\n")
+        run("topic alter t -p 2 --set cleanup.policy=delete")
+        wait_until(lambda: len(rows("topic describe t")) == 3)
+        assert rows("topic describe t")[0]["settings"] == {"cleanup.policy": "delete", "retention.ms": "5000000"}
+        assert rows("topic trim t --before 1")[0]["deleted"] == 1
+        assert rows("topic list") == [{"topic": "t", "partitions": 2, "replicas": 1, "records": 2}]
+
+        assert "there is no group none" in attempt("group describe none").stderr
+        run("group seek classic --topic t --to beginning")
+        assert run("topic consume t -g consumer -n 1 -X group.protocol=consumer") == "b\n"
+        for name in ("share", "streams"):
+            create_group(kafka, name, name, ("t", 0), 1)
+        types = ["classic", "consumer", "share", "streams"]
+        assert [(row["group"], row["type"]) for row in rows("group list")] == list(zip(types, types, strict=True))
+        for name in types:
+            run(f"group seek {name} --to 2")
+            assert rows(f"group describe {name}")[0]["lag"] == 1
+        run(f"group delete {' '.join(types)}")
+
+        run("user create ann", "secret\nsecret\n")
+        wait_until(lambda: rows("user list") == [{"user": "ann", "mechanism": "SCRAM-SHA-512", "iterations": 8192}])
+        run("user delete ann")
+        run("topic reassign t --cancel")
+        run("cluster status")
+        run("topic delete t")

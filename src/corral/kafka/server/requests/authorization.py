@@ -159,7 +159,7 @@ OPEN: Final = frozenset(
 
 
 def admit(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
-    """Leave of a request what its client may ask for. If that is nothing, the client gets its answer here."""
+    """Remove the resources that the client is not authorized for. If none is left, respond here and return False."""
     message = request.message
     kind = type(message)
     for need in NEEDS.get(kind, ()):

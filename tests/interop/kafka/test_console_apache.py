@@ -6,13 +6,14 @@ import re
 from typing import TYPE_CHECKING
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from corral.console.clusters import Place
 from corral.testing import Server
 from tests.support.console.browser import browser_page, running_console
 from tests.support.interop.kafka_brokers import APACHE, KafkaBroker
 from tests.support.interop.kraft_broker import KraftBroker
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -96,7 +97,18 @@ def write_and_read(page: Page, url: str, broker: KafkaBroker) -> None:
 
 def move_a_group(page: Page, url: str, broker: KafkaBroker) -> None:
     consumer = Consumer({"bootstrap.servers": broker.address, "group.id": "readers"})
-    consumer.commit(offsets=[TopicPartition("orders", 0, 10), TopicPartition("orders", 1, 10)], asynchronous=False)
+
+    def is_committed() -> bool:
+        try:
+            consumer.commit(offsets=[TopicPartition("orders", n, 10) for n in (0, 1)], asynchronous=False)
+        except KafkaException as error:
+            # librdkafka retries only twice while Apache's coordinator is loading.
+            if error.args[0].code() not in (KafkaError.COORDINATOR_LOAD_IN_PROGRESS, KafkaError.NOT_COORDINATOR):
+                raise
+            return False
+        return True
+
+    wait_until(is_committed)
     consumer.close()
     page.goto(f"{url}#/shop/groups/readers")
     page.get_by_role("button", name="Reset offsets").click()

@@ -107,7 +107,7 @@ def test_queries_inside_of_queries(database):
     sql = "SELECT region FROM regions UNION ALL SELECT region FROM visits WHERE region = 'south' ORDER BY 1 LIMIT 2"
     assert answer(database, sql) == [("north",), ("south",)]
     sql = "SELECT x.a FROM visits CROSS JOIN UNNEST(MV_TO_ARRAY(region)) AS x(a) GROUP BY x.a ORDER BY 1"
-    assert answer(database, sql) == [("north",), ("south",)]
+    assert answer(database, sql) == [(None,), ("north",), ("south",)]  # as in Druid, null gives one row
     assert answer(database, "SELECT * FROM (VALUES (1, 'a'), (2, NULL)) AS v(x, y) WHERE x = 2") == [(2, None)]
     assert answer(database, "SELECT region, head FROM visits JOIN regions USING (region) LIMIT 1") == [("north", "Ann")]
 

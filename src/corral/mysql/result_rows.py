@@ -31,6 +31,7 @@ def read_rows(connection: Any, statement: str) -> list[tuple[bytes | None, ...]]
     """Run a statement that gives rows. Raises pymysql.Error."""
     send_command(connection, COMMAND.COM_QUERY, statement)
     columns = read_packet(connection).read_length_encoded_integer()
+    assert columns is not None, "only LOAD DATA LOCAL has no count of columns"
     for _ in range(columns + 1):
         # The descriptions of the columns, and their end.
         read_packet(connection)

@@ -320,6 +320,9 @@ class PartitionLog:
         now_ms: int,
     ) -> None:
         """Write an admitted batch as the leader. Raises AppendError if the disk fails."""
+        if self.is_released:
+            # The files may belong to another log by now, and the segment would open them again.
+            raise AppendError(ErrorCode.KAFKA_STORAGE_ERROR, "The log of the partition is closed")
         if isinstance(batch, bytes) or (isinstance(batch, memoryview) and batch.readonly):
             batch = bytearray(batch)
         _ASSIGNED.pack_into(batch, 0, first, header.length, leader_epoch)

@@ -7,7 +7,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from corral.cli.timeline import timeline
+from corral.cli.timeline.command import timeline
 from corral.timeline.database import Database
 from corral.timeline.errors import TimelineError
 from corral.timeline.native.queries import run as answer

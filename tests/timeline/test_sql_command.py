@@ -5,7 +5,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from corral.cli.timeline_query import query
+from corral.cli.timeline.query import query
 from corral.timeline.columns import TIME
 from tests.support.timeline_data import make_data_set
 

@@ -53,7 +53,9 @@ SECTIONS: Final = {
         "replicator": Subcommand(
             "corral.cli.replicator.command", "Copy databases of MySQL and MariaDB, and follow their changes."
         ),
-        "timeline": Subcommand("corral.cli.timeline", "Roll topics up by time, and answer questions about them."),
+        "timeline": Subcommand(
+            "corral.cli.timeline.command", "Roll topics up by time, and answer questions about them."
+        ),
     },
     "Operate": {
         "doctor": Subcommand("corral.cli.doctor.command", "Say what is wrong or will go wrong, and how to fix it."),

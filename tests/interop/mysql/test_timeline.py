@@ -10,7 +10,7 @@ from decimal import Decimal
 
 from click.testing import CliRunner
 
-from corral.cli.timeline import timeline
+from corral.cli.timeline.command import timeline
 from corral.mysql.schema.selection import Selection
 from corral.mysql.settings import TaskSettings, Topics
 from corral.testing import Broker

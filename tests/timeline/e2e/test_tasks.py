@@ -20,7 +20,7 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from corral.cli.timeline import timeline
+from corral.cli.timeline.command import timeline
 from corral.testing import Broker
 from corral.timeline.catalog import Catalog, UnknownDataSetError
 from corral.timeline.engine import connect

@@ -15,8 +15,8 @@ from corral.cli.files.options import existing_files, print_error, print_json
 from corral.cli.messaging.cluster import check_reachable, explain
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.servers.foreground import log_to_stderr
-from corral.cli.timeline_options import client_settings, stopping, task_options, with_data
-from corral.cli.timeline_serve import Place, server_options, serving
+from corral.cli.timeline.options import client_settings, stopping, task_options, with_data
+from corral.cli.timeline.serve import Place, server_options, serving
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

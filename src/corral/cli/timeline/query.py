@@ -9,7 +9,7 @@ import click
 
 from corral.cli.files.options import write_line
 from corral.cli.messaging.output import json_option, print_rows
-from corral.cli.timeline_options import with_data
+from corral.cli.timeline.options import with_data
 
 if TYPE_CHECKING:
     from pathlib import Path

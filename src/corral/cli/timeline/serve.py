@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from corral.cli.servers.foreground import log_to_stderr
-from corral.cli.timeline_options import client_settings, stopping, task_options, with_data
+from corral.cli.timeline.options import client_settings, stopping, task_options, with_data
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -9,10 +9,10 @@ import click
 
 from corral.cli.files.options import print_error, print_json
 from corral.cli.messaging.output import json_option, print_rows
-from corral.cli.timeline_options import with_data
-from corral.cli.timeline_query import query
-from corral.cli.timeline_run import check, run
-from corral.cli.timeline_serve import serve
+from corral.cli.timeline.options import with_data
+from corral.cli.timeline.query import query
+from corral.cli.timeline.run import check, run
+from corral.cli.timeline.serve import serve
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,8 +10,8 @@ import socket
 import subprocess
 from pathlib import Path
 from types import SimpleNamespace
+from typing import TYPE_CHECKING
 
-import pytest
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
@@ -23,10 +23,13 @@ from corral.ops.cluster.members import Health
 from corral.ops.cluster.remote_files import plan_files
 from corral.ops.cluster.report import IF_LOST, NO_BROKER_ANSWERS, ClusterReport, Condition
 from corral.ops.processes import diagnosis as trouble
-from corral.ops.processes.diagnosis import Trouble
+from corral.ops.processes.diagnosis import Diagnosis
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.server_status import ServerStatus
 from corral.zookeeper.server.config import load
+
+if TYPE_CHECKING:
+    import pytest
 
 BROKERS = {1: "a:9092", 2: "b:9092", 3: "c:9092"}
 
@@ -165,7 +168,7 @@ def test_findings_name_the_cause_and_the_command(monkeypatch: pytest.MonkeyPatch
         state(PartitionState("t", 0, 1, (1, 2, 3, 4), (1,)), brokers={1: "a:9092", 3: "c:9092"}), {"t": 1}
     )
     monkeypatch.setattr(cluster_members, "ask_cluster", lambda *_: report.to_json())
-    full = Trouble("no space is left for /data", "make room there")
+    full = Diagnosis("no space is left for /data", "make room there")
     healths = [
         healthy("a:9092", broker_id=1),
         healthy("b:9092", broker_id=2, is_running=False, mode=None, trouble=full),
@@ -195,7 +198,7 @@ def test_findings_name_the_cause_and_the_command(monkeypatch: pytest.MonkeyPatch
         "not running: broker 4",
         "not running, because no space is left for /data: broker 2",
     }
-    hanging = Trouble("process 77 runs and does not answer", "kill -9 77", process=77)
+    hanging = Diagnosis("process 77 runs and does not answer", "kill -9 77", process=77)
     health = Health(healthy("b:9092", is_running=False, mode=None, trouble=hanging).status)
     assert reason_not_serving(health) == "not answering"
     *_, found = cluster_members.describe_members(members[1:2], [health], tmp_path)["findings"]
@@ -237,4 +240,4 @@ def test_causes_that_a_machine_shows(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
     assert trouble.full_disks([tmp_path, tmp_path / "missing"]) is None
     monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=3, f_frsize=4096))
-    assert trouble.full_disks([tmp_path, tmp_path]) == Trouble(f"no space is left for {tmp_path}", "make room there")
+    assert trouble.full_disks([tmp_path, tmp_path]) == Diagnosis(f"no space is left for {tmp_path}", "make room there")

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from corral import __version__
 from corral.cli.main import corral
 from corral.cli.servers.server import OneLineFormatter
-from corral.ops.processes.server_arguments import Request, read_configuration
+from corral.ops.processes.server_arguments import ServerArguments, read_configuration
 from corral.zookeeper import program
 from corral.zookeeper.server.config import ServerConfig
 
@@ -199,24 +199,26 @@ class TestConfigurationFile:
     def test_bare_name_is_looked_for_in_zoocfgdir(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.chdir(tmp_path)
         environment = {"ZOOCFGDIR": "conf"}
-        assert Request(("my.cfg",), None, None, None).file(environment) == Path("conf/my.cfg")
-        assert Request(("./x/my.cfg",), None, None, None).file(environment) == Path("x/my.cfg")
+        assert ServerArguments(("my.cfg",), None, None, None).file(environment) == Path("conf/my.cfg")
+        assert ServerArguments(("./x/my.cfg",), None, None, None).file(environment) == Path("x/my.cfg")
         Path("my.cfg").touch()
-        assert Request(("my.cfg",), None, None, None).file(environment) == Path("my.cfg")
+        assert ServerArguments(("my.cfg",), None, None, None).file(environment) == Path("my.cfg")
 
     def test_zoo_cfg_there_is_the_default(self, tmp_path: Path) -> None:
-        nothing = Request((), None, None, None)
+        nothing = ServerArguments((), None, None, None)
         assert nothing.file({"ZOOCFGDIR": str(tmp_path)}) is None
         (tmp_path / "zoo.cfg").touch()
         assert nothing.file({"ZOOCFGDIR": str(tmp_path)}) == tmp_path / "zoo.cfg"
-        assert Request(("1", "data"), None, None, None).file({"ZOOCFGDIR": str(tmp_path)}) is None
+        assert ServerArguments(("1", "data"), None, None, None).file({"ZOOCFGDIR": str(tmp_path)}) is None
 
     def test_autocreate_can_be_forbidden(self) -> None:
-        config = read_configuration(Request((), None, None, None), {"ZOO_DATADIR_AUTOCREATE_DISABLE": "1"}).config
+        config = read_configuration(
+            ServerArguments((), None, None, None), {"ZOO_DATADIR_AUTOCREATE_DISABLE": "1"}
+        ).config
         assert not config.storage.datadir_autocreate
 
     def test_request_survives_a_round_trip_through_arguments(self) -> None:
-        assert Request(("-x.cfg",), 0, "d", "::1").as_arguments() == [
+        assert ServerArguments(("-x.cfg",), 0, "d", "::1").as_arguments() == [
             *("--port", "0", "--data-dir", "d", "--host", "::1"),
             *("--", "-x.cfg"),
         ]

@@ -19,7 +19,7 @@ from corral.cli.servers.control import print_status, start_program, stop_program
 from corral.ops.processes.background import Program
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.programs import program_of
-from corral.ops.processes.server_arguments import Request
+from corral.ops.processes.server_arguments import ServerArguments
 from corral.ops.processes.server_status import ask_status
 from corral.system.net.address import Address
 from corral.system.net.four_letter_words import send_word
@@ -296,7 +296,7 @@ def test_word_asked_of_nobody(make: Make) -> None:
 
 
 def test_places_of_files_follow_the_environment(tmp_path: Path) -> None:
-    request = Request((), 3181, str(tmp_path), None)
+    request = ServerArguments((), 3181, str(tmp_path), None)
     plain = program_of(request, {})
     assert plain.pid_file.path == tmp_path / "zookeeper_server.pid"
     assert plain.log_file == tmp_path / "corral-server.log"
@@ -307,7 +307,7 @@ def test_places_of_files_follow_the_environment(tmp_path: Path) -> None:
 
 
 def test_the_word_broker_stands_for_a_file(tmp_path: Path) -> None:
-    request = Request(("broker",), 9192, str(tmp_path), None, zookeeper_port=2182)
+    request = ServerArguments(("broker",), 9192, str(tmp_path), None, zookeeper_port=2182)
     program = program_of(request, {"ZOOCFGDIR": str(tmp_path)})
     options = ("--port", "9192", "--data-dir", str(tmp_path), "--zookeeper-port", "2182")
     assert program.command[3:] == ("broker", *options)
@@ -316,5 +316,5 @@ def test_the_word_broker_stands_for_a_file(tmp_path: Path) -> None:
 
 
 def test_port_zero_cannot_be_asked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert start_program(program_of(Request((), 0, str(tmp_path), None), {})) == 1
+    assert start_program(program_of(ServerArguments((), 0, str(tmp_path), None), {})) == 1
     assert "needs a client port other than 0" in capsys.readouterr().err

@@ -10,7 +10,7 @@ from corral.client.security import Login, read_security
 from corral.kafka.client.properties import parse_client_properties, read_client_properties
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.ops.errors import OpsError
-from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.system.settings.providers import ALLOWED_CLASSES, Providers
 from corral.zookeeper.server.config import reading as zoo
 
@@ -211,7 +211,7 @@ def test_no_message_has_a_secret(override: str, tmp_path: Path, monkeypatch: pyt
         f"remote.log.storage.location=file://{tmp_path}",
     )
     try:
-        said = "\n".join(BrokerRequest(overrides=(*others, override)).read().warnings)
+        said = "\n".join(BrokerArguments(overrides=(*others, override)).read().warnings)
     except OpsError as error:
         said = str(error)
     assert override.replace(":", "=").partition("=")[0] in said

@@ -31,7 +31,7 @@ def check(monkeypatch, leaf, response, refusal):
     chain = [each.public_bytes(Encoding.DER) for each in (leaf, authority().certificate)]
     connection = SimpleNamespace(get_verified_chain=lambda: chain, getpeercert=lambda **_: chain[0])
     with pytest.raises(revocation.RevokedError, match=refusal) if refusal else nullcontext():
-        asyncio.run(revocation.Revocation(asks_for_each=True).check(connection))
+        asyncio.run(revocation.Revocation(uses_ocsp=True).check(connection))
 
 
 @pytest.mark.parametrize(

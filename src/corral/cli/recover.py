@@ -20,7 +20,7 @@ from corral.ops.recovery import recover_topics
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
-    from corral.ops.processes.broker_arguments import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerArguments
 
 _ERRORS: Final = (
     OpsError,
@@ -41,7 +41,7 @@ _ERRORS: Final = (
 @click.option("--partitions", type=click.IntRange(1, 100_000), help="Add empty partitions up to this number.")
 @click.option("--new-cluster", is_flag=True, help="Move the log directories into a cluster with another id.")
 def recover(
-    request: BrokerRequest, topics: tuple[str, ...], new_name: str | None, partitions: int | None, new_cluster: bool
+    args: BrokerArguments, topics: tuple[str, ...], new_name: str | None, partitions: int | None, new_cluster: bool
 ) -> None:
     """Make topics of a broker's logs again, after the coordination service lost its data or was restored from a backup.
 
@@ -52,9 +52,7 @@ def recover(
         raise click.UsageError("--as and --partitions need exactly one --topic")
     log_to_stderr("error")
     try:
-        broker_id = asyncio.run(
-            recover_topics(TERMINAL, request, topics, new_name, partitions, new_cluster=new_cluster)
-        )
+        broker_id = asyncio.run(recover_topics(TERMINAL, args, topics, new_name, partitions, new_cluster=new_cluster))
     except _ERRORS as error:
         raise click.ClickException(str(error)) from None
     click.echo(f"Broker {broker_id} is done. Start the brokers when this has run for all of them.")

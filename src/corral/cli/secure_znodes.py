@@ -11,7 +11,7 @@ import click
 from corral import client
 from corral.cli.reporter import TERMINAL
 from corral.client import Acl
-from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.secure_znodes import migrate_acls
 from corral.system.settings.errors import ConfigError
 
@@ -59,7 +59,7 @@ def secure_znodes(
 
     The exit status is 1 if a znode could not be changed.
     """
-    config = BrokerRequest(properties).read().config
+    config = BrokerArguments(properties).read().config
     if not is_opening and not config.zookeeper_client.sets_acl:
         raise click.ClickException(
             f"{properties} lacks zookeeper.set.acl=true, so new znodes would be open. Add it and restart the brokers"

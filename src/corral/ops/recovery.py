@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from corral.kafka.server.config import BrokerConfig
-    from corral.ops.processes.broker_arguments import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerArguments
     from corral.ops.reporter import Reporter
 
 
@@ -33,7 +33,7 @@ _POLL_S: Final = 0.2
 
 async def recover_topics(
     reporter: Reporter,
-    request: BrokerRequest,
+    args: BrokerArguments,
     topics: Sequence[str],
     new_name: str | None,
     partitions: int | None,
@@ -42,14 +42,14 @@ async def recover_topics(
 ) -> int:
     """Register the logs of one stopped broker. Returns its id. The arguments are the options of ``corral recover``."""
     # Only this operation uses a coordination service that runs beside the broker, so any port will do.
-    request = request._replace(zookeeper_port=0) if request.has_own_zookeeper else request
+    args = args._replace(zookeeper_port=0) if args.has_own_zookeeper else args
     if new_name is not None:
         check_name(new_name)
-    config = request.read().config
+    config = args.read().config
     if not any(directory.is_dir() for directory in config.storage.directories):
         raise RecoveryError(f"there is no log directory {config.storage.directories[0]}")
     async with AsyncExitStack() as stack:
-        services = make_services(config, request)
+        services = make_services(config, args)
         zookeeper = await services.connect()
         stack.push_async_callback(services.stop)
         await _wait_until_stopped(zookeeper, config)

@@ -15,7 +15,7 @@ from corral.move import sharing
 from corral.mysql.tasks import paths
 from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.ops.errors import OpsError
-from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
 from corral.ops.secure_znodes import TOOL_TREES
 from corral.system.settings.errors import ConfigError
@@ -139,7 +139,7 @@ def test_the_command_knows_the_znodes_of_the_tools():
 
 def test_settings_that_could_not_take_effect_are_refused(tmp_path):
     with pytest.raises(OpsError, match=r"needs zookeeper\.set\.acl=true"):
-        BrokerRequest(overrides=("zookeeper.acl.private=true",)).read()
-    request = BrokerRequest(data_dir=str(tmp_path), overrides=("zookeeper.ssl.client.enable=true",))
+        BrokerArguments(overrides=("zookeeper.acl.private=true",)).read()
+    request = BrokerArguments(data_dir=str(tmp_path), overrides=("zookeeper.ssl.client.enable=true",))
     with pytest.raises(ConfigError, match="coordination service in the broker's process"):
         make_services(request.read().config, request)

@@ -20,7 +20,7 @@ from corral.kafka.server.config.key_support import IGNORED, KRAFT, NO_EFFECT, RE
 from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.model import GROUPS, BrokerConfig, ListenerLimits
 from corral.ops.errors import OpsError
-from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.system.settings.declarations import declarations
 from corral.zookeeper.server.config import assembly, from_properties
 from corral.zookeeper.server.config import reading as zoo
@@ -194,8 +194,8 @@ def test_the_file_of_a_kraft_node_serves_no_client_at_the_controllers_port(tmp_p
         "listener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT\nlistener.name.controller.ssl.client.auth=required"
     )
     with pytest.raises(OpsError, match=r"line 1.* needs zookeeper\.connect or --zookeeper"):
-        BrokerRequest(path).read()
-    config, (warning,) = BrokerRequest(path, zookeeper="localhost:1").read()
+        BrokerArguments(path).read()
+    config, (warning,) = BrokerArguments(path, zookeeper="localhost:1").read()
     assert "left out" in warning
     assert [address.port for address in (*config.network.addresses, *config.network.advertised_addresses)] == [9092] * 2
 
@@ -203,19 +203,19 @@ def test_the_file_of_a_kraft_node_serves_no_client_at_the_controllers_port(tmp_p
 def test_a_port_on_the_command_line_does_not_replace_a_secured_listener(tmp_path: Path) -> None:
     read_text(tmp_path, SASL)
     with pytest.raises(OpsError, match="would replace the secured listener LOGIN"):
-        BrokerRequest(tmp_path / "server.properties", host="0.0.0.0").read()
+        BrokerArguments(tmp_path / "server.properties", host="0.0.0.0").read()
 
 
 @pytest.mark.parametrize(
     ("request_", "replicas"),
     [
-        (BrokerRequest(), 1),
-        (BrokerRequest(zookeeper="localhost:1"), 3),
-        (BrokerRequest(overrides=("zookeeper.connect=localhost:1",)), 3),
+        (BrokerArguments(), 1),
+        (BrokerArguments(zookeeper="localhost:1"), 3),
+        (BrokerArguments(overrides=("zookeeper.connect=localhost:1",)), 3),
     ],
 )
 def test_defaults_for_one_broker_hold_only_with_its_own_coordination_service(
-    request_: BrokerRequest, replicas: int
+    request_: BrokerArguments, replicas: int
 ) -> None:
     topics = request_.read().config.internal_topics
     assert (topics.offsets_topic_replication_factor, topics.transaction_state_log_replication_factor) == (replicas,) * 2

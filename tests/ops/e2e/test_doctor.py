@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from corral.cli.main import corral
-from corral.ops.doctor.coordination import MemberAnswer, check_members
+from corral.ops.doctor.coordination import MemberStatus, check_members
 from corral.ops.doctor.findings import Level
 from corral.testing import Broker, Ensemble, Server
 from tests.support.certificates import stranger, write_pem, write_trust
@@ -86,12 +86,12 @@ def test_an_ensemble_without_a_quorum() -> None:
         wait_until(lambda: examine(ensemble.addresses[one_of_them])[0] == 2, "the loss is found", 60)
 
 
-def member(name: str, mode: str, zxid: int = 0x100000000, version: str = "3.9.5") -> MemberAnswer:
-    return MemberAnswer(name, f"{name}:2181", {"Mode": mode, "Zxid": hex(zxid), "Zookeeper version": f"{version}-x"})
+def member(name: str, mode: str, zxid: int = 0x100000000, version: str = "3.9.5") -> MemberStatus:
+    return MemberStatus(name, f"{name}:2181", {"Mode": mode, "Zxid": hex(zxid), "Zookeeper version": f"{version}-x"})
 
 
 def test_members_that_differ() -> None:
-    silent = MemberAnswer("c", "c:2181", {}, "c:2181: Connection refused")
+    silent = MemberStatus("c", "c:2181", {}, "c:2181: Connection refused")
     findings = list(check_members([member("a", "leader", 0x1000F0000), member("b", "follower"), silent]))
     assert [each.problem for each in findings] == [
         "c does not serve clients: c:2181: Connection refused",

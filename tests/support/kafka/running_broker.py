@@ -24,7 +24,7 @@ from corral.kafka.protocol.messages.data import (
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from corral.kafka.protocol.schema import Message
 from corral.kafka.records.batch import BatchHeader, Record, build_batch, read_records
-from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ R = TypeVar("R", bound=Message)
 async def running_broker(directory: Path, **settings: object) -> AsyncIterator[Services]:
     """``settings`` are keys of server.properties with underscores."""
     overrides = tuple(f"{name.replace('_', '.')}={value}" for name, value in settings.items())
-    request = BrokerRequest(port=0, data_dir=str(directory), zookeeper_port=0, overrides=overrides)
+    request = BrokerArguments(port=0, data_dir=str(directory), zookeeper_port=0, overrides=overrides)
     services = make_services(request.read().config, request)
     await services.start()
     try:

@@ -32,7 +32,7 @@ from corral.ops.cluster.remote_files import plan_files, write_remotely
 from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_ANSWERS, Condition
 from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.programs import program_of
-from corral.ops.processes.server_arguments import Request
+from corral.ops.processes.server_arguments import ServerArguments
 from corral.system.net.address import bracketed
 
 DEFAULT_SIZE: Final = 3
@@ -202,7 +202,7 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
     if target is None or (target.is_file() and is_broker_file(target)):
         properties = cluster.properties
         if target is not None:
-            address = program_of(Request((str(target),)), is_to_run=False).address
+            address = program_of(ServerArguments((str(target),)), is_to_run=False).address
             properties = replace(properties, bootstrap_servers=str(address))
         try:
             with explain_errors(cluster):

@@ -26,4 +26,4 @@ def print_members(members: Sequence[Member], found: Sequence[Health]) -> None:
     for row in rows:
         click.echo("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
     for member, health in zip(members, found, strict=True):
-        report(TERMINAL, member, (health.complaint or "").splitlines())
+        report(TERMINAL, member, (health.error or "").splitlines())

@@ -7,7 +7,7 @@ import click
 
 from corral.cli.reporter import TERMINAL
 from corral.ops.datadir.initialize import initialize_directories
-from corral.ops.processes.server_arguments import Request
+from corral.ops.processes.server_arguments import ServerArguments
 
 __all__ = ["initialize"]
 
@@ -27,7 +27,7 @@ def initialize(configuration: str | None, myid: int | None, snapshot: Path | Non
     The server then creates its database, even with db.autocreate=false.
     """
     arguments = (configuration,) if configuration is not None else ()
-    path = Request(arguments, None, None, None).file(os.environ)
+    path = ServerArguments(arguments, None, None, None).file(os.environ)
     if path is None:
         raise click.UsageError("the name of a configuration file is missing")
     initialize_directories(TERMINAL, path, myid, snapshot, force=force)

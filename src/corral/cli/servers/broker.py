@@ -16,7 +16,7 @@ from corral.cli.servers.foreground import LEVELS, announce_console, log_to_stder
 from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.metadata.registration import MembershipError
 from corral.kafka.metadata.znodes import ZnodeDataError
-from corral.ops.processes.broker_arguments import BrokerRequest, is_port_taken
+from corral.ops.processes.broker_arguments import BrokerArguments, is_port_taken
 from corral.ops.processes.broker_services import make_services
 from corral.system import program
 from corral.system.metrics import otlp
@@ -73,11 +73,11 @@ def _warn_of_too_few_brokers(services: Services) -> None:
         )
 
 
-def explain(error: OSError, config: BrokerConfig, request: BrokerRequest) -> str:
+def explain(error: OSError, config: BrokerConfig, args: BrokerArguments) -> str:
     """Why a broker, or the coordination service beside it, cannot listen."""
     places = [(address.host, address.port, "--port or listeners") for address in config.network.addresses]
-    if request.has_own_zookeeper:
-        places.append(("127.0.0.1", request.own_zookeeper_port, "--zookeeper-port"))
+    if args.has_own_zookeeper:
+        places.append(("127.0.0.1", args.own_zookeeper_port, "--zookeeper-port"))
     if isinstance(error, socket.gaierror):
         unknown = [host for host, *_ in places if not is_known_host(host)]
         return f"{', '.join(unknown) or 'the name in listeners'} is not a known host: {error.strerror}"
@@ -100,7 +100,7 @@ def is_known_host(host: str) -> bool:
 @broker_options
 @click.option("--free-ports", is_flag=True, help="Take other ports if the default ones are in use.")
 @click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
-def broker(request: BrokerRequest, free_ports: bool, log_level: str) -> None:
+def broker(args: BrokerArguments, free_ports: bool, log_level: str) -> None:
     """Run a broker for Kafka's clients in the foreground until it gets SIGTERM or SIGINT.
 
     PROPERTIES is the server.properties of Apache Kafka 3.9. Without one the broker is for this machine only, on
@@ -109,18 +109,18 @@ def broker(request: BrokerRequest, free_ports: bool, log_level: str) -> None:
     """
     log_to_stderr(log_level)
     if free_ports:
-        request = request.with_free_ports(click.echo)
-    reading = request.read()
+        args = args.with_free_ports(click.echo)
+    reading = args.read()
     reading.log()
     try:
         if reading.config.console.port is None:
-            status = program.run(lambda: make_services(reading.config, request), started)
+            status = program.run(lambda: make_services(reading.config, args), started)
         else:
             # Imported here because a broker starts sooner without it.
             from corral.with_console import WithConsole
 
             status = program.run(
-                lambda: WithConsole(make_services(reading.config, request), reading.config.console, announce_console),
+                lambda: WithConsole(make_services(reading.config, args), reading.config.console, announce_console),
                 lambda running: started(running.service),
             )
     except (client.ConnectionLoss, client.AuthFailedError) as error:
@@ -135,5 +135,5 @@ def broker(request: BrokerRequest, free_ports: bool, log_level: str) -> None:
     except OSError as error:
         if not isinstance(error, socket.gaierror) and error.errno not in _LISTENING_ERRORS:
             raise
-        raise click.ClickException(explain(error, reading.config, request)) from error
+        raise click.ClickException(explain(error, reading.config, args)) from error
     sys.exit(status)

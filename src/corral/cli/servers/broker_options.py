@@ -6,11 +6,11 @@ from pathlib import Path
 
 import click
 
-from corral.ops.processes.broker_arguments import DATA_DIR, PORT, ZOOKEEPER_PORT, BrokerRequest
+from corral.ops.processes.broker_arguments import DATA_DIR, PORT, ZOOKEEPER_PORT, BrokerArguments
 
 
 def broker_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Give a command the arguments and options that a :class:`BrokerRequest` holds, and hand it the request."""
+    """Add the arguments and options of :class:`BrokerArguments` to a command, which gets them as one value."""
 
     @click.argument("properties", required=False, type=click.Path(dir_okay=False, path_type=Path))
     @click.option("--port", type=click.IntRange(0, 65535), help=f"Listen on this port.  [default: {PORT}]")
@@ -31,7 +31,7 @@ def broker_options(command: Callable[..., None]) -> Callable[..., None]:
         help="A setting whose value is in an environment variable. Use it for secrets.",
     )
     @functools.wraps(command)
-    def with_request(
+    def with_args(
         properties: Path | None,
         port: int | None,
         host: str | None,
@@ -43,9 +43,9 @@ def broker_options(command: Callable[..., None]) -> Callable[..., None]:
         override_env: tuple[str, ...],
         **others: object,
     ) -> None:
-        request = BrokerRequest(
+        args = BrokerArguments(
             properties, port, host, data_dir, zookeeper, zookeeper_port, overrides, console_port, override_env
         )
-        command(request, **others)
+        command(args, **others)
 
-    return with_request
+    return with_args

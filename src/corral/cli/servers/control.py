@@ -16,7 +16,7 @@ from corral.ops.processes import background
 from corral.ops.processes.background import Program
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.programs import pid_file_of, program_of
-from corral.ops.processes.server_arguments import Request
+from corral.ops.processes.server_arguments import ServerArguments
 
 __all__ = ["restart", "start", "status", "stop"]
 
@@ -31,47 +31,47 @@ def program_options(command: Callable[..., None]) -> Callable[..., None]:
         help="For `broker`: port of the coordination service that runs beside it.",
     )
     @functools.wraps(command)
-    def with_port(request: Request, zookeeper_port: int | None, **others: object) -> None:
-        command(request._replace(zookeeper_port=zookeeper_port), **others)
+    def with_port(args: ServerArguments, zookeeper_port: int | None, **others: object) -> None:
+        command(args._replace(zookeeper_port=zookeeper_port), **others)
 
     return with_port
 
 
 @click.command()
 @program_options
-def start(request: Request) -> None:
+def start(args: ServerArguments) -> None:
     """Start a server in the background.
 
     It takes what `corral server` takes; its output goes to corral-server.log in the data directory or in $ZOO_LOG_DIR.
     A server.properties, or the word `broker`, starts a broker.
     """
-    sys.exit(start_program(program_of(request)))
+    sys.exit(start_program(program_of(args)))
 
 
 @click.command()
 @program_options
-def stop(request: Request) -> None:
+def stop(args: ServerArguments) -> None:
     """Stop a server in the background.
 
     Use the same arguments as for its start. They name its data directory and pid file.
     """
-    sys.exit(stop_program(pid_file_of(request, TERMINAL.error)))
+    sys.exit(stop_program(pid_file_of(args, TERMINAL.error)))
 
 
 @click.command()
 @program_options
-def restart(request: Request) -> None:
+def restart(args: ServerArguments) -> None:
     """Stop a server in the background, if it runs, and start it again."""
-    program = program_of(request)
+    program = program_of(args)
     sys.exit(stop_program(program.pid_file) or start_program(program))
 
 
 @click.command()
 @program_options
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def status(request: Request, as_json: bool) -> None:
+def status(args: ServerArguments, as_json: bool) -> None:
     """Print whether a server serves clients, and its mode. The exit status is 0 if it does."""
-    sys.exit(print_status(program_of(request, is_to_run=False), as_json=as_json))
+    sys.exit(print_status(program_of(args, is_to_run=False), as_json=as_json))
 
 
 def start_program(program: Program) -> int:

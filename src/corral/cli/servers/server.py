@@ -12,7 +12,7 @@ import click
 
 from corral.cli.servers.foreground import LEVELS, OneLineFormatter, announce_console, log_to_stderr, own_command
 from corral.cli.servers.server_options import configuration_options
-from corral.ops.processes.server_arguments import Request, reachable, read_configuration
+from corral.ops.processes.server_arguments import ServerArguments, reachable, read_configuration
 from corral.system import program as system_program
 from corral.system.net.address import Address
 from corral.system.settings.doubts import comment_hint
@@ -95,14 +95,14 @@ def run_with_console(config: ServerConfig) -> int:
 @click.command()
 @configuration_options
 @click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
-def server(request: Request, log_level: str) -> None:
+def server(args: ServerArguments, log_level: str) -> None:
     """Run a server in the foreground until it gets SIGTERM or SIGINT.
 
     ZOO_CFG is a configuration file of Apache ZooKeeper. Without one the server listens on 127.0.0.1:2181, for this
     machine only, and keeps its data in ./corral-data. Options win over the file.
     """
     log_to_stderr(log_level)
-    reading = read_configuration(request)
+    reading = read_configuration(args)
     reading.log()
     config = reading.config
     try:

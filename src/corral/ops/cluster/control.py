@@ -76,7 +76,7 @@ def reason_not_serving(health: Health) -> str:
     """Why a server does not serve clients."""
     status = health.status
     if status is None:
-        return health.complaint or ""
+        return health.error or ""
     if status.mode is not None:
         return status.mode
     # Not "no leader", because scripts search the output for the word leader.
@@ -88,7 +88,7 @@ def reason_not_serving(health: Health) -> str:
 def member_as_json(member: Member, health: Health) -> dict[str, object]:
     """The object that ``status --json`` prints for a member."""
     status = health.status.to_json() if health.status is not None else {}
-    return {"server": member.name, **status, "error": health.complaint}
+    return {"server": member.name, **status, "error": health.error}
 
 
 def start_all(reporter: Reporter, members: Sequence[Member]) -> bool:

@@ -15,7 +15,7 @@ from corral.ops.cluster.ensemble_files import member_configurations
 from corral.ops.errors import OpsError
 from corral.ops.processes.file_kinds import is_broker_file, is_server_file
 from corral.ops.processes.programs import program_of
-from corral.ops.processes.server_arguments import Request
+from corral.ops.processes.server_arguments import ServerArguments
 from corral.ops.processes.server_status import ServerStatus
 from corral.system.settings.text_files import text_of
 
@@ -50,7 +50,7 @@ class Health(NamedTuple):
     """The status of a server, or why it is unknown."""
 
     status: ServerStatus | None
-    complaint: str | None = None
+    error: str | None = None
 
     @property
     def mode(self) -> str | None:
@@ -91,7 +91,7 @@ class LocalMember:
     def health(self) -> Health:
         """Ask the server for its status, on its client port."""
         try:
-            return Health(program_of(Request((str(self.configuration),)), is_to_run=False).status())
+            return Health(program_of(ServerArguments((str(self.configuration),)), is_to_run=False).status())
         except OpsError as error:
             return Health(None, str(error))
 

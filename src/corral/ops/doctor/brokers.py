@@ -19,7 +19,7 @@ from corral.ops.cluster.inspection import inspect_cluster
 from corral.ops.cluster.report import Condition
 from corral.ops.doctor import machine
 from corral.ops.doctor.certificates import check_certificates
-from corral.ops.doctor.coordination import ANSWER_S, ask_member, log_in
+from corral.ops.doctor.coordination import TIMEOUT_S, ask_member, try_session
 from corral.ops.doctor.findings import Finding, Level, advice, error, warning
 from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_file_in
@@ -109,7 +109,7 @@ def _check_coordination(config: BrokerConfig) -> Iterator[Finding]:
     answers = []
     for address in addresses:
         if config.zookeeper_client.enable:
-            answers.append(asyncio.run(log_in(str(address), properties)))
+            answers.append(asyncio.run(try_session(str(address), properties)))
         else:
             answers.append(ask_member(str(address), *address))
     silent = [each for each in answers if not each.fields]
@@ -143,7 +143,7 @@ async def _check_registrations(config: BrokerConfig, properties: Mapping[str, st
     own_places = {(each.host, each.port) for each in config.network.advertised_addresses}
     address = config.zookeeper.zookeeper_connect
     try:
-        async with client.connect(address, connect_timeout=ANSWER_S, properties=properties) as zookeeper:
+        async with client.connect(address, connect_timeout=TIMEOUT_S, properties=properties) as zookeeper:
             names = await zookeeper.get_children("/brokers/ids")
             copies = config.internal_topics.offsets_topic_replication_factor
             brokers = len({*names, str(own_id)})
@@ -232,7 +232,7 @@ def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Fin
         try:
             socket.getaddrinfo(address.host, address.port)
             if is_running:
-                socket.create_connection((address.host, address.port), ANSWER_S).close()
+                socket.create_connection((address.host, address.port), TIMEOUT_S).close()
         except socket.gaierror:
             problem = f"{address.host} is not a known host"
         except OSError as failure:

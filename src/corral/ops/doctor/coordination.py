@@ -30,18 +30,18 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.config import Reading, ServerConfig
     from corral.zookeeper.server.config.membership import Member
 
-ANSWER_S: Final = 5.0
+TIMEOUT_S: Final = 5.0
 _LAG_MAX: Final = 10_000
 """Transactions that a member may be behind while others write."""
 _SNAPSHOTS_MANY: Final = 50
 _COUNTER_MASK: Final = 0xFFFFFFFF
 
 
-class MemberAnswer(NamedTuple):
-    """What a server says of itself."""
+class MemberStatus(NamedTuple):
+    """The status that a server reports."""
 
     name: str
-    place: str
+    address: str
     fields: Mapping[str, str]
     """The lines of ``srvr``; empty if it does not answer."""
     problem: str = ""
@@ -191,44 +191,44 @@ def _check_files(config: ServerConfig) -> Iterator[Finding]:
     yield from machine.check_memory(_largest_snapshot(config))
 
 
-def ask_member(name: str, host: str, port: int) -> MemberAnswer:
+def ask_member(name: str, host: str, port: int) -> MemberStatus:
     """Ask a server for its state."""
-    place = str(Address(host, port))
+    address = str(Address(host, port))
     try:
-        fields = parse_srvr(asyncio.run(send_word(Address(host, port), "srvr", ANSWER_S)))
+        fields = parse_srvr(asyncio.run(send_word(Address(host, port), "srvr", TIMEOUT_S)))
     except socket.gaierror:
-        return MemberAnswer(name, place, {}, f"{host} is not a known host")
+        return MemberStatus(name, address, {}, f"{host} is not a known host")
     except OSError as problem:
-        return MemberAnswer(name, place, {}, f"{place}: {problem.strerror or problem}")
-    return MemberAnswer(name, place, fields, "" if fields else f"{place} does not answer to admin commands")
+        return MemberStatus(name, address, {}, f"{address}: {problem.strerror or problem}")
+    return MemberStatus(name, address, fields, "" if fields else f"{address} does not answer to admin commands")
 
 
-async def log_in(place: str, properties: Mapping[str, str] | Path) -> MemberAnswer:
+async def try_session(address: str, properties: Mapping[str, str] | Path) -> MemberStatus:
     """Connect to a coordination server as a client does, because TLS and logins can fail in many ways."""
     from corral import client
 
     try:
-        async with client.connect(place, connect_timeout=ANSWER_S, properties=properties):
-            return MemberAnswer(place, place, {"Mode": "running"})
+        async with client.connect(address, connect_timeout=TIMEOUT_S, properties=properties):
+            return MemberStatus(address, address, {"Mode": "running"})
     except (client.KeeperError, OSError, TimeoutError, ConfigError) as problem:
-        return MemberAnswer(place, place, {}, str(problem))
+        return MemberStatus(address, address, {}, str(problem))
 
 
-def ask_ensemble(members: Mapping[int, Member], client_port: int) -> list[MemberAnswer]:
+def ask_ensemble(members: Mapping[int, Member], client_port: int) -> list[MemberStatus]:
     """Ask all members at once. Those whose port for clients is not known use ``client_port``, as a rule."""
-    places = {
+    addresses = {
         sid: (_host_of(each), each.client.port if each.client is not None else client_port)
         for sid, each in members.items()
     }
-    counts = Counter(places.values())
+    counts = Counter(addresses.values())
 
-    def ask_one(sid: int) -> MemberAnswer:
-        name, place = f"server {sid}", places[sid]
-        if counts[place] == 1:
-            return ask_member(name, *place)
+    def ask_one(sid: int) -> MemberStatus:
+        name, address = f"server {sid}", addresses[sid]
+        if counts[address] == 1:
+            return ask_member(name, *address)
         # Several members on one machine cannot share the port.
-        address = members[sid].addresses[0]
-        return knock(name, address.host, address.election_port)
+        peer = members[sid].addresses[0]
+        return probe_election_port(name, peer.host, peer.election_port)
 
     with ThreadPoolExecutor(max(len(members), 1)) as pool:
         return list(pool.map(ask_one, sorted(members)))
@@ -240,24 +240,24 @@ def _host_of(member: Member) -> str:
     return member.addresses[0].host if host in (None, "0.0.0.0", "::") else host or ""
 
 
-def knock(name: str, host: str, port: int) -> MemberAnswer:
+def probe_election_port(name: str, host: str, port: int) -> MemberStatus:
     """Whether a member runs, as far as its port for elections shows."""
-    place = str(Address(host, port))
+    address = str(Address(host, port))
     try:
-        socket.create_connection((host, port), ANSWER_S).close()
+        socket.create_connection((host, port), TIMEOUT_S).close()
     except OSError as problem:
-        return MemberAnswer(name, place, {}, f"{place}: {problem.strerror or problem}")
-    return MemberAnswer(name, place, {"Mode": "running"})
+        return MemberStatus(name, address, {}, f"{address}: {problem.strerror or problem}")
+    return MemberStatus(name, address, {"Mode": "running"})
 
 
-def check_members(answers: Sequence[MemberAnswer]) -> Iterator[Finding]:
+def check_members(statuses: Sequence[MemberStatus]) -> Iterator[Finding]:
     """An ensemble, from what each member says."""
-    serving = [each for each in answers if each.mode not in ("", "read-only")]
-    silent = [each for each in answers if each not in serving]
-    needed = len(answers) // 2 + 1
+    serving = [each for each in statuses if each.mode not in ("", "read-only")]
+    silent = [each for each in statuses if each not in serving]
+    needed = len(statuses) // 2 + 1
     if len(serving) < needed:
         yield error(
-            f"only {len(serving)} of {len(answers)} members serve clients, and {needed} are needed",
+            f"only {len(serving)} of {len(statuses)} members serve clients, and {needed} are needed",
             "nobody can write, and there is no leader",
             "start the others, and look into their logs",
         )
@@ -266,7 +266,7 @@ def check_members(answers: Sequence[MemberAnswer]) -> Iterator[Finding]:
         yield warning(
             f"{each.name} does not serve clients: {reason}",
             "one more member that fails may stop the ensemble" if len(serving) == needed else "fewer members may fail",
-            f"start it, and check that others reach {each.place}",
+            f"start it, and check that others reach {each.address}",
         )
     leaders = [each.name for each in serving if each.mode == "leader"]
     if len(leaders) > 1:
@@ -285,7 +285,7 @@ def check_members(answers: Sequence[MemberAnswer]) -> Iterator[Finding]:
     yield from _check_lag(serving)
 
 
-def _check_lag(serving: Sequence[MemberAnswer]) -> Iterator[Finding]:
+def _check_lag(serving: Sequence[MemberStatus]) -> Iterator[Finding]:
     newest = max((each.zxid for each in serving), default=0)
     for each in serving:
         if each.zxid >> 32 == newest >> 32 and newest - each.zxid > _LAG_MAX:
@@ -318,7 +318,7 @@ async def find_members(host: str, port: int) -> Mapping[int, Member]:
     from corral.system.settings.sources import Entry, Layer
 
     try:
-        async with client.connect(str(Address(host, port)), connect_timeout=ANSWER_S) as connection:
+        async with client.connect(str(Address(host, port)), connect_timeout=TIMEOUT_S) as connection:
             text = (await connection.get_config()).data.decode("utf-8", "replace")
     except (client.KeeperError, OSError, TimeoutError):
         return {}

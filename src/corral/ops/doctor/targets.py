@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.ops.doctor.coordination import ANSWER_S, ask_member, check_address, check_server, log_in
+from corral.ops.doctor.coordination import TIMEOUT_S, ask_member, check_address, check_server, try_session
 from corral.ops.doctor.findings import Finding, advice, error
 from corral.ops.errors import OpsError
 from corral.ops.processes.file_kinds import is_broker_file
@@ -66,7 +66,7 @@ def _refused(problem: ConfigError, path: Path, kind: str) -> Finding:
 
 def _examine_as_client(address: str, properties: Path) -> Iterable[Finding]:
     if "client.secure" in properties.read_text("latin-1") or "java.security.auth" in properties.read_text("latin-1"):
-        problem = asyncio.run(log_in(address, properties)).problem
+        problem = asyncio.run(try_session(address, properties)).problem
         return [error(problem, "clients with these settings fail, too", "see its log")] if problem else []
     from corral.kafka.client.properties import read_client_properties
     from corral.ops.doctor.brokers import check_cluster
@@ -85,16 +85,16 @@ def _examine_address(host: str, port: int) -> Iterable[Finding]:
 
     # Servers log what they do not understand, so the question that fits the port comes first.
     is_broker = port in _BROKER_PORTS and ask_broker(host, port).mode is not None
-    if not is_broker and ask_status(Address(host, port), ANSWER_S).is_running:
+    if not is_broker and ask_status(Address(host, port), TIMEOUT_S).is_running:
         return check_address(host, port)
     if is_broker or ask_broker(host, port).mode is not None:
         return check_cluster(str(Address(host, port)))
-    if certificate_of(host, port, ANSWER_S) is not None:
+    if certificate_of(host, port, TIMEOUT_S) is not None:
         rest = advice(
             "the port takes only TLS, so only its certificate was checked",
             "other problems are not in this list",
             "add --command-config FILE with the settings of a client",
         )
-        return [*check_shown_certificate(host, port, ANSWER_S), rest]
+        return [*check_shown_certificate(host, port, TIMEOUT_S), rest]
     reason = ask_member("", host, port).problem
     return [error(f"no server answers: {reason}", "no client is served", "start the server, or check the address")]

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.05
 TIMEOUT_S: Final = 60.0
-"""How long to wait for a program to answer, or to end. Loading a large database can take as long."""
+"""How long to wait for a program to respond, or to exit. Loading a large database can take as long."""
 LOG_LINES_SHOWN: Final = 20
 ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Signals that end a command from outside."""
@@ -45,13 +45,13 @@ class Program:
     ask: Callable[[], ServerStatus]
     """Asks the program whether it serves."""
     disks: tuple[Path, ...] = ()
-    """Directories in which it needs room."""
+    """Directories in which it needs disk space."""
     needs_others: bool = False
-    """The program serves only with others, which may start later; its start is complete once it answers."""
+    """The program serves only with others, which may start later; its start is complete once it responds."""
     timeout_s: float = TIMEOUT_S
 
     def status(self) -> ServerStatus:
-        """What it answers, and what is wrong with it as far as this machine shows."""
+        """Its status, and what is wrong with it as far as this machine shows."""
         found = self.ask()
         trouble = full_disks(self.disks)
         if trouble is None and not found.is_running:

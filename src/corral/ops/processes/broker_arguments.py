@@ -34,8 +34,8 @@ _ONE_BROKER: Final = {
 """Settings of a broker that has the coordination service in its process, and hence is the only one."""
 
 
-class BrokerRequest(NamedTuple):
-    """What a command was given. Without a file, the broker brings a coordination service with it."""
+class BrokerArguments(NamedTuple):
+    """The arguments and options of a command. Without a file, the broker brings a coordination service with it."""
 
     properties: Path | None = None
     port: int | None = None
@@ -58,18 +58,18 @@ class BrokerRequest(NamedTuple):
         """Port of the coordination service beside the broker."""
         return ZOOKEEPER_PORT if self.zookeeper_port is None else self.zookeeper_port
 
-    def with_free_ports(self, report: Callable[[str], None]) -> BrokerRequest:
+    def with_free_ports(self, report: Callable[[str], None]) -> BrokerArguments:
         """Replace the default ports that another process uses by free ones, and report each."""
-        request = self
+        args = self
         if self.port is None and is_port_taken(PORT):
             report(f"Port {PORT} is in use: Kafka clients are taken on another one.")
-            request = request._replace(port=0)
+            args = args._replace(port=0)
         if self.zookeeper_port is None and is_port_taken(ZOOKEEPER_PORT):
             report(f"Port {ZOOKEEPER_PORT} is in use: ZooKeeper clients are taken on another one.")
-            request = request._replace(zookeeper_port=0)
+            args = args._replace(zookeeper_port=0)
         if self.console_port and is_port_taken(self.console_port):
-            request = request._replace(console_port=0)
-        return request
+            args = args._replace(console_port=0)
+        return args
 
     @property
     def has_own_zookeeper(self) -> bool:
@@ -78,7 +78,7 @@ class BrokerRequest(NamedTuple):
         return self.properties is None and self.zookeeper is None and "zookeeper.connect" not in keys
 
     def as_arguments(self) -> list[str]:
-        """The same as arguments of ``corral broker``."""
+        """The command line for ``corral broker``."""
         options = (
             ("--port", self.port),
             ("--host", self.host),

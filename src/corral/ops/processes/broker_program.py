@@ -24,33 +24,33 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.kafka.server.config import BrokerConfig
-    from corral.ops.processes.broker_arguments import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerArguments
     from corral.system.tls.contexts import TlsSettings
 
 __all__ = ["broker_program"]
 
 API_VERSIONS: Final = bytes.fromhex("0000000a 0012 0000 00000001 ffff")
-"""An ApiVersions request of version 0 with correlation id 1 and without a client id. Every broker answers it."""
+"""An ApiVersions request of version 0 with correlation id 1 and without a client id. Every broker responds."""
 METADATA: Final = bytes.fromhex("0000000e 0003 0001 00000002 ffff 00000000")
-"""A Metadata request for no topics, with correlation id 2. A broker answers it when it has joined its cluster."""
+"""A Metadata request for no topics, with correlation id 2. A broker responds when it has joined its cluster."""
 
 
-def broker_program(request: BrokerRequest, environment: Mapping[str, str] = os.environ) -> Program:
-    """The broker that a request describes. Raises OpsError if its configuration is wrong."""
-    config = request.read().config
+def broker_program(args: BrokerArguments, environment: Mapping[str, str] = os.environ) -> Program:
+    """The broker that the arguments describe. Raises OpsError if its configuration is wrong."""
+    config = args.read().config
     address = config.network.addresses[0]
-    data_directory = request.data_directory if request.has_own_zookeeper else config.storage.directories[0]
+    data_directory = args.data_directory if args.has_own_zookeeper else config.storage.directories[0]
     log_directory = Path(environment.get("LOG_DIR") or data_directory)
-    place = Address(reachable(address.host), address.port)
+    local = Address(reachable(address.host), address.port)
     needs_login = bool(config.mechanisms(address.listener))
     return Program(
-        command=(sys.executable, "-m", "corral", "broker", *request.as_arguments()),
-        address=place,
+        command=(sys.executable, "-m", "corral", "broker", *args.as_arguments()),
+        address=local,
         pid_file=pid_file_in(data_directory),
         log_file=log_directory / "corral-broker.log",
         directories=(data_directory, log_directory),
         disks=(*config.storage.directories, log_directory),
-        ask=lambda: ask_broker(*place, config.tls_of(address.listener), must_have_joined=not needs_login)._replace(
+        ask=lambda: ask_broker(*local, config.tls_of(address.listener), must_have_joined=not needs_login)._replace(
             broker_id=broker_id_of(config)
         ),
     )
@@ -82,8 +82,8 @@ def broker_id_of(config: BrokerConfig) -> int | None:
 def ask_broker(host: str, port: int, tls: TlsSettings | None = None, *, must_have_joined: bool = False) -> ServerStatus:
     """Ask a broker whether it serves. ``tls`` has the settings of the listener if it needs TLS.
 
-    With ``must_have_joined`` it counts only from when it has joined its cluster, which a listener that demands a login
-    does not tell.
+    With ``must_have_joined`` it serves only once it has joined its cluster. A listener that requires authentication
+    does not reveal that.
     """
     status = ServerStatus(str(Address(host, port)), kind="broker")
     is_ready = False
@@ -91,15 +91,15 @@ def ask_broker(host: str, port: int, tls: TlsSettings | None = None, *, must_hav
         plain = socket.create_connection((host, port), PROBE_S)
         with plain, plain if tls is None else local_context(tls).wrap_socket(plain) as connection:
             connection.sendall(API_VERSIONS)
-            with connection.makefile("rb") as answers:
-                # Each answer begins with the length of what follows, and the correlation id.
-                head = answers.read(8)
+            with connection.makefile("rb") as responses:
+                # Each response begins with the length of what follows, and the correlation id.
+                head = responses.read(8)
                 status = status._replace(is_running=True)
                 is_broker = head[4:] == API_VERSIONS[8:12]
                 if is_broker and must_have_joined:
-                    answers.read(int.from_bytes(head[:4]) - 4)
+                    responses.read(int.from_bytes(head[:4]) - 4)
                     connection.sendall(METADATA)
-                    is_ready = answers.read(8)[4:] == METADATA[8:12]
+                    is_ready = responses.read(8)[4:] == METADATA[8:12]
                 else:
                     is_ready = is_broker
     except OSError:

@@ -8,12 +8,12 @@ from corral.services import Services
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
-    from corral.ops.processes.broker_arguments import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerArguments
 
 
-def make_services(config: BrokerConfig, request: BrokerRequest) -> Services:
+def make_services(config: BrokerConfig, args: BrokerArguments) -> Services:
     """The services that a command asks for; not started."""
-    if not request.has_own_zookeeper:
+    if not args.has_own_zookeeper:
         return Services(config)
     # Imported here because a broker with a file starts sooner without them.
     from corral.zookeeper.server.config import ServerConfig
@@ -23,8 +23,8 @@ def make_services(config: BrokerConfig, request: BrokerRequest) -> Services:
         config,
         Server(
             ServerConfig(
-                data_dir=request.data_directory,
-                client_port=request.own_zookeeper_port,
+                data_dir=args.data_directory,
+                client_port=args.own_zookeeper_port,
                 client_port_address="127.0.0.1",
             )
         ),

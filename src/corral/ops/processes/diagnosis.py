@@ -22,7 +22,7 @@ _STARTED: Final = " is ready for "
 _ERROR: Final = re.compile(r"\S+ \S+ (?:ERROR|CRITICAL) [\w.]+: (?P<message>.+)")
 
 
-class Trouble(NamedTuple):
+class Diagnosis(NamedTuple):
     """What keeps a program from serving."""
 
     problem: str
@@ -36,12 +36,12 @@ class Trouble(NamedTuple):
         return None if printed is None else cls(printed["problem"], printed["remedy"], printed.get("process"))
 
 
-def full_disks(directories: Iterable[Path]) -> Trouble | None:
-    """The directories that have no room left."""
+def full_disks(directories: Iterable[Path]) -> Diagnosis | None:
+    """The directories whose disk is full."""
     full = [str(each) for each in dict.fromkeys(directories) if _is_full(each)]
     if not full:
         return None
-    return Trouble(f"no space is left for {' and '.join(full)}", "make room there")
+    return Diagnosis(f"no space is left for {' and '.join(full)}", "make room there")
 
 
 def _is_full(directory: Path) -> bool:
@@ -52,25 +52,25 @@ def _is_full(directory: Path) -> bool:
     return found.f_bavail * found.f_frsize < _ROOM_MIN_BYTES
 
 
-def silence(pid_file: PidFile, address: tuple[str, int], log_file: Path) -> Trouble | None:
+def silence(pid_file: PidFile, address: tuple[str, int], log_file: Path) -> Diagnosis | None:
     """Why nothing answers at an address; None if nothing shows it."""
     if pid_file.is_held():
         number = pid_file.number()
         if is_suspended(number):
             remedy = f"let it go on with `kill -CONT {number}`, or end it with `kill -9 {number}`"
-            return Trouble(f"process {number} is suspended", remedy, number)
-        return Trouble(
+            return Diagnosis(f"process {number} is suspended", remedy, number)
+        return Diagnosis(
             f"process {number} runs and does not answer",
             f"wait if it has just started; otherwise end it with `kill -9 {number}`",
             number,
         )
     if is_port_taken(address):
         port = address[1]
-        return Trouble(f"another process uses port {port}", f"find it with `ss -ltnp sport = :{port}`, and end it")
+        return Diagnosis(f"another process uses port {port}", f"find it with `ss -ltnp sport = :{port}`, and end it")
     error = last_error(log_file)
     if error is None:
         return None
-    return Trouble(f"{log_file} says: {error}", "mend that")
+    return Diagnosis(f"{log_file} says: {error}", "mend that")
 
 
 def is_suspended(process: int | None) -> bool:

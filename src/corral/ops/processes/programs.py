@@ -10,24 +10,26 @@ from corral.ops.errors import OpsError, UsageError
 from corral.ops.processes.background import Program
 from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.pidfile import PidFile
-from corral.ops.processes.server_arguments import Request, data_directories, local_address, read_configuration
+from corral.ops.processes.server_arguments import ServerArguments, data_directories, local_address, read_configuration
 from corral.ops.processes.server_status import ask_status
 
 if TYPE_CHECKING:
-    from corral.ops.processes.broker_arguments import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerArguments
 
 
-def program_of(request: Request, environment: Mapping[str, str] = os.environ, *, is_to_run: bool = True) -> Program:
-    """The server or broker that a request describes; ``is_to_run`` is false if it is only asked or stopped."""
-    broker = broker_request(request, environment)
+def program_of(
+    args: ServerArguments, environment: Mapping[str, str] = os.environ, *, is_to_run: bool = True
+) -> Program:
+    """The server or broker that the arguments describe; ``is_to_run`` is false if it is only asked or stopped."""
+    broker = _broker_arguments(args, environment)
     if broker is not None:
         # Imported here because most commands concern a coordination server.
         from corral.ops.processes.broker_program import broker_program
 
         return broker_program(broker, environment)
-    if request.zookeeper_port is not None:
+    if args.zookeeper_port is not None:
         raise UsageError("--zookeeper-port is for a broker without a file: corral start broker")
-    config = read_configuration(request, environment, is_to_run=is_to_run).config
+    config = read_configuration(args, environment, is_to_run=is_to_run).config
     pid_file = pid_file_in(config.data_dir, environment)
     log_directory = Path(environment.get("ZOO_LOG_DIR") or config.data_dir)
     directories = {pid_file.path.parent, log_directory} - {config.data_dir}
@@ -35,7 +37,7 @@ def program_of(request: Request, environment: Mapping[str, str] = os.environ, *,
         directories.add(config.data_dir)
     address = local_address(config)
     return Program(
-        command=(sys.executable, "-m", "corral", "server", *request.as_arguments()),
+        command=(sys.executable, "-m", "corral", "server", *args.as_arguments()),
         address=address,
         pid_file=pid_file,
         log_file=log_directory / "corral-server.log",
@@ -46,18 +48,18 @@ def program_of(request: Request, environment: Mapping[str, str] = os.environ, *,
     )
 
 
-def broker_request(request: Request, environment: Mapping[str, str]) -> "BrokerRequest | None":
-    """The request for a broker, if the word ``broker`` or a ``server.properties`` was given; else None."""
-    path = request.file(environment)
+def _broker_arguments(args: ServerArguments, environment: Mapping[str, str]) -> "BrokerArguments | None":
+    """The arguments for a broker, if the word ``broker`` or a ``server.properties`` was given; else None."""
+    path = args.file(environment)
     if path is None:
         return None
-    if not path.exists() and request.arguments == ("broker",):
+    if not path.exists() and args.arguments == ("broker",):
         path = None
     elif not is_broker_file(path):
         return None
-    from corral.ops.processes.broker_arguments import BrokerRequest
+    from corral.ops.processes.broker_arguments import BrokerArguments
 
-    return BrokerRequest(path, request.port, request.host, request.data_dir, zookeeper_port=request.zookeeper_port)
+    return BrokerArguments(path, args.port, args.host, args.data_dir, zookeeper_port=args.zookeeper_port)
 
 
 def pid_file_in(data_directory: Path, environment: Mapping[str, str]) -> PidFile:
@@ -65,16 +67,18 @@ def pid_file_in(data_directory: Path, environment: Mapping[str, str]) -> PidFile
     return PidFile(Path(environment.get("ZOOPIDFILE") or data_directory / "zookeeper_server.pid"))
 
 
-def pid_file_of(request: Request, warn: Callable[[str], None], environment: Mapping[str, str] = os.environ) -> PidFile:
+def pid_file_of(
+    args: ServerArguments, warn: Callable[[str], None], environment: Mapping[str, str] = os.environ
+) -> PidFile:
     """The pid file of a server to stop. Its configuration may have become wrong since its start.
 
     Raises:
         OpsError: the configuration does not even name the data directory.
     """
     try:
-        return program_of(request, environment, is_to_run=False).pid_file
+        return program_of(args, environment, is_to_run=False).pid_file
     except OpsError as error:
-        path = request.file(environment)
+        path = args.file(environment)
         if path is None:
             raise
         if is_broker_file(path):

@@ -25,7 +25,7 @@ LOOPBACKS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """Addresses that mean "all addresses", and the one at which a client on this machine connects."""
 
 
-class Request(NamedTuple):
+class ServerArguments(NamedTuple):
     """The arguments and options of a command."""
 
     arguments: tuple[str, ...]
@@ -36,7 +36,7 @@ class Request(NamedTuple):
     """Only for a broker: the port of the coordination service that runs beside it."""
 
     def as_arguments(self) -> list[str]:
-        """The same request as arguments of ``corral server``."""
+        """The command line for ``corral server``."""
         options = (("--port", self.port), ("--data-dir", self.data_dir), ("--host", self.host))
         given = [word for name, value in options if value is not None for word in (name, str(value))]
         return [*given, "--", *self.arguments]
@@ -74,19 +74,19 @@ class Request(NamedTuple):
 
 
 def read_configuration(
-    request: Request, environment: Mapping[str, str] = os.environ, *, is_to_run: bool = True
+    args: ServerArguments, environment: Mapping[str, str] = os.environ, *, is_to_run: bool = True
 ) -> Reading:
-    """Read the configuration that a request names. ``is_to_run`` is false if the server is only asked or stopped.
+    """Read the configuration that the arguments name. ``is_to_run`` is false if the server is only asked or stopped.
 
     Raises:
         OpsError: the configuration is wrong, or there are too many arguments.
     """
-    if len(request.arguments) > len(POSITIONS):
-        raise UsageError(f"too many arguments: {' '.join(request.arguments)}")
-    entries: Sequence[Entry] = request.entries()
+    if len(args.arguments) > len(POSITIONS):
+        raise UsageError(f"too many arguments: {' '.join(args.arguments)}")
+    entries: Sequence[Entry] = args.entries()
     if NO_AUTOCREATE in environment:
         entries = [*entries, Entry("datadir.autocreate", "false", NO_AUTOCREATE, Layer.ARGUMENT)]
-    path = request.file(environment)
+    path = args.file(environment)
     try:
         return read(path, arguments=entries, environment=environment, is_to_run=is_to_run)
     except ConfigError as error:

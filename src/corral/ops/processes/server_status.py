@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.ops.processes.diagnosis import Trouble
+from corral.ops.processes.diagnosis import Diagnosis
 from corral.ops.processes.local_tls import local_context
 from corral.system.net.four_letter_words import send_word
 
@@ -38,7 +38,7 @@ class ServerStatus(NamedTuple):
     kind: str = "server"
     """server, or broker."""
     broker_id: int | None = None
-    trouble: Trouble | None = None
+    trouble: Diagnosis | None = None
     """What its machine shows to be wrong."""
 
     @property
@@ -73,7 +73,7 @@ class ServerStatus(NamedTuple):
             printed["clients"],
             printed.get("kind", "server"),
             printed.get("broker_id"),
-            Trouble.from_json(printed.get("trouble")),
+            Diagnosis.from_json(printed.get("trouble")),
         )
 
 

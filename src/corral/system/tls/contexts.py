@@ -84,7 +84,7 @@ class Contexts:
             # Imported here because most servers start sooner without it.
             from corral.system.tls.revocation import Revocation
 
-            self.revocation = Revocation(asks_for_each=settings.asks_authorities)
+            self.revocation = Revocation(uses_ocsp=settings.asks_authorities)
         else:
             self.revocation = None
 

@@ -1,7 +1,7 @@
-"""Whether the certificates of the other side were revoked, as Java's programs find out.
+"""Checks whether a peer's certificates were revoked, with the rules of Java's PKIX validator.
 
-The authority of a certificate publishes a list of revoked ones (CRL), or answers questions about single ones (OCSP).
-The certificate says where. If it cannot be found out, the connection is refused, because an attacker could prevent it.
+A certificate names its CA's revocation list (CRL, RFC 5280) or OCSP responder (RFC 6960). If neither gives a result,
+the connection is refused, because an attacker could block the request.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ log = logging.getLogger(__name__)
 
 E = TypeVar("E", bound=x509.ExtensionType)
 
-_LIMIT_S: Final = 10.0
-"""For an answer of the authority. The other side waits as long."""
-_ANSWER_BYTES_MAX: Final = 64 << 20
-_KEPT_FOR_S: Final = 30.0
-"""How long a list counts without being read again, as in Java."""
-_CLOCKS_DIFFER: Final = datetime.timedelta(minutes=15)
+_TIMEOUT_S: Final = 10.0
+"""For a response of the CA. The peer waits as long."""
+_RESPONSE_BYTES_MAX: Final = 64 << 20
+_CRL_CACHE_S: Final = 30.0
+"""How long a CRL is cached, as in Java."""
+_CLOCK_SKEW: Final = datetime.timedelta(minutes=15)
 _DER: Final = 2
 """The format, for objects of Python's module ``ssl``."""
 
@@ -50,11 +50,11 @@ class RevokedError(ssl.SSLCertVerificationError):
 class Revocation:
     """Checks the certificates of connections whose handshake is complete."""
 
-    def __init__(self, *, asks_for_each: bool) -> None:
-        """With ``asks_for_each`` the authority is asked by OCSP first, and its list counts only if that fails."""
-        self._asks_for_each = asks_for_each
-        self._lists: dict[str, x509.CertificateRevocationList] = {}
-        """The last list of each address."""
+    def __init__(self, *, uses_ocsp: bool) -> None:
+        """With ``uses_ocsp`` the OCSP responder is asked first, and the CRL is the fallback."""
+        self._uses_ocsp = uses_ocsp
+        self._crls: dict[str, x509.CertificateRevocationList] = {}
+        """The last CRL of each URL."""
         self._read_at: dict[str, float] = {}
         self._reading: dict[str, asyncio.Lock] = {}
 
@@ -68,15 +68,15 @@ class Revocation:
 
     async def _is_revoked(self, certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
         reasons = []
-        if self._asks_for_each:
-            for url in _responder_addresses(certificate):
+        if self._uses_ocsp:
+            for url in _ocsp_urls(certificate):
                 try:
-                    return await asyncio.to_thread(_ask, url, certificate, issuer)
+                    return await asyncio.to_thread(_query_ocsp, url, certificate, issuer)
                 except (OSError, ValueError) as error:
                     reasons.append(f"{url}: {error}")
-        for url in _list_addresses(certificate):
+        for url in _crl_urls(certificate):
             try:
-                found = await self._list(url, issuer)
+                found = await self._crl(url, issuer)
                 _check_scope(found, certificate, url)
             except (OSError, ValueError) as error:
                 reasons.append(f"{url}: {error}")
@@ -85,22 +85,22 @@ class Revocation:
         reason = "; ".join(reasons) or "the certificate does not say where to ask"
         raise RevokedError(f"it is not known whether it was revoked: {reason}")
 
-    async def _list(self, url: str, issuer: x509.Certificate) -> x509.CertificateRevocationList:
-        """The list at an address. Connections that need it at the same time wait for one answer."""
+    async def _crl(self, url: str, issuer: x509.Certificate) -> x509.CertificateRevocationList:
+        """The CRL at a URL. Connections that need it at the same time wait for one response."""
         loop = asyncio.get_running_loop()
         async with self._reading.setdefault(url, asyncio.Lock()):
-            kept = self._lists.get(url)
-            if kept is None or loop.time() - self._read_at[url] > _KEPT_FOR_S:
+            kept = self._crls.get(url)
+            if kept is None or loop.time() - self._read_at[url] > _CRL_CACHE_S:
                 try:
-                    self._lists[url] = await asyncio.to_thread(_read_list, url)
+                    self._crls[url] = await asyncio.to_thread(_read_crl, url)
                 except (OSError, ValueError) as error:
                     if kept is None:
                         raise
-                    # It says itself until when it counts.
-                    log.warning("%s cannot be read, the list of before stays in force: %s", url, error)
+                    # The cached CRL is valid until its nextUpdate.
+                    log.warning("%s cannot be read, the previous CRL stays in force: %s", url, error)
                 self._read_at[url] = loop.time()
-            found = self._lists[url]
-        _check_list(found, issuer)
+            found = self._crls[url]
+        _check_crl(found, issuer)
         return found
 
 
@@ -123,61 +123,61 @@ def _extension(owner: x509.Certificate | x509.CertificateRevocationList, kind: t
         return None
 
 
-def _addresses(names: Iterable[x509.GeneralName]) -> list[str]:
+def _http_urls(names: Iterable[x509.GeneralName]) -> list[str]:
     urls = [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]
     return [url for url in urls if url.startswith(("http://", "https://"))]
 
 
-def _list_addresses(certificate: x509.Certificate) -> list[str]:
+def _crl_urls(certificate: x509.Certificate) -> list[str]:
     points = _extension(certificate, x509.CRLDistributionPoints) or ()
-    # Others are lists for some reasons only, or lists of another authority.
+    # Others are CRLs for some reasons only, or indirect CRLs.
     whole = [point for point in points if point.reasons is None and point.crl_issuer is None]
-    return [url for point in whole for url in _addresses(point.full_name or ())]
+    return [url for point in whole for url in _http_urls(point.full_name or ())]
 
 
-def _responder_addresses(certificate: x509.Certificate) -> list[str]:
-    places = _extension(certificate, x509.AuthorityInformationAccess) or ()
-    return _addresses(
-        each.access_location for each in places if each.access_method == AuthorityInformationAccessOID.OCSP
+def _ocsp_urls(certificate: x509.Certificate) -> list[str]:
+    descriptions = _extension(certificate, x509.AuthorityInformationAccess) or ()
+    return _http_urls(
+        each.access_location for each in descriptions if each.access_method == AuthorityInformationAccessOID.OCSP
     )
 
 
-def _ask(url: str, certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """Ask an authority whether it has revoked a certificate. Raises OSError, ValueError."""
-    # Some authorities know only this digest. It identifies the authority, and protects nothing.
+def _query_ocsp(url: str, certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """Ask an OCSP responder whether a certificate is revoked. Raises OSError, ValueError."""
+    # Some responders know only this digest. It identifies the CA, and protects nothing.
     request = ocsp.OCSPRequestBuilder().add_certificate(certificate, issuer, hashes.SHA1()).build()
     data = request.public_bytes(serialization.Encoding.DER)
-    answer = ocsp.load_der_ocsp_response(_fetch(url, data, {"Content-Type": "application/ocsp-request"}))
-    if answer.response_status != ocsp.OCSPResponseStatus.SUCCESSFUL:
-        raise ValueError(f"it answers {answer.response_status.name}")
-    _check_answer(answer, request, issuer)
-    if answer.certificate_status == ocsp.OCSPCertStatus.UNKNOWN:
+    response = ocsp.load_der_ocsp_response(_fetch(url, data, {"Content-Type": "application/ocsp-request"}))
+    if response.response_status != ocsp.OCSPResponseStatus.SUCCESSFUL:
+        raise ValueError(f"its status is {response.response_status.name}")
+    _check_ocsp_response(response, request, issuer)
+    if response.certificate_status == ocsp.OCSPCertStatus.UNKNOWN:
         raise ValueError("it does not know this certificate")
-    return bool(answer.certificate_status == ocsp.OCSPCertStatus.REVOKED)
+    return bool(response.certificate_status == ocsp.OCSPCertStatus.REVOKED)
 
 
 def _fetch(url: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> bytes:
-    return fetch(url, body, headers, timeout_s=_LIMIT_S, max_bytes=_ANSWER_BYTES_MAX).successful_body()
+    return fetch(url, body, headers, timeout_s=_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX).successful_body()
 
 
-def _read_list(url: str) -> x509.CertificateRevocationList:
+def _read_crl(url: str) -> x509.CertificateRevocationList:
     data = _fetch(url)
     try:
         if data.startswith(b"-----"):
             return x509.load_pem_x509_crl(data)
         return x509.load_der_x509_crl(data)
     except ValueError:
-        raise ValueError("this is not a list of revoked certificates") from None
+        raise ValueError("this is not a CRL") from None
 
 
-def _check_list(found: x509.CertificateRevocationList, issuer: x509.Certificate) -> None:
-    """Raises ValueError if the list says nothing about the certificates of ``issuer``."""
+def _check_crl(found: x509.CertificateRevocationList, issuer: x509.Certificate) -> None:
+    """Raises ValueError unless the CRL is current and signed by ``issuer``."""
     if found.issuer != issuer.subject or not found.is_signature_valid(issuer.public_key()):  # type: ignore[arg-type, unused-ignore]
-        raise ValueError("the list is not signed by the authority of the certificate")
+        raise ValueError("the CRL is not signed by the certificate's CA")
     _check_times(found.last_update_utc, found.next_update_utc)
     for extension in found.extensions:
         if extension.critical and not isinstance(extension.value, x509.IssuingDistributionPoint):
-            raise ValueError("the list has a part that is not supported")
+            raise ValueError("the CRL has an unsupported critical extension")
 
 
 def _check_scope(crl: x509.CertificateRevocationList, certificate: x509.Certificate, url: str) -> None:
@@ -196,33 +196,33 @@ def _check_scope(crl: x509.CertificateRevocationList, certificate: x509.Certific
         raise ValueError("the CRL is for another kind of certificate")
     if scope.full_name or scope.relative_name:
         points = [point.full_name or () for point in _extension(certificate, x509.CRLDistributionPoints) or ()]
-        if not any(name in (scope.full_name or ()) for names in points if url in _addresses(names) for name in names):
+        if not any(name in (scope.full_name or ()) for names in points if url in _http_urls(names) for name in names):
             raise ValueError("the CRL is for another distribution point")
 
 
 def _check_times(begin: datetime.datetime, end: datetime.datetime | None) -> None:
     now = datetime.datetime.now(datetime.UTC)
-    if begin - _CLOCKS_DIFFER > now:
-        raise ValueError("the answer is for the future: compare the clocks")
+    if begin - _CLOCK_SKEW > now:
+        raise ValueError("the response is for the future: compare the clocks")
     # Without a nextUpdate, an old response could otherwise be replayed for ever.
     end = end or begin
-    if end + _CLOCKS_DIFFER < now:
-        raise ValueError(f"the answer is out of date since {end:%Y-%m-%d %H:%M} UTC")
+    if end + _CLOCK_SKEW < now:
+        raise ValueError(f"the response is out of date since {end:%Y-%m-%d %H:%M} UTC")
 
 
-def _check_answer(answer: ocsp.OCSPResponse, request: ocsp.OCSPRequest, issuer: x509.Certificate) -> None:
-    """Raises ValueError if this is not the authority's answer to the request."""
-    if answer.serial_number != request.serial_number or answer.issuer_key_hash != request.issuer_key_hash:
-        raise ValueError("the answer is about another certificate")
-    _check_times(answer.this_update_utc, answer.next_update_utc)
-    if not any(_has_signed(signer, answer) for signer in (issuer, *_deputies(answer, issuer))):
-        raise ValueError("the answer is not signed by the authority of the certificate")
+def _check_ocsp_response(response: ocsp.OCSPResponse, request: ocsp.OCSPRequest, issuer: x509.Certificate) -> None:
+    """Raises ValueError if this is not the CA's response to the request."""
+    if response.serial_number != request.serial_number or response.issuer_key_hash != request.issuer_key_hash:
+        raise ValueError("the response is about another certificate")
+    _check_times(response.this_update_utc, response.next_update_utc)
+    if not any(_has_signed(signer, response) for signer in (issuer, *_delegated_responders(response, issuer))):
+        raise ValueError("the response is not signed by the certificate's CA")
 
 
-def _deputies(answer: ocsp.OCSPResponse, issuer: x509.Certificate) -> list[x509.Certificate]:
-    """The certificates in an answer that the authority has signed for this purpose."""
+def _delegated_responders(response: ocsp.OCSPResponse, issuer: x509.Certificate) -> list[x509.Certificate]:
+    """The certificates in a response that the CA has issued for OCSP signing."""
     found = []
-    for each in answer.certificates:
+    for each in response.certificates:
         try:
             each.verify_directly_issued_by(issuer)
             usage = each.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
@@ -234,9 +234,9 @@ def _deputies(answer: ocsp.OCSPResponse, issuer: x509.Certificate) -> list[x509.
     return found
 
 
-def _has_signed(signer: x509.Certificate, answer: ocsp.OCSPResponse) -> bool:
-    key, algorithm = signer.public_key(), answer.signature_hash_algorithm
-    signed = (answer.signature, answer.tbs_response_bytes)
+def _has_signed(signer: x509.Certificate, response: ocsp.OCSPResponse) -> bool:
+    key, algorithm = signer.public_key(), response.signature_hash_algorithm
+    signed = (response.signature, response.tbs_response_bytes)
     try:
         if isinstance(key, rsa.RSAPublicKey) and algorithm is not None:
             key.verify(*signed, padding.PKCS1v15(), algorithm)

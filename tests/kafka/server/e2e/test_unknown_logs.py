@@ -21,7 +21,7 @@ from corral.kafka.protocol.messages.topics import (
 )
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
-from corral.ops.processes.broker_arguments import BrokerRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
 from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.running_broker import (
@@ -85,7 +85,7 @@ def _keep_logging(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def start_is_refused(directory: Path, reason: str) -> None:
-    request = BrokerRequest(port=0, data_dir=str(directory), zookeeper_port=0)
+    request = BrokerArguments(port=0, data_dir=str(directory), zookeeper_port=0)
     services = make_services(request.read().config, request)
     with pytest.raises(IdentityError, match=reason):
         await services.start()

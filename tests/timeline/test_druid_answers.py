@@ -13,7 +13,7 @@ import pytest
 
 from corral.timeline.columns import TIME, Column, ColumnType
 from corral.timeline.database import Database
-from corral.timeline.native import run
+from corral.timeline.native_queries import run
 from tests.support.paths import DATA
 from tests.support.timeline_data import make_data_set
 

@@ -19,7 +19,7 @@ from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.database import Database, UnknownTableError
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.periods import parse_instant
-from corral.timeline.native import run
+from corral.timeline.native_queries import run
 from tests.support.timeline_data import make_data_set
 
 DAYS = "2026-03-28/2026-04-02"

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from corral.cli.timeline.command import timeline
 from corral.timeline.database import Database
 from corral.timeline.errors import TimelineError
-from corral.timeline.native.queries import run as answer
+from corral.timeline.native_queries.queries import run as answer
 from corral.timeline.sql.statement import prepare, run
 from tests.support.timeline_messages import NOON_MS, sent, short, store
 

@@ -72,7 +72,7 @@ class _Folder:
         return self._database.names()
 
     def ask(self, query: dict[str, Any]) -> list[Any]:
-        from corral.timeline.native import run
+        from corral.timeline.native_queries import run
 
         answer: list[Any] = json.loads("".join(run(self._database, query)))
         return answer

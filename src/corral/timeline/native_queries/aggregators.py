@@ -11,10 +11,10 @@ from corral.timeline.expressions.filters import translate_filter
 from corral.timeline.expressions.language import translate_typed
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.expressions.values import as_double, as_long, as_string, as_time
-from corral.timeline.native.fields import read_flag, read_list, read_object, read_text
+from corral.timeline.native_queries.fields import read_flag, read_list, read_object, read_text
 
 if TYPE_CHECKING:
-    from corral.timeline.native.aggregation import Aggregation
+    from corral.timeline.native_queries.aggregation import Aggregation
 
 _DISTINCT_STATE: Final = "to_aggregate_state({0}, 'approx_count_distinct', ['VARCHAR'])"
 _QUANTILE_STATE: Final = "to_aggregate_state({0}, 'approx_quantile', ['DOUBLE', '{1}'], [NULL, {2}])"

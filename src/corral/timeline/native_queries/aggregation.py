@@ -16,8 +16,8 @@ from corral.timeline.expressions.values import plain
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from corral.timeline.native.aggregators import Aggregate
-    from corral.timeline.native.source import Rows
+    from corral.timeline.native_queries.aggregators import Aggregate
+    from corral.timeline.native_queries.source import Rows
 
 
 class Aggregation:

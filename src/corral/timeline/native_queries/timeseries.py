@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from corral.timeline.expressions.granularity import parse_granularity
-from corral.timeline.native.buckets import with_empty_buckets
-from corral.timeline.native.fields import read_count, read_flag, read_object
-from corral.timeline.native.groups import Groups, Run, result_of
+from corral.timeline.native_queries.buckets import with_empty_buckets
+from corral.timeline.native_queries.fields import read_count, read_flag, read_object
+from corral.timeline.native_queries.groups import Groups, Run, result_of
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database

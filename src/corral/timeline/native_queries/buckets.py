@@ -11,8 +11,8 @@ from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.granularity import Granularity
 from corral.timeline.expressions.periods import format_instant
 from corral.timeline.expressions.values import as_time
-from corral.timeline.native.groups import Groups, Run
-from corral.timeline.native.source import Rows
+from corral.timeline.native_queries.groups import Groups, Run
+from corral.timeline.native_queries.source import Rows
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database

@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.timeline.errors import SpecificationError
-from corral.timeline.native.fields import read_count, read_object
-from corral.timeline.native.group_by import group_by
-from corral.timeline.native.groups import Run
-from corral.timeline.native.scan import last_event, scan, search, time_boundary
-from corral.timeline.native.segments import segment_metadata
-from corral.timeline.native.timeseries import timeseries
-from corral.timeline.native.top import top
+from corral.timeline.native_queries.fields import read_count, read_object
+from corral.timeline.native_queries.group_by import group_by
+from corral.timeline.native_queries.groups import Run
+from corral.timeline.native_queries.scan import last_event, scan, search, time_boundary
+from corral.timeline.native_queries.segments import segment_metadata
+from corral.timeline.native_queries.timeseries import timeseries
+from corral.timeline.native_queries.top import top
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database

@@ -14,11 +14,11 @@ from corral.timeline.expressions.periods import format_instant
 from corral.timeline.expressions.scope import Literals, Scope, Value, ValueType
 from corral.timeline.expressions.texts import ORDERINGS, order_key
 from corral.timeline.expressions.values import SKETCHES, as_string, as_time, cast, plain
-from corral.timeline.native.aggregation import Aggregation, cell
-from corral.timeline.native.aggregators import read_aggregator
-from corral.timeline.native.fields import read_flag, read_list, read_object, read_objects, read_text
-from corral.timeline.native.post_aggregators import read_post_aggregator
-from corral.timeline.native.source import Rows
+from corral.timeline.native_queries.aggregation import Aggregation, cell
+from corral.timeline.native_queries.aggregators import read_aggregator
+from corral.timeline.native_queries.fields import read_flag, read_list, read_object, read_objects, read_text
+from corral.timeline.native_queries.post_aggregators import read_post_aggregator
+from corral.timeline.native_queries.source import Rows
 from corral.timeline.sketch_steps import find_refusal
 
 if TYPE_CHECKING:

@@ -13,15 +13,15 @@ from corral.timeline.expressions.periods import format_instant
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.texts import ORDERINGS, matches_search, order_key
 from corral.timeline.expressions.values import as_result, as_time, cast, estimated, plain
-from corral.timeline.native.aggregation import cell
-from corral.timeline.native.fields import read_count, read_object, read_objects, read_text
-from corral.timeline.native.source import Rows, read_names
+from corral.timeline.native_queries.aggregation import cell
+from corral.timeline.native_queries.fields import read_count, read_object, read_objects, read_text
+from corral.timeline.native_queries.source import Rows, read_names
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.timeline.database import Database
-    from corral.timeline.native.groups import Run
+    from corral.timeline.native_queries.groups import Run
 
 PIECE_ROWS: Final = 1000
 

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.periods import format_instant
 from corral.timeline.expressions.scope import Value, ValueType
-from corral.timeline.native.buckets import with_empty_buckets
-from corral.timeline.native.fields import read_count
-from corral.timeline.native.groups import BUCKET, Groups, Run, add_dimension, order_of, result_of
-from corral.timeline.native.timeseries import has_rows
+from corral.timeline.native_queries.buckets import with_empty_buckets
+from corral.timeline.native_queries.fields import read_count
+from corral.timeline.native_queries.groups import BUCKET, Groups, Run, add_dimension, order_of, result_of
+from corral.timeline.native_queries.timeseries import has_rows
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database

@@ -9,9 +9,9 @@ from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.filters import in_intervals
 from corral.timeline.expressions.periods import EVER, Interval, format_instant, parse_intervals, parse_period
 from corral.timeline.expressions.scope import Scope
-from corral.timeline.native.aggregation import cell
-from corral.timeline.native.fields import read_flag, read_list, read_object
-from corral.timeline.native.scan import shown
+from corral.timeline.native_queries.aggregation import cell
+from corral.timeline.native_queries.fields import read_flag, read_list, read_object
+from corral.timeline.native_queries.scan import shown
 from corral.timeline.specification.druid import is_druid
 from corral.timeline.specification.short import read_stored_length
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from corral.timeline.database import Database
     from corral.timeline.manifest import Manifest, Segment
-    from corral.timeline.native.groups import Run
+    from corral.timeline.native_queries.groups import Run
 
 _DEFAULT: Final = ("cardinality", "interval", "minmax")
 _KNOWN: Final = {*_DEFAULT, "size", "aggregators", "timestampspec", "querygranularity", "rollup", "projections"}

@@ -11,7 +11,7 @@ from corral.timeline.expressions.language import translate_typed
 from corral.timeline.expressions.periods import EVER, Interval, parse_intervals
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.values import cast, plain
-from corral.timeline.native.fields import read_list, read_object, read_objects, read_text
+from corral.timeline.native_queries.fields import read_list, read_object, read_objects, read_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -43,7 +43,7 @@ def read_source(database: Database, query: dict[str, Any], parameters: list[obje
     if isinstance(given, dict):
         kind = given.get("type")
         if kind == "query":
-            from corral.timeline.native.group_by import read_answer
+            from corral.timeline.native_queries.group_by import read_answer
 
             return read_answer(
                 database, read_object(given.get("query"), f"{place}.query"), parameters, f"{place}.query."

@@ -11,11 +11,11 @@ from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.language import translate
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.expressions.values import as_double, as_long
-from corral.timeline.native.aggregators import Aggregate, distinct_count
-from corral.timeline.native.fields import read_object, read_objects, read_text
+from corral.timeline.native_queries.aggregators import Aggregate, distinct_count
+from corral.timeline.native_queries.fields import read_object, read_objects, read_text
 
 if TYPE_CHECKING:
-    from corral.timeline.native.aggregation import Aggregation
+    from corral.timeline.native_queries.aggregation import Aggregation
 
 _SETS_MAX: Final = 6
 _DEPTH_MAX: Final = 100

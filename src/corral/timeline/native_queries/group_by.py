@@ -11,9 +11,9 @@ from corral.timeline.expressions.extraction import extract
 from corral.timeline.expressions.filters import equals, translate_filter
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.values import as_double
-from corral.timeline.native.fields import read_count, read_flag, read_list, read_object, read_text
-from corral.timeline.native.groups import BUCKET, NUMBERS, Groups, Run, add_dimension, order_of, result_of
-from corral.timeline.native.source import Source
+from corral.timeline.native_queries.fields import read_count, read_flag, read_list, read_object, read_text
+from corral.timeline.native_queries.groups import BUCKET, NUMBERS, Groups, Run, add_dimension, order_of, result_of
+from corral.timeline.native_queries.source import Source
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database

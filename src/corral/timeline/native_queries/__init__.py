@@ -1,5 +1,5 @@
 """Apache Druid's native queries: JSON objects with a ``queryType``."""
 
-from corral.timeline.native.queries import run
+from corral.timeline.native_queries.queries import run
 
 __all__ = ["run"]

@@ -227,7 +227,8 @@ class _Fetch:
             session.request = self
             self._answer.on_lost = self._lose
             self._is_reading = True
-            self._read_in_turns(list(due), then)
+            # Decoding the request has used this turn.
+            self._timer = self._context.loop.call_later(0, self._read_in_turns, list(due), then)
             return
         looked = 0
         while looked < len(due):

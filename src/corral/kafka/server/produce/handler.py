@@ -176,6 +176,11 @@ class _Produce:
     def advance(self) -> None:
         """Append the remaining batches. A transaction is verified after each pause, because it may have ended."""
         context, request = self._context, self._request
+        if len(request.partitions) > _TURN_PARTITIONS_MAX and not self._is_held:
+            # Decoding the request has used this turn.
+            self._hold()
+            context.batch_work.start(self._continue(None))
+            return
         if not request.transactional_id:
             self._write(_NOTHING)
             return

@@ -90,7 +90,7 @@ class _TopicLeaders(NamedTuple):
 class KafkaClient:
     """Use it with ``async with``, on one event loop. Tasks may share it. All methods raise ClientError.
 
-    Lookups and :meth:`request` make one attempt. :meth:`retry` and the ``request_*`` methods repeat.
+    Lookups and :meth:`request` make one attempt. :meth:`retry` and :meth:`request_controller` repeat.
     """
 
     def __init__(
@@ -294,13 +294,6 @@ class KafkaClient:
             return UnavailableError(f"{partition} has no leader at the moment")
         return BrokerError(known.error_code or ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
-    async def leader(self, partition: TopicPartition) -> BrokerConnection:
-        """The connection to the leader of a partition."""
-        broker_id = (await self.leaders([partition]))[partition]
-        if isinstance(broker_id, ClientError):
-            raise broker_id
-        return await self.broker(broker_id)
-
     async def controller_id(self) -> int:
         """The broker that takes changes of the cluster. With KRaft that is any broker, which forwards them."""
         if self._controller_id not in self._brokers:
@@ -371,17 +364,9 @@ class KafkaClient:
 
     async def request_controller(self, request: Message, response_type: type[R]) -> R:
         """The controller's response, with retries. An error code of the whole response raises BrokerError."""
-        return await self._request_checked(self.controller_id, request, response_type)
 
-    async def request_coordinator(
-        self, key: str, request: Message, response_type: type[R], key_type: CoordinatorType = CoordinatorType.GROUP
-    ) -> R:
-        """A coordinator's response, with retries. An error code of the whole response raises BrokerError."""
-        return await self._request_checked(lambda: self.coordinator_id(key, key_type), request, response_type)
-
-    async def _request_checked(self, find: Callable[[], Awaitable[int]], request: Message, response_type: type[R]) -> R:
         async def attempt() -> R:
-            response = await (await self.broker(await find())).request(request, response_type)
+            response = await (await self.broker(await self.controller_id())).request(request, response_type)
             check(getattr(response, "error_code", 0), getattr(response, "error_message", None))
             return response
 

@@ -13,7 +13,7 @@ from urllib.parse import unquote_plus
 from starlette.responses import Response
 from starlette.routing import Route
 
-from corral.timeline import native
+from corral.timeline import native_queries
 from corral.timeline.http.errors import ApiError
 from corral.timeline.http.formats import FORMATS, Headers, Writer
 from corral.timeline.sql.errors import PlanError
@@ -101,7 +101,7 @@ class QueryRoutes:
         query_id = str(context.get("queryId") or uuid.uuid4()) if isinstance(context, dict) else str(uuid.uuid4())
         return await self._execution.answer(
             request,
-            lambda: native.run(self._database, query, query_id),
+            lambda: native_queries.run(self._database, query, query_id),
             lambda: self._database.cancel(query_id),
             "application/json",
             {"X-Druid-Query-Id": query_id},

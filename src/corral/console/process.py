@@ -41,6 +41,8 @@ def _place(given: dict[str, Any], settings: ConsoleSettings) -> Place:
         place = replace(place, client_settings=settings.client_configuration)
     if settings.command_config is not None:
         place = replace(place, security=read_client_properties(settings.command_config))
+        for warning in place.security.warnings:
+            logging.getLogger(__name__).warning("%s", warning)
     return place
 
 

@@ -9,9 +9,9 @@ from typing import Any
 import pymysql
 import pytest
 
+from corral.mysql.errors import ConflictError
 from corral.mysql.sinks.database.row_statements import RowStatement
 from corral.mysql.sinks.database.writers import Unit, Writers
-from corral.mysql.task_errors import ConflictError
 
 
 class Server:

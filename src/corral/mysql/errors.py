@@ -1,6 +1,6 @@
-"""What all parts of the replicator call an error."""
+"""Why a task stops or retries."""
 
-__all__ = ["HopelessError", "UnreachableError"]
+__all__ = ["ConflictError", "HopelessError", "PurgedError", "ReplacedError", "ReplicationError", "UnreachableError"]
 
 
 class HopelessError(Exception):
@@ -9,3 +9,19 @@ class HopelessError(Exception):
 
 class UnreachableError(Exception):
     """A server does not answer, or asks to come later. Another attempt may succeed without anybody's help."""
+
+
+class ReplicationError(HopelessError):
+    """The task cannot continue until somebody changes something. The message says what."""
+
+
+class ConflictError(ReplicationError):
+    """The rows of the target are not those that the source had."""
+
+
+class PurgedError(ReplicationError):
+    """The source has deleted a part of its log that was not copied yet."""
+
+
+class ReplacedError(Exception):
+    """Another runner has taken over the task."""

@@ -8,17 +8,28 @@ import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from difflib import get_close_matches
+from enum import Enum
 from pathlib import Path
 from typing import Any, Final
 
+from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
-from corral.mysql.sinks.database.conflicts import ConflictRule
-from corral.mysql.task_errors import ReplicationError
 from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
 
-__all__ = ["TaskSettings", "Topics", "Webhook", "read_task"]
+__all__ = ["ConflictRule", "TaskSettings", "Topics", "Webhook", "read_task"]
+
+
+class ConflictRule(Enum):
+    """Which side is right."""
+
+    STOP = "stop"
+    """A person decides."""
+    SOURCE = "source"
+    TARGET = "target"
+    NEWEST = "newest"
+    """The row with the larger value in a column, such as the time of its last change."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,9 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 from pymysql.constants import CLIENT
 
-from corral.mysql.errors import UnreachableError
-from corral.mysql.sinks.database.conflicts import ConflictRule
-from corral.mysql.task_errors import ConflictError, ReplicationError
+from corral.mysql.errors import ConflictError, ReplicationError, UnreachableError
+from corral.mysql.settings import ConflictRule
 from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import PASSWORD, Database

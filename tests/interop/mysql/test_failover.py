@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from corral.mysql.errors import PurgedError, ReplicationError
 from corral.mysql.pipeline.from_task import parse_position
-from corral.mysql.task_errors import PurgedError, ReplicationError
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from corral.mysql.checks.task import check_task
+from corral.mysql.errors import ReplicationError
 from corral.mysql.source import rollbacks
 from corral.mysql.source.database import Source
-from corral.mysql.task_errors import ReplicationError
 from corral.mysql.verify.comparison import compare
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import Task, address, difference

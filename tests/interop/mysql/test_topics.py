@@ -14,10 +14,11 @@ from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import UnreachableError
-from corral.mysql.pipeline.to_records import RecordProgress
 from corral.mysql.schema.selection import Selection, TableName
+from corral.mysql.servers import Address
 from corral.mysql.settings import TaskSettings, Topics, read_task
 from corral.mysql.sinks import topic_sink
+from corral.mysql.sinks.base import Checkpoint, SinkContext
 from corral.mysql.sinks.change_records import Record
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.testing import Broker
@@ -231,12 +232,17 @@ def test_records_of_unusual_tables_reach_a_secured_broker(source: Database, tmp_
 
 
 def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: pytest.MonkeyPatch) -> None:
+    def opened(name: str) -> TopicSink:
+        sink = TopicSink(SinkContext(TaskSettings(name, Address(), Address(), topics=topics), None, None))
+        sink.open()
+        return sink
+
     def commit(sink: TopicSink, offset: int) -> None:
-        sink.reach(RecordProgress(Position("f", offset, "")), None)
+        sink.reach(Checkpoint(Position("f", offset, "")), None)
         sink.commit()
 
     def partition_of_a_key(name: str) -> int:
-        sink = TopicSink(name, topics)
+        sink = opened(name)
         monkeypatch.setattr(
             sink, "_delivered", lambda _, message: partitions.setdefault(message.topic(), message.partition())
         )
@@ -249,7 +255,7 @@ def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: p
     partitions: dict[str, int] = {}
     with Broker(num_partitions=6) as broker:
         topics = Topics(broker.address, "p")
-        first = TopicSink("a", topics)
+        first = opened("a")
         commit(first, 1)
         # Another task with the same prefix, of a version that stores only its position, leaves a transaction open.
         other = Producer({"bootstrap.servers": broker.address, "transactional.id": "corral-replicator-old"})
@@ -260,13 +266,13 @@ def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: p
         commit(first, 2)
         read_record = TopicSink._read_record
 
-        def commit_late(sink: TopicSink, *arguments: Any) -> RecordProgress:
+        def commit_late(sink: TopicSink, *arguments: Any) -> Checkpoint:
             monkeypatch.setattr(TopicSink, "_read_record", read_record)
             other.commit_transaction(LIMIT_S)
             return read_record(sink, *arguments)
 
         monkeypatch.setattr(TopicSink, "_read_record", commit_late)
-        assert TopicSink("a", topics).progress.position.offset == 2
+        assert opened("a").checkpoint.position.offset == 2
         # Java's client and librdkafka put this key there.
         assert [partition_of_a_key(name) for name in ("a", "old")] == [3, 5]
         partitions.clear()

@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import UnreachableError
+from corral.mysql.errors import ConflictError, UnreachableError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.settings import TaskSettings, Webhook
-from corral.mysql.task_errors import ConflictError
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from corral.cli.replicator.tasks_file import read_tasks
+from corral.mysql.errors import ReplicationError
 from corral.mysql.settings import read_task
-from corral.mysql.task_errors import ReplicationError
 from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
 

@@ -12,20 +12,19 @@ import pymysql
 
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog
-from corral.mysql.checks.findings import Finding, some
+from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE
 from corral.mysql.schema.tables import read_variable
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
-from corral.mysql.sinks.webhook import WebhookClient
+from corral.mysql.sinks.kinds import sink_class
 from corral.mysql.source.database import Source
-from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.servers import Address
-    from corral.mysql.settings import TaskSettings, Webhook
+    from corral.mysql.settings import TaskSettings
 
 __all__ = ["Finding", "check_task"]
 
@@ -40,8 +39,6 @@ def check_task(settings: TaskSettings) -> list[Finding]:
     findings: list[Finding] = []
     source = _reach("source", settings.source, findings)
     target = None if settings.writes_records else _reach("target", settings.target, findings)
-    if settings.webhook is not None:
-        findings += _check_webhook(settings.webhook)
     with ExitStack() as opened:
         for connection in filter(None, (source, target)):
             opened.callback(disconnect, connection)
@@ -50,11 +47,7 @@ def check_task(settings: TaskSettings) -> list[Finding]:
             reader = opened.enter_context(closing(Source(settings.source)))
             names = reader.tables(settings.selection)
             findings += _check_source(settings, reader, source, names)
-        if settings.topics is not None:
-            # Imported here because the client library for topics takes long to load.
-            from corral.mysql.sinks.topic_clients import check_topics
-
-            findings += check_topics(settings.topics, map(settings.selection.target, names))
+        findings += sink_class(settings).check(settings, names)
         if target is not None:
             findings += _check_target(target)
         if source is not None and target is not None:
@@ -81,19 +74,6 @@ def _reach(side: str, address: Address, findings: list[Finding]) -> Any:
             remedy = "set ssl_ca"
         findings.append(Finding(True, f"{side}: {error.args[-1]}", remedy, may_pass=True))
         return None
-
-
-def _check_webhook(webhook: Webhook) -> Iterator[Finding]:
-    client = WebhookClient(webhook)
-    try:
-        client.connect()
-    except OSError as error:
-        yield Finding(
-            True,
-            f"no connection to {redact_url(webhook.url, secret_path=True)}: {error}",
-            "correct url, or start the program there",
-            may_pass=True,
-        )
 
 
 def _check_source(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
@@ -145,7 +125,7 @@ def _check_tables(settings: TaskSettings, source: Source, connection: Any, names
         if _missing_rights(connection, schema_name, ("LOCK TABLES",)):
             yield Finding(
                 True,
-                f"{_user(connection)} may not lock tables of {schema_name}, which the first copy needs for those"
+                f"{_user(connection)} may not lock tables of {schema_name}, which the snapshot needs for those"
                 " without a primary key",
                 f"GRANT LOCK TABLES ON {quoted(schema_name)}.* TO {_user(connection)}",
                 may_pass=True,
@@ -167,8 +147,8 @@ def _check_tables(settings: TaskSettings, source: Source, connection: Any, names
         at_target = "" if settings.writes_records else ", and they become InnoDB at the target"
         yield Finding(
             False,
-            f"these tables have no transactions, so their first copy may miss changes{at_target}: {some(unsafe)}",
-            "ALTER TABLE ... ENGINE=InnoDB, or do not change them during the first copy",
+            f"these tables have no transactions, so their snapshot may miss changes{at_target}: {some(unsafe)}",
+            "ALTER TABLE ... ENGINE=InnoDB, or do not change them during the snapshot",
         )
 
 

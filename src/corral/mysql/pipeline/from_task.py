@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from corral.mysql.binlog.positions import SKIP, Position
+from corral.mysql.errors import ReplicationError
 from corral.mysql.pipeline.run import Replication
 from corral.mysql.settings import read_task
-from corral.mysql.task_errors import ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from corral.mysql.pipeline.run import Status
-    from corral.mysql.sinks.webhook_sink import Notes
+    from corral.mysql.sinks.base import Notes
 
 __all__ = ["make_run", "parse_position"]
 

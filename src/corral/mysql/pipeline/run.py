@@ -14,30 +14,27 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_replica
-from corral.mysql.checks.findings import raise_for_errors
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import UnreachableError
+from corral.mysql.errors import ConflictError, PurgedError, ReplicationError, UnreachableError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.delays import find_delay
+from corral.mysql.pipeline.pipeline import Pipeline
 from corral.mysql.pipeline.status import Status
-from corral.mysql.pipeline.to_database import Pipeline
-from corral.mysql.pipeline.to_records import RecordPipeline
-from corral.mysql.sinks.database.target import Target
-from corral.mysql.sinks.webhook_sink import WebhookSink
+from corral.mysql.sinks.base import SinkContext
+from corral.mysql.sinks.kinds import sink_class
 from corral.mysql.source.database import Source
 from corral.mysql.source.rollbacks import Rollbacks
+from corral.mysql.source.snapshot import Snapshot
 from corral.mysql.source.xa import PreparedTransactions
-from corral.mysql.task_errors import ConflictError, PurgedError, ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corral.mysql.binlog.positions import Position
-    from corral.mysql.pipeline.to_records import RecordSink
     from corral.mysql.schema.selection import TableName
     from corral.mysql.servers import Address
     from corral.mysql.settings import TaskSettings
-    from corral.mysql.sinks.webhook_sink import Notes
-    from corral.mysql.source.xa import KeptRows
+    from corral.mysql.sinks.base import Notes, Sink
 
 __all__ = ["Replication", "Status"]
 
@@ -95,7 +92,7 @@ class Replication:
         self._stopped = Flag()
         self._stream: Stream | None = None
         self._connections: list[_Closable] = []
-        self._sides: list[tuple[str, Address, Source | Target]] = []
+        self._sides: list[tuple[str, Address, Source | Sink]] = []
 
     def stop(self) -> None:
         """Make :meth:`run` return soon. What is not committed is repeated by the next run."""
@@ -108,7 +105,7 @@ class Replication:
         for name, address, side in self._sides:
             # Without a connection, the run will say so itself.
             with suppress(pymysql.MySQLError, OSError):
-                found = find_delay(name, address, side.sessions)
+                found = find_delay(name, address, side.sessions) if side.sessions else None
                 if found is not None:
                     return found
         return None
@@ -124,7 +121,7 @@ class Replication:
                 with ExitStack() as opened:
                     self._run(opened)
             except ConflictError:
-                if self._stopped.is_set() or self._settings.topics is not None:
+                if self._stopped.is_set():
                     raise
                 self._careful_until = time.monotonic() + _CAREFUL_S
                 with ExitStack() as opened:
@@ -158,60 +155,20 @@ class Replication:
         source = self._keep(opened, Source(settings.source))
         self._sides = [("source", settings.source, source)]
         raise_for_errors(check_binlog(settings, source))
-        if settings.writes_records:
-            self._write_records(opened, source)
-            return
-        target = self._keep(
-            opened,
-            Target(
-                settings.target,
-                settings.name,
-                source.collations,
-                is_two_way=settings.two_way,
-                rule=settings.conflicts,
-                newest_by=settings.newest_by,
-                selection=settings.selection,
-                writers=1 if self._careful_until else settings.writers,
-                merges=not self._careful_until,
-            ),
-        )
-        self._sides.insert(0, ("target", settings.target, target))
-        progress = target.take_over()
-        self._check_first_start(progress.position)
-        pipeline = Pipeline(settings, source, target, progress, self._start, self._add_bytes, skips=self._skips)
-        log.info("task %s continues at %s", settings.name, target.position)
-        stream = Stream(settings.source, target.position, settings.replica_id, pipeline.describe)
-        self._follow(opened, source, stream, pipeline, target)
+        snapshot = Snapshot(source, settings.selection, for_records=settings.writes_records)
+        context = SinkContext(settings, source, snapshot, self._notes, is_careful=bool(self._careful_until))
+        sink = self._keep(opened, sink_class(settings)(context))
+        self._sides.insert(0, ("target", settings.target, sink))
+        sink.open()
+        if sink.checkpoint.position is None and self._start is None:
+            # Later, tables and privileges are judged when they are needed.
+            raise_for_errors(check_task(settings))
+        pipeline = Pipeline(context, sink, self._add_bytes, self._start, skips=self._skips)
+        stream = Stream(settings.source, pipeline.read_from, settings.replica_id, sink.describe)
+        self._follow(opened, source, stream, pipeline)
 
-    def _check_first_start(self, stored: Position | None) -> None:
-        """Refuse a new task that ``check`` refuses. Later, tables and privileges are judged when they are needed."""
-        if stored is None and self._start is None:
-            raise_for_errors(check_task(self._settings))
-
-    def _write_records(self, opened: ExitStack, source: Source) -> None:
-        settings = self._settings
-        sink: RecordSink
-        if settings.topics is not None:
-            # Imported here because the client library for topics takes long to load.
-            from corral.mysql.sinks.topic_sink import TopicSink
-
-            sink, name = TopicSink(settings.name, settings.topics), settings.topics.prefix
-        else:
-            assert settings.webhook is not None
-            if self._notes is None:
-                raise ReplicationError("a task with a webhook needs a place for its position")
-            sink, name = WebhookSink(settings.name, settings.webhook, self._notes), settings.name
-        self._keep(opened, sink)
-        self._check_first_start(sink.progress.position)
-        pipeline = RecordPipeline(settings, name, sink, source, self._start, self._add_bytes, skips=self._skips)
-        self._follow(
-            opened, source, Stream(settings.source, pipeline.read_from, settings.replica_id), pipeline, pipeline
-        )
-
-    def _follow(
-        self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline | RecordPipeline, store: KeptRows
-    ) -> None:
-        """Give a pipeline the changes that the source has committed."""
+    def _follow(self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline) -> None:
+        """Give the pipeline the changes that the source has committed."""
         self._stream = self._keep(opened, stream)
         # Once is enough, also if this has to begin again.
         self._start, self._skips = None, False
@@ -222,7 +179,7 @@ class Replication:
 
         rollbacks = Rollbacks(is_relevant)
         opened.callback(rollbacks.close)
-        prepared = PreparedTransactions(is_relevant, store, stream.decode_again)
+        prepared = PreparedTransactions(is_relevant, pipeline, stream.decode_again)
         reporter = pipeline.reporter
         checked = time.monotonic()
         for event in stream:

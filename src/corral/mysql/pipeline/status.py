@@ -27,7 +27,7 @@ class Status:
 
     position: Position
     tables_left: int
-    """Tables whose first copy is not complete."""
+    """Tables whose snapshot is not complete."""
     copied_rows: int
     changed_rows: int
     """Rows that were changed by this run."""

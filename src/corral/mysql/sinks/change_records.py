@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import BINARY, Kind
-from corral.mysql.task_errors import ReplicationError
+from corral.mysql.errors import ReplicationError
 from corral.version import __version__
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ def change_records(
     origin: Mapping[str, Any],
     decode: Decode,
     *,
-    is_copy: bool = False,
+    is_snapshot: bool = False,
     hidden: frozenset[str] = frozenset(),
     names: Mapping[str, str] | None = None,
 ) -> Iterator[Record]:
@@ -54,7 +54,7 @@ def change_records(
         event: the change.
         origin: completes the field ``source``.
         decode: gives the text of a string with a collation.
-        is_copy: whether the rows were there before, and are only read.
+        is_snapshot: whether the snapshot has read the rows.
         hidden: columns that are left out.
         names: what columns are called in the records, if not as at the source, by their names in small letters.
     """
@@ -77,7 +77,7 @@ def change_records(
         "ts_ms": event.header.timestamp * 1000,
         "ts_us": event.header.timestamp * 10**6,
         "ts_ns": event.header.timestamp * 10**9,
-        "snapshot": "true" if is_copy else "false",
+        "snapshot": "true" if is_snapshot else "false",
         "db": table.schema,
         "table": table.name,
         "server_id": event.header.server_id,
@@ -97,7 +97,7 @@ def change_records(
             yield Record(keys[0], None, new_key)
             yield Record(keys[1], _value(envelope | {"before": None}, "c"), old_key)
             continue
-        operation = "r" if is_copy else "c" if before is None else "d" if after is None else "u"
+        operation = "r" if is_snapshot else "c" if before is None else "d" if after is None else "u"
         key = keys[0] if after is None else keys[1]
         yield Record(key, _value(envelope, operation))
         if after is None and key is not None:

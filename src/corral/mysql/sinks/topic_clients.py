@@ -11,7 +11,7 @@ from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import check_tuning
 from corral.kafka.client.properties import parse_client_properties, read_client_properties
-from corral.mysql.checks.findings import Finding
+from corral.mysql.findings import Finding
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.providers import read_resolved
 from corral.system.tls.key_stores import read_key, read_trusted

@@ -22,18 +22,20 @@ from corral.kafka.client.librdkafka import JAVA_PARTITIONER, make_consumer, make
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.mysql.binlog.positions import Position
-from corral.mysql.errors import UnreachableError
-from corral.mysql.pipeline.to_records import RecordProgress, copies_from_json, copies_to_json
+from corral.mysql.errors import ReplicationError, UnreachableError
+from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.change_records import Record
-from corral.mysql.sinks.topic_clients import CLIENT_ID, client_properties, topic_name
-from corral.mysql.task_errors import ReplicationError
+from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
+from corral.mysql.sinks.topic_clients import CLIENT_ID, check_topics, client_properties, topic_name
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from corral.mysql.findings import Finding
     from corral.mysql.schema.selection import TableName
-    from corral.mysql.settings import Topics
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.sinks.base import SinkContext
 
 __all__ = ["TopicSink"]
 
@@ -50,7 +52,7 @@ _TIMEOUTS_MS: Final = (900_000, 60_000)
 _DELIVERY_MS: Final = 60_000
 
 
-class TopicSink:
+class TopicSink(RecordSink):
     """Writes records to the topics ``PREFIX.DATABASE.TABLE``.
 
     Records and position are in one transaction of the broker. The position is the last record of the task in the topic
@@ -58,8 +60,11 @@ class TopicSink:
     before.
     """
 
-    def __init__(self, task: str, topics: Topics) -> None:
-        """Become the producer of the task. All methods raise UnreachableError and ReplicationError."""
+    def __init__(self, context: SinkContext) -> None:
+        super().__init__(context)
+        task, topics = context.settings.name, context.settings.topics
+        assert topics is not None
+        self._topics = topics
         self._prefix = topics.prefix
         self._name = task
         self._positions = f"{topics.prefix}.positions"
@@ -72,18 +77,25 @@ class TopicSink:
         self._tables: dict[str, TableName] = {}
         """The table of each topic."""
         self._owner = threading.get_ident()
-        self.is_open = False
+        self._is_open = False
         self._opened = 0.0
         self._timeout_ms = 0
         self._error: tuple[KafkaError, str] | None = None
         """The first record that was not delivered: why, and its topic."""
+
+    @staticmethod
+    def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:
+        assert settings.topics is not None
+        return check_topics(settings.topics, map(settings.selection.target, tables))
+
+    def open(self) -> None:
         with self._explained():
-            self._properties = client_properties(topics)
+            self._properties = client_properties(self._topics)
             # This names a wrong address or password at once, where librdkafka would wait for its timeout.
             run_blocking(KafkaClient(self._properties, CLIENT_ID, fail_fast=True), KafkaClient.metadata)
             self._partitioner = _PARTITIONER
             self._take_over()
-            is_new = self.progress.position is None
+            is_new = self.checkpoint.position is None
             wanted = _PARTITIONER if is_new else self._metadata.get("partitioner", _UNVERSIONED_PARTITIONER)
             if wanted != self._partitioner:
                 self._partitioner = wanted
@@ -108,7 +120,7 @@ class TopicSink:
                 if error.args[0].code() != KafkaError.INVALID_TRANSACTION_TIMEOUT or timeout_ms == _TIMEOUTS_MS[-1]:
                     raise
         end = run_blocking(KafkaClient(self._properties, CLIENT_ID), self._end_of_positions)
-        self.progress = self._reached = self._read_progress(end)
+        self.checkpoint = self._reached = self._read_checkpoint(end)
 
     def _note_error(self, error: KafkaError) -> None:
         if error.code() != KafkaError._ALL_BROKERS_DOWN:
@@ -137,7 +149,7 @@ class TopicSink:
             if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
                 # The task continues by itself when the limit is higher.
                 text += ": raise max.message.bytes of the topic, or hide the large column"
-            elif self.is_open and (time.monotonic() - self._opened) * 1000 > self._timeout_ms:
+            elif self._is_open and (time.monotonic() - self._opened) * 1000 > self._timeout_ms:
                 text += (
                     f": a transaction has taken more than {self._timeout_ms} ms: raise transaction.timeout.ms in"
                     " topics.properties, and transaction.max.timeout.ms of the brokers"
@@ -146,19 +158,18 @@ class TopicSink:
 
     @property
     def is_full(self) -> bool:
-        """See :class:`RecordSink`. The broker aborts a transaction that takes too long."""
-        return self.is_open and time.monotonic() - self._opened > _FULL_S
+        """The broker aborts a transaction that takes too long."""
+        return self._is_open and time.monotonic() - self._opened > _FULL_S
 
     @property
-    def ends_with(self) -> None:
-        """See :class:`RecordSink`."""
-        return
+    def has_changes(self) -> bool:
+        return self._is_open
 
     def close(self) -> None:
         """Abort an open transaction, so that consumers need not wait for the next runner."""
         # The thread of the run may remove the producer at any moment.
         producer = getattr(self, "_producer", None)
-        if self.is_open and producer is not None:
+        if self._is_open and producer is not None:
             with suppress(KafkaException):
                 producer.abort_transaction(_ABORT_S)
         if threading.get_ident() == self._owner and producer is not None:
@@ -178,12 +189,12 @@ class TopicSink:
         (end,) = (await list_offsets(client, [TopicPartition(name, 0)], LATEST)).complete().values()
         return end
 
-    def _read_progress(self, end: int) -> RecordProgress:
+    def _read_checkpoint(self, end: int) -> Checkpoint:
         """What the last runner has committed before the offset ``end``.
 
         The end-of-partition event is not enough: it comes at the first open transaction, also at one of another task.
         """
-        found = RecordProgress()
+        found = Checkpoint()
         self._kept, self._metadata = {}, {}
         if end == 0:
             return found
@@ -223,9 +234,9 @@ class TopicSink:
             raise ReplicationError(f"a newer version of Corral has written {self._positions}: upgrade this worker")
         return replace(found, patterns=self._metadata.get("patterns"))
 
-    def _read_record(self, key: bytes, value: bytes | None, found: RecordProgress) -> RecordProgress:
+    def _read_record(self, key: bytes, value: bytes | None, found: Checkpoint) -> Checkpoint:
         if key == self._name.encode():
-            return RecordProgress() if value is None else _progress(value)
+            return Checkpoint() if value is None else _checkpoint(value)
         if key == self._metadata_key:
             self._metadata = json.loads(value or b"{}")
         else:
@@ -271,7 +282,6 @@ class TopicSink:
     # Records
 
     def write(self, table: TableName, records: Iterable[Record], gtid: str | None) -> None:
-        """See :class:`RecordSink`."""
         topic = topic_name(self._prefix, table)
         if self._tables.setdefault(topic, table) != table:
             raise ReplicationError(f"{self._tables[topic]} and {table} would share the topic {topic}: rename one")
@@ -280,9 +290,9 @@ class TopicSink:
     def _produce(self, topic: str, records: Iterable[Record]) -> None:
         with self._explained():
             for key, value, headers in records:
-                if not self.is_open:
+                if not self._is_open:
                     self._producer.begin_transaction()
-                    self.is_open, self._opened = True, time.monotonic()
+                    self._is_open, self._opened = True, time.monotonic()
                 while True:
                     try:
                         self._producer.produce(
@@ -302,29 +312,27 @@ class TopicSink:
         if error is not None and (self._error is None or self._error[0].code() == KafkaError._PURGE_QUEUE):
             self._error = error, message.topic()
 
-    def reach(self, progress: RecordProgress, gtid: str | None) -> None:
-        """See :class:`RecordSink`."""
-        self._reached = progress
+    def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
+        self._reached = checkpoint
 
     def commit(self) -> None:
-        """See :class:`RecordSink`."""
         position = self._reached.position
         assert position is not None
-        progress = json.loads(position.to_json()) | {"copies": copies_to_json(self._reached.copies)}
+        checkpoint = json.loads(position.to_json()) | {"copies": tables_to_json(self._reached.tables)}
         metadata = {"version": _VERSION, "partitioner": self._partitioner, "patterns": self._reached.patterns}
         if metadata != self._metadata:
             self._metadata = metadata
             self._produce(self._positions, [Record(self._metadata_key, json.dumps(metadata).encode())])
-        self._produce(self._positions, [Record(self._name.encode(), json.dumps(progress).encode())])
+        self._produce(self._positions, [Record(self._name.encode(), json.dumps(checkpoint).encode())])
         with self._explained():
             self._producer.flush()
             if self._error is not None:
                 raise KafkaException(self._error[0])
             self._producer.commit_transaction(_LIMIT_S)
-        self.is_open = False
+        self._is_open = False
 
 
-def _progress(data: bytes) -> RecordProgress:
+def _checkpoint(data: bytes) -> Checkpoint:
     content = json.loads(data)
-    copies = copies_from_json(content.pop("copies", {}))
-    return RecordProgress(Position.from_json(json.dumps(content)), copies)
+    tables = tables_from_json(content.pop("copies", {}))
+    return Checkpoint(Position.from_json(json.dumps(content)), tables)

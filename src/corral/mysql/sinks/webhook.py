@@ -5,8 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Final
 
-from corral.mysql.errors import UnreachableError
-from corral.mysql.task_errors import ConflictError
+from corral.mysql.errors import ConflictError, UnreachableError
 from corral.system.http.client import HttpClient
 from corral.system.net.urls import parse_url
 from corral.system.settings.redaction import redact_url

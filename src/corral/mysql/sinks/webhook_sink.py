@@ -1,8 +1,8 @@
 """Records to a program that takes them over HTTP.
 
-The program cannot store them together with the position. So a request may come twice: when its answer was lost, or when
-the replicator ended before it had noted the answer. Then it has the same number and the same changes as before. To make
-that possible, it is noted before each request which one comes next, and with which transaction it ends.
+The program cannot store them together with the checkpoint. So a request comes twice if its response was lost, or if the
+replicator ended before it had noted the response. It then has the same number and the same changes: before each
+request, the sink stores its number and the transaction that it ends with.
 """
 
 from __future__ import annotations
@@ -10,64 +10,72 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.positions import Position
-from corral.mysql.pipeline.to_records import RecordProgress, copies_from_json, copies_to_json
+from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.findings import Finding
+from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
 from corral.mysql.sinks.webhook import WebhookClient
-from corral.mysql.task_errors import ConflictError
+from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
     from corral.mysql.schema.selection import TableName
-    from corral.mysql.settings import Webhook
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
 
-__all__ = ["Notes", "WebhookSink"]
+__all__ = ["WebhookSink"]
 
 _BYTES: Final = 1024 * 1024
 """A request has changes of about this size at most, or a single one."""
-
-
-class Notes(Protocol):
-    """A text that the next runner of the task finds, on whatever machine it is."""
-
-    def read(self) -> str:
-        """What was written last; empty if nothing was."""
-
-    def write(self, text: str, *, now: bool) -> None:
-        """Replace the text. With ``now``, return when it is stored. Otherwise it may take a second."""
 
 
 @dataclass(frozen=True, slots=True)
 class _End:
     """The end of a transaction."""
 
-    progress: RecordProgress
+    checkpoint: Checkpoint
     gtid: str | None
     changes: int
     """How many of the gathered changes come before it."""
 
 
-class WebhookSink:
+class WebhookSink(RecordSink):
     """Sends what was written in the order of the source, one request at a time."""
 
-    def __init__(self, task: str, webhook: Webhook, notes: Notes) -> None:
-        self._task = task
+    def __init__(self, context: SinkContext) -> None:
+        super().__init__(context)
+        webhook = context.settings.webhook
+        assert webhook is not None
+        if context.notes is None:
+            raise ReplicationError("a task with a webhook needs the coordination service for its checkpoint")
+        self._task = context.settings.name
         self._rows = webhook.rows
         self._client = WebhookClient(webhook)
-        self._notes = notes
+        self._notes = context.notes
         self._changes: list[tuple[bytes, int]] = []
         """What was written and not sent, and its size without what depends on the server and the time: changes that are
         repeated must come in the same requests."""
         self._size = 0
-        self._kept: dict[str, list[tuple[bytes, bytes]]] = {}
-        """The rows of prepared transactions. A new runner reads them again."""
-        stored: dict[str, Any] = json.loads(notes.read() or "{}")
-        self.progress = _progress(stored)
-        self._reached = _End(self.progress, None, 0)
-        self.ends_with: str | None = stored.get("ends_with")
+
+    @staticmethod
+    def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:  # noqa: ARG004
+        assert settings.webhook is not None
+        try:
+            WebhookClient(settings.webhook).connect()
+        except OSError as error:
+            problem = f"no connection to {redact_url(settings.webhook.url, secret_path=True)}: {error}"
+            yield Finding(True, problem, "correct url, or start the program there", may_pass=True)
+
+    def open(self) -> None:
+        stored: dict[str, Any] = json.loads(self._notes.read() or "{}")
+        self.checkpoint = _checkpoint(stored)
+        self._reached = _End(self.checkpoint, None, 0)
+        self.ends_with = stored.get("ends_with")
         self._sent: int = stored.get("sent", time.time_ns() // 1_000_000)
         """The largest number that a request may have had. The time makes sure that numbers grow even if a task is
         deleted and created again."""
@@ -76,37 +84,17 @@ class WebhookSink:
         self._next = self._first
 
     @property
-    def is_open(self) -> bool:
-        """See :class:`RecordSink`."""
+    def has_changes(self) -> bool:
         return bool(self._changes)
 
     @property
     def is_full(self) -> bool:
-        """See :class:`RecordSink`."""
         return len(self._changes) >= self._rows or self._size >= _BYTES
 
     def close(self) -> None:
-        """See :class:`RecordSink`."""
         self._client.close()
 
-    # Rows of prepared transactions
-
-    def keep(self, transaction: str, number: int, table: bytes, data: bytes) -> None:
-        """See :class:`KeptRows`."""
-        self._kept.setdefault(transaction, []).append((table, data))
-
-    def kept(self, transaction: str) -> Iterator[tuple[bytes, bytes]]:
-        """See :class:`KeptRows`."""
-        yield from self._kept.get(transaction, ())
-
-    def forget(self, transaction: str) -> None:
-        """See :class:`KeptRows`."""
-        self._kept.pop(transaction, None)
-
-    # Records
-
     def write(self, table: TableName, records: Iterable[Record], gtid: str | None) -> None:
-        """See :class:`RecordSink`."""
         start = b'{"table":' + json.dumps(str(table), ensure_ascii=False).encode() + b',"key":'
         for record in records:
             if record.value is None:
@@ -118,20 +106,18 @@ class WebhookSink:
             self._changes.append((change, size))
             self._size += size
 
-    def reach(self, progress: RecordProgress, gtid: str | None) -> None:
-        """See :class:`RecordSink`."""
-        self._reached = _End(progress, gtid, len(self._changes))
+    def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
+        self._reached = _End(checkpoint, gtid, len(self._changes))
 
     def commit(self) -> None:
-        """See :class:`RecordSink`."""
-        is_open = self.is_open
-        if is_open:
+        has_changes = self.has_changes
+        if has_changes:
             self._send(len(self._changes), self._reached.gtid)
-        self._pass(now=not is_open)
+        self._pass(now=not has_changes)
 
     def _pass(self, *, now: bool = False) -> None:
         """Everything up to the end that was reached has been taken."""
-        self.progress = self._reached.progress
+        self.checkpoint = self._reached.checkpoint
         self._first = self._next = self._sent + 1
         self.ends_with = None
         # If this is lost, the next runner sends the last request once more.
@@ -148,9 +134,9 @@ class WebhookSink:
             self._send(len(self._changes), gtid)
 
     def _send(self, count: int, gtid: str | None) -> None:
-        """Send the first changes: of transactions up to ``gtid``, or of the first copy.
+        """Send the first changes: of transactions up to ``gtid``, or of the snapshot.
 
-        Rows of the first copy may be others when they are read again, so they never get the same number.
+        Rows of the snapshot may be others when they are read again, so they never get the same number.
         """
         number = self._next if gtid is not None else self._sent + 1
         self.ends_with = gtid
@@ -173,13 +159,13 @@ class WebhookSink:
 
     def _note(self, *, now: bool) -> None:
         """Tell the next runner how to continue."""
-        progress = self.progress
-        assert progress.position is not None
+        checkpoint = self.checkpoint
+        assert checkpoint.position is not None
         content = {
-            "position": progress.position.to_json(),
-            "copies": copies_to_json(progress.copies),
-            "read_from": progress.read_from and progress.read_from.to_json(),
-            "patterns": progress.patterns,
+            "position": checkpoint.position.to_json(),
+            "copies": tables_to_json(checkpoint.tables),
+            "read_from": checkpoint.read_from and checkpoint.read_from.to_json(),
+            "patterns": checkpoint.patterns,
             "first": self._first if self.ends_with is not None else self._sent + 1,
             "sent": self._sent,
             "ends_with": self.ends_with,
@@ -187,13 +173,13 @@ class WebhookSink:
         self._notes.write(json.dumps(content, ensure_ascii=False), now=now)
 
 
-def _progress(stored: Mapping[str, Any]) -> RecordProgress:
+def _checkpoint(stored: Mapping[str, Any]) -> Checkpoint:
     if not stored:
-        return RecordProgress()
+        return Checkpoint()
     read_from = stored["read_from"]
-    return RecordProgress(
+    return Checkpoint(
         Position.from_json(stored["position"]),
-        copies_from_json(stored["copies"]),
+        tables_from_json(stored["copies"]),
         Position.from_json(read_from) if read_from else None,
         stored.get("patterns"),
     )

@@ -12,6 +12,7 @@ import pymysql
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.tables import BINARY, Column, Kind, Table
+from corral.mysql.errors import PurgedError, ReplicationError
 from corral.mysql.result_rows import read_rows
 from corral.mysql.schema.charsets import Charsets
 from corral.mysql.schema.definitions import exact_definition, read_members, show_create_table
@@ -20,7 +21,6 @@ from corral.mysql.schema.literals import literal_writer
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.schema.tables import read_collations, read_schema, read_variable
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
-from corral.mysql.task_errors import PurgedError, ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -117,7 +117,7 @@ class Source:
         return Position(file, offset, str(gtids.decode()).replace("\n", ""), self.server.identity)
 
     def settled_position(self) -> Position:
-        """The end of the log, while no other task changes a table here. See ``echoes``."""
+        """The end of the log, while no other task changes a table here. See ``loop_prevention``."""
         tasks = quoted(OWN_DATABASE, "tasks")
         while True:
             query(self._connection, "BEGIN")

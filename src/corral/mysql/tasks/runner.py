@@ -21,10 +21,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
     from corral.client import Client
+    from corral.mysql.pipeline.status import Status
     from corral.mysql.tasks.secrets import Vault
     from corral.recipes.execution import Execution
 
-__all__ = ["GivenUpError", "HopelessError", "MakeRun", "Run", "RunStatus", "Runner"]
+__all__ = ["GivenUpError", "HopelessError", "MakeRun", "Run", "Runner"]
 
 _LOOK_AGAIN_S: Final = 30.0
 """A watch may be lost with a session."""
@@ -42,27 +43,6 @@ STUCK_AFTER_S: Final = 120.0
 log = logging.getLogger("corral.replicator")
 
 
-class RunStatus(Protocol):
-    """What a run reports; see ``corral.mysql.pipeline.run.Status``."""
-
-    @property
-    def position(self) -> Any: ...
-    @property
-    def tables_left(self) -> int: ...
-    @property
-    def copied_rows(self) -> int: ...
-    @property
-    def changed_rows(self) -> int: ...
-    @property
-    def lag_s(self) -> float: ...
-    @property
-    def conflicts(self) -> int: ...
-    @property
-    def log_kept_s(self) -> float: ...
-    @property
-    def log_bytes(self) -> int: ...
-
-
 class Run(Protocol):
     """One run of a task. The methods are called from different threads."""
 
@@ -76,7 +56,7 @@ class Run(Protocol):
         """What the run has been waiting for, if it knows."""
 
 
-MakeRun: TypeAlias = "Callable[[str, dict[str, Any], str | None, Callable[[RunStatus], None], _Notes], Run]"
+MakeRun: TypeAlias = "Callable[[str, dict[str, Any], str | None, Callable[[Status], None], _Notes], Run]"
 
 
 class _Notes:
@@ -233,7 +213,7 @@ class _Work:
             if not running.cancelled():
                 running.exception()
 
-    def _take(self, status: RunStatus) -> None:
+    def _take(self, status: Status) -> None:
         """The run has reported something."""
         now_s = time.monotonic()
         self._heard_s = asyncio.get_running_loop().time()

@@ -28,7 +28,7 @@ class State(Enum):
 
     STARTING = "starting"
     COPYING = "copying"
-    """The first copy of some tables is not complete. Changes are copied beside it."""
+    """The snapshot of some tables is not complete. Changes are copied beside it."""
     RUNNING = "running"
     RETRYING = "retrying"
     """Something failed that may pass, such as a connection."""
@@ -119,7 +119,7 @@ class Report(_Stored):
     log_kept_s: float = 0.0
     """How long the source keeps its log; 0: for ever, or unknown."""
     notes: str = ""
-    """What the run has left for the next one. See :class:`corral.mysql.sinks.webhook_sink.Notes`."""
+    """What the run has left for the next one. See :class:`corral.mysql.sinks.base.Notes`."""
 
     READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {"state": State}
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.binlog.gtids import parse_position
+from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
-from corral.mysql.task_errors import ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

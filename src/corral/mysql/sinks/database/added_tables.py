@@ -10,10 +10,10 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
 
-__all__ = ["Newcomers"]
+__all__ = ["AddedTables"]
 
 
-class Newcomers:
+class AddedTables:
     """Looks for them once after the start of a run, and whenever the log has rows of one."""
 
     def __init__(self, source: Source, target: Target, selection: Selection) -> None:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
+from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.sinks.database.row_statements import COLLISION, RowStatement
-from corral.mysql.task_errors import ConflictError, ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
-from corral.mysql.sinks.database.snapshot import Treatment
-from corral.mysql.task_errors import ReplicationError
+from corral.mysql.errors import ReplicationError
+from corral.mysql.sinks.database.copied_tables import Treatment
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.events import Rows
     from corral.mysql.schema.selection import Selection, TableName
-    from corral.mysql.sinks.database.snapshot import FirstCopy
+    from corral.mysql.sinks.database.copied_tables import CopiedTables
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
 
@@ -28,12 +28,12 @@ class Cascades:
     """Decides when the target checks foreign keys, and finds the tables that miss a cascade."""
 
     def __init__(
-        self, source: Source, target: Target, selection: Selection, copy: FirstCopy, *, is_two_way: bool
+        self, source: Source, target: Target, selection: Selection, tables: CopiedTables, *, is_two_way: bool
     ) -> None:
         self._source = source
         self._target = target
         self._selection = selection
-        self._copy = copy
+        self._tables = tables
         self._is_two_way = is_two_way
         self._targets: dict[TableName, TableName | None] = {}
         self._sources: dict[TableName, list[TableName]] = {}
@@ -64,7 +64,7 @@ class Cascades:
         """Call this before an event of any table is applied. Raises ReplicationError."""
         effects = self.effects(event, name)
         for child in effects:
-            self._copy.note_cascade(child)
+            self._tables.note_cascade(child)
         # A table that is emptied is a gap for its own children.
         while (missed := self._missed(event, name, effects)) is not None:
             child, gap = missed
@@ -74,12 +74,12 @@ class Cascades:
                     f" {gap} is not copied: include {gap}, or skip the transaction and run"
                     " 'corral replicator verify --repair'"
                 )
-            if self._is_two_way and not self._copy.has(child):
+            if self._is_two_way and not self._tables.has(child):
                 raise ReplicationError(
                     f"a change of {name} can change {child} through a foreign key, and the target lacks parent rows:"
-                    " skip the transaction, and run 'corral replicator verify --repair' after the first copy"
+                    " skip the transaction, and run 'corral replicator verify --repair' after the snapshot"
                 )
-            self._copy.restart(child, f"a foreign key may have changed it while the target lacks parent rows of {gap}")
+            self._tables.restart(child, f"a foreign key may have changed it while the target lacks rows of {gap}")
 
     def _missed(
         self, event: Rows, name: TableName, effects: dict[TableName, set[TableName]]
@@ -89,7 +89,7 @@ class Cascades:
             gaps = [table for table in via if not self._is_complete(table)]
             if not gaps and not self.can_check(event, name):
                 gaps = [name]
-            if gaps and self._copy.treatment(child) is not Treatment.SKIP and self._exists(child):
+            if gaps and self._tables.treatment(child) is not Treatment.SKIP and self._exists(child):
                 return child, min(gaps, key=lambda table: self._target_of(table) is not None)
         return None
 
@@ -117,4 +117,4 @@ class Cascades:
         return target is not None and self._target.schema(target) is not None
 
     def _is_complete(self, name: TableName) -> bool:
-        return not self._copy.has(name) and self._exists(name)
+        return not self._tables.has(name) and self._exists(name)

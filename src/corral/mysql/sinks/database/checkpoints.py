@@ -1,21 +1,22 @@
-"""What the target knows about a task: the position, stored in the same transaction as the rows."""
+"""The checkpoint of a task at the target, stored in the same transaction as the rows."""
 
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, field
-from enum import Enum
+from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.positions import Position
+from corral.mysql.errors import ReplacedError
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.servers import query, quoted, text_literal
-from corral.mysql.task_errors import ReplacedError
+from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
     from pymysql.connections import Connection
 
-__all__ = ["CopyState", "PendingChange", "Progress", "ProgressStore", "TableCopy"]
+__all__ = ["CheckpointStore", "PendingChange"]
 
 _TASKS: Final = quoted(OWN_DATABASE, "tasks")
 _COPIES: Final = quoted(OWN_DATABASE, "copies")
@@ -49,27 +50,6 @@ _TABLES: Final = (
 )
 
 
-class CopyState(Enum):
-    """How far the first copy of a table is."""
-
-    WAITING = "waiting"
-    CREATING = "creating"
-    """As WAITING, but a table that exists at the target is what an earlier attempt has left."""
-    COPYING = "copying"
-    DONE = "done"
-
-
-@dataclass(slots=True)
-class TableCopy:
-    """The first copy of a table."""
-
-    state: CopyState = CopyState.WAITING
-    rest: str | None = None
-    """The SQL condition for the rows that are left; None before the first row."""
-    copied: int = 0
-    """Rows that were copied."""
-
-
 @dataclass(frozen=True, slots=True)
 class PendingChange:
     """A schema change that has begun. It cannot share a transaction with the position."""
@@ -81,24 +61,14 @@ class PendingChange:
     """What is run. Whoever reads the log of the target learns from it that the change was not made there first."""
 
 
-@dataclass(slots=True)
-class Progress:
-    """What a new runner continues with."""
-
-    position: Position | None
-    """None before the first start."""
-    pending: PendingChange | None
-    copies: dict[TableName, TableCopy] = field(default_factory=dict)
-
-
-class ProgressStore:
+class CheckpointStore:
     """The rows of one task in the target. Each runner has a number, and only the last one may write."""
 
     def __init__(self, task: str) -> None:
         self._task = text_literal(task)
         self._runner = 0
 
-    def take_over(self, connection: Connection[Any]) -> Progress:
+    def take_over(self, connection: Connection[Any]) -> tuple[Checkpoint, PendingChange | None]:
         """Become the runner of the task. Waits for a transaction of the runner before, which then fails."""
         # Creating a table that exists may wait for the runner before.
         own = text_literal(OWN_DATABASE)
@@ -116,18 +86,17 @@ class ProgressStore:
         self._runner = int(runner) + 1
         query(connection, f"UPDATE {_TASKS} SET runner = {self._runner} WHERE name = {self._task}")
         query(connection, "COMMIT")
-        copies = {
-            TableName(schema.decode(), table.decode()): TableCopy(
-                CopyState(state.decode()), rest and rest.decode(), int(copied)
+        tables = {
+            TableName(schema.decode(), table.decode()): TableState(
+                Phase(state.decode()), rest and rest.decode(), int(copied)
             )
             for schema, table, state, rest, copied in query(
                 connection,
                 f"SELECT source_schema, source_table, state, rest, copied FROM {_COPIES} WHERE task = {self._task}",
             )
         }
-        return Progress(
-            position and Position.from_json(position), pending and PendingChange(**json.loads(pending)), copies
-        )
+        checkpoint = Checkpoint(position and Position.from_json(position), tables)
+        return checkpoint, pending and PendingChange(**json.loads(pending))
 
     def read_position(self, connection: Connection[Any]) -> Position | None:
         """What the last commit has stored; None before the first start."""
@@ -147,15 +116,15 @@ class ProgressStore:
         """The statement that tells readers of the target's log, at the beginning of a transaction, where it is from."""
         return f"UPDATE {_TASKS} SET changed = NOW(6) WHERE name = {self._task}".encode()
 
-    def copy_statement(self, table: TableName, copy: TableCopy | None) -> bytes:
-        """The statement that stores the state of a copy, or forgets it."""
+    def table_statement(self, table: TableName, state: TableState | None) -> bytes:
+        """The statement that stores the state of a table's snapshot, or forgets it."""
         key = f"{self._task}, {text_literal(table.schema)}, {text_literal(table.table)}"
-        if copy is None:
+        if state is None:
             return f"DELETE FROM {_COPIES} WHERE (task, source_schema, source_table) = ({key})".encode()
-        rest = "NULL" if copy.rest is None else text_literal(copy.rest)
+        rest = "NULL" if state.rest is None else text_literal(state.rest)
         return (
             f"REPLACE INTO {_COPIES} (task, source_schema, source_table, state, rest, copied)"
-            f" VALUES ({key}, '{copy.state.value}', {rest}, {copy.copied})"
+            f" VALUES ({key}, '{state.phase.value}', {rest}, {state.copied})"
         ).encode()
 
     def keep_statement(self, transaction: str, number: int, table: bytes, data: bytes) -> bytes:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 import logging
-from enum import Enum
 from typing import TYPE_CHECKING, Any
 
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.settings import ConflictRule
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -15,20 +15,9 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
     from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter
 
-__all__ = ["ConflictRule", "Conflicts"]
+__all__ = ["Conflicts"]
 
 log = logging.getLogger("corral.replicator")
-
-
-class ConflictRule(Enum):
-    """Which side is right."""
-
-    STOP = "stop"
-    """A person decides."""
-    SOURCE = "source"
-    TARGET = "target"
-    NEWEST = "newest"
-    """The row with the larger value in a column, such as the time of its last change."""
 
 
 class Conflicts:

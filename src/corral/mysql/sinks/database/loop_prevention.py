@@ -1,7 +1,7 @@
-"""Changes that another task has copied from where this one would copy them to.
+"""Loop prevention: leaves out changes that another task has copied from this task's target.
 
 With two tasks that copy in both directions, each change would come back, and go round for ever. So the transactions of
-a two-way task begin with a change of its row in ``corral_replicator.tasks``, which contains the source. A schema change
+a bidirectional task begin with a change of its row in ``corral_replicator.tasks``, which contains the source. DDL
 is announced there.
 """
 
@@ -11,9 +11,9 @@ import json
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.binlog.events import Change, Commit, Query, Rows, TransactionStart
+from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.changes import Action, parse_statement
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
-from corral.mysql.task_errors import ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event
     from corral.mysql.schema.selection import Selection
 
-__all__ = ["Echoes"]
+__all__ = ["LoopPrevention"]
 
 _POSITION, _PENDING = 2, 3
 """Columns of ``corral_replicator.tasks``."""
@@ -29,34 +29,33 @@ _REWRITTEN: Final = (Action.DROP_TABLE, Action.DROP_DATABASE)
 """Servers log these in their own words."""
 
 
-class Echoes:
+class LoopPrevention:
     """Leaves out what the target knows already."""
 
-    def __init__(self, target: str, announced: str, selection: Selection) -> None:
+    def __init__(self, target: str, selection: Selection) -> None:
         """
         Args:
             target: the identity of the server that changes go to.
-            announced: a schema change that was announced before the position.
             selection: what is copied.
         """
         self._target = target
         self._selection = selection
-        self._is_echo = False
+        self._is_loop = False
         self._has_rows = False
         self._copied: dict[TableName, bool] = {}
         """Which of the tables that have changed are copied."""
-        self.announced = announced
-        """The schema change that comes next, and is not a change of the source."""
+        self.announced = ""
+        """The DDL that comes next, and is not a change of the source."""
 
     def follow(self, event: Event) -> Iterator[Event]:
         """The events to apply in place of one that has come."""
         if isinstance(event, TransactionStart):
-            self._is_echo = self._has_rows = False
+            self._is_loop = self._has_rows = False
         elif isinstance(event, Rows):
             if event.table.schema == OWN_DATABASE:
                 self._read_mark(event)
                 return
-            if self._is_echo:
+            if self._is_loop:
                 return
             if not self._has_rows:
                 name = TableName(event.table.schema, event.table.name)
@@ -77,11 +76,11 @@ class Echoes:
             position, pending = row[_POSITION], row[_PENDING]
             if not isinstance(position, bytes) or json.loads(position).get("server") != self._target:
                 continue
-            if self._has_rows and not self._is_echo:
+            if self._has_rows and not self._is_loop:
                 raise ReplicationError(
                     "changes come back to the server where they were made: set two_way = true in both tasks"
                 )
-            self._is_echo = True
+            self._is_loop = True
             self.announced = json.loads(pending).get("statement", "") if isinstance(pending, bytes) else ""
 
     def _is_announced(self, event: Query) -> bool:

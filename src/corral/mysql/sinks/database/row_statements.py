@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.literals import json_expression, literal_writer
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.servers import quoted
-from corral.mysql.task_errors import ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

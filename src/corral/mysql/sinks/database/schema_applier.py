@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pymysql
 
+from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.changes import Action
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.selection import TableName
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.sinks.database.checkpoints import PendingChange
 from corral.mysql.sinks.database.session_settings import session_settings
-from corral.mysql.task_errors import ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Query
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection
+    from corral.mysql.sinks.database.copied_tables import CopiedTables
     from corral.mysql.sinks.database.session_settings import SessionSettings
-    from corral.mysql.sinks.database.snapshot import FirstCopy
     from corral.mysql.sinks.database.table_adjustments import TableAdjustments
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
@@ -63,7 +63,7 @@ class SchemaApplier:
         source: Source,
         target: Target,
         selection: Selection,
-        copy: FirstCopy,
+        tables: CopiedTables,
         adjustments: TableAdjustments,
         *,
         is_two_way: bool,
@@ -71,7 +71,7 @@ class SchemaApplier:
         self._source = source
         self._target = target
         self._selection = selection
-        self._copy = copy
+        self._tables = tables
         self._adjustments = adjustments
         self._is_two_way = is_two_way
 
@@ -85,7 +85,7 @@ class SchemaApplier:
         # After a rename that the runner before has made, the names at the target belong to other tables.
         if not (self._is_repeated(change) and len(statement.tables) > 1):
             self._adopt(statement)
-        self._copy.note_schema_change(statement.tables)
+        self._tables.note_ddl(statement.tables)
         if statement.action is Action.DROP_TABLE:
             self._drop_tables(change)
         elif statement.action is Action.MOVE_PARTITION:
@@ -109,19 +109,19 @@ class SchemaApplier:
         for name in names:
             # IF EXISTS proves nothing: a table with the same name at the target may come from another database.
             if self._selection.has(name) and not (statement.is_conditional and self._selection.target(name) != name):
-                self._copy.adopt(name)
+                self._tables.adopt(name)
 
     def _text(self, statement: Statement) -> str:
-        self._copy.create_sequences(statement)
+        self._tables.create_sequences(statement)
         return _COPIED_ROWS.sub("", statement.with_names(self._selection.target, self._selection.column_names))
 
     def _create_table(self, change: _Change) -> None:
         statement = change.statement
         name, *likes = [each.name for each in statement.mentions if not each.is_reference and not each.is_sequence]
-        if self._copy.has(name) or (statement.is_conditional and self._copy.is_complete(name)):
+        if self._tables.has(name) or (statement.is_conditional and self._tables.is_complete(name)):
             # A table that waits is created as it is when its turn comes.
             return
-        if not all(map(self._copy.is_complete, likes)):
+        if not all(map(self._tables.is_complete, likes)):
             self._copy_again(name, f"it is made like {likes[0]}, which the target does not have")
             return
         self._run(self._text(statement), change, [name])
@@ -129,7 +129,7 @@ class SchemaApplier:
 
     def _alter_table(self, change: _Change) -> None:
         name = change.statement.tables[0]
-        reason = _why_unrepeatable(change) if self._copy.is_complete(name) else "the target does not have it"
+        reason = _why_unrepeatable(change) if self._tables.is_complete(name) else "the target does not have it"
         if reason is not None:
             self._copy_again(name, reason)
             return
@@ -137,22 +137,22 @@ class SchemaApplier:
         self._finish(name, name)
 
     def _drop_tables(self, change: _Change) -> None:
-        names = [name for name in change.statement.tables if self._copy.is_complete(name)]
+        names = [name for name in change.statement.tables if self._tables.is_complete(name)]
         if names:
             self._run(f"DROP TABLE IF EXISTS {', '.join(map(self._quoted, names))}", change, names)
         for name in names:
-            self._copy.forget(name)
+            self._tables.forget(name)
 
     def _move_partition(self, change: _Change) -> None:
         statement = change.statement
         table, other = statement.tables
         is_exchange = statement.has_words("EXCHANGE")
         needed = [table, other] if is_exchange or statement.removes_table else [table]
-        is_possible = all(map(self._copy.is_complete, needed)) and self._selection.has(other)
+        is_possible = all(map(self._tables.is_complete, needed)) and self._selection.has(other)
         if is_possible and not (is_exchange and self._is_in_doubt(change, statement.tables)):
             self._run(self._text(statement), change, statement.tables)
             if statement.removes_table:
-                self._copy.forget(other)
+                self._tables.forget(other)
             else:
                 self._finish(other, other if is_exchange else table)
             return
@@ -163,14 +163,14 @@ class SchemaApplier:
         statement = change.statement
         moves = statement.moves
         is_alter = statement.action is Action.ALTER_TABLE
-        kept = {old: new for old, new in moves.items() if self._copy.is_complete(old) and self._selection.has(new)}
+        kept = {old: new for old, new in moves.items() if self._tables.is_complete(old) and self._selection.has(new)}
         is_swap = bool(kept) and set(kept) == set(kept.values())
         if (is_alter and _why_unrepeatable(change)) or (is_swap and self._is_in_doubt(change, statement.tables)):
             kept = {}
         for old in moves.keys() - kept.keys():
-            if self._copy.is_complete(old):
+            if self._tables.is_complete(old):
                 log.warning("%s has become %s, so it is dropped at the target", old, moves[old])
-                self._copy.discard(old)
+                self._tables.discard(old)
         if kept:
             self._run(self._text(statement) if is_alter else self._rename_text(kept), change, statement.tables)
         for old, new in kept.items():
@@ -179,12 +179,12 @@ class SchemaApplier:
         # From here on nothing commits before the position does.
         for old in moves:
             if self._selection.has(old):
-                self._copy.forget(old)
+                self._tables.forget(old)
         for old, new in moves.items():
             if old in kept:
-                self._copy.register(new)
+                self._tables.register(new)
             elif self._needs_copy(new, f"it was {old}, which the target does not have"):
-                self._copy.add(new)
+                self._tables.add(new)
 
     def _rename_text(self, moves: dict[TableName, TableName]) -> str:
         """One statement for all tables. The names in between at the source may be in a database that is not copied."""
@@ -198,20 +198,20 @@ class SchemaApplier:
         """A table is complete at the target. Its columns have the names that they have in ``model``."""
         self._adjustments.name_columns(name, self._selection.column_names(model))
         self._adjustments.adjust(name)
-        if not self._copy.is_complete(name):
-            self._copy.register(name)
+        if not self._tables.is_complete(name):
+            self._tables.register(name)
 
     def _copy_again(self, name: TableName, reason: str) -> None:
         if not self._needs_copy(name, reason):
             return
-        if self._copy.is_complete(name):
-            self._copy.discard(name)
+        if self._tables.is_complete(name):
+            self._tables.discard(name)
         else:
-            self._copy.add(name)
+            self._tables.add(name)
 
     def _needs_copy(self, name: TableName, reason: str) -> bool:
         """Whether a name belongs to a copied table whose copy is not planned yet. Raises ReplicationError."""
-        if not self._selection.has(name) or self._copy.has(name):
+        if not self._selection.has(name) or self._tables.has(name):
             return False
         schema = self._source.schema(name)
         if schema is not None and not schema.is_table:
@@ -245,8 +245,8 @@ class SchemaApplier:
 
     def _drop_database(self, schema: str) -> None:
         """Drop the tables that came from a database, and the database at the target unless it has others."""
-        self._copy.note_schema_change(self._copy.tables_of(schema))
-        names = [name for name in self._copy.tables_of(schema) if self._copy.is_complete(name)]
+        self._tables.note_ddl(self._tables.tables_of(schema))
+        names = [name for name in self._tables.tables_of(schema) if self._tables.is_complete(name)]
         for name in names:
             self._target.change_schema(f"DROP TABLE IF EXISTS {self._quoted(name)}")
         database = self._selection.target_database(schema)
@@ -264,7 +264,7 @@ class SchemaApplier:
         elif database not in sharing:
             self._target.change_schema(f"DROP DATABASE IF EXISTS {quoted(database)}")
         for name in names:
-            self._copy.forget(name)
+            self._tables.forget(name)
 
     # Exactly once
 
@@ -279,7 +279,7 @@ class SchemaApplier:
     def _run(self, text: str, change: _Change, names: Sequence[TableName]) -> None:
         """Run a statement on tables, unless the runner before has done it. Without tables it can be run twice."""
         # The others may change at any time, because they are being copied.
-        tables = [self._selection.target(name) for name in names if not self._copy.has(name)]
+        tables = [self._selection.target(name) for name in names if not self._tables.has(name)]
         now = hashlib.sha256(repr(self._fingerprint(tables) if names else None).encode()).hexdigest()
         pending = self._target.pending
         if pending is not None and self._is_repeated(change) and pending.before != now:

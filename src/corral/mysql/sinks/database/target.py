@@ -11,18 +11,19 @@ from pymysql.constants import CLIENT
 
 from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.schema.dialects import translated
 from corral.mysql.schema.foreign_keys import read_foreign_keys
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.schema.tables import read_collations, read_schema
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_batch
-from corral.mysql.sinks.database.checkpoints import PendingChange, ProgressStore
-from corral.mysql.sinks.database.conflicts import ConflictRule, Conflicts
+from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange
+from corral.mysql.sinks.database.conflicts import Conflicts
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
 from corral.mysql.sinks.database.writers import Unit, Writers
 from corral.mysql.source.database import TableReader
-from corral.mysql.task_errors import ConflictError, ReplicationError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
@@ -33,7 +34,8 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.tables import Table
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.servers import Address
-    from corral.mysql.sinks.database.checkpoints import Progress, TableCopy
+    from corral.mysql.sinks.base import Checkpoint
+    from corral.mysql.source.snapshot import TableState
 
 __all__ = ["Target"]
 
@@ -44,7 +46,7 @@ _BATCH_BYTES: Final = 1024 * 1024
 _UNIT_BYTES: Final = 128 * 1024
 """Transactions are committed together up to about this size, if several writers work."""
 _COPIED_TOGETHER: Final = 200
-"""Rows of the first copy in one statement, if they are large."""
+"""Rows of the snapshot in one statement, if they are large."""
 _MODE: Final = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES"
 _STRICT: Final = f"{_MODE},STRICT_ALL_TABLES"
 _LOCK_WAIT_S: Final = 20
@@ -99,7 +101,7 @@ class Target:
         self._merges = merges
         self._parents: dict[TableName, set[TableName]] = {}
         self._collations = collations
-        self._store = ProgressStore(task)
+        self._store = CheckpointStore(task)
         self._is_two_way = is_two_way
         self._selection = selection or Selection()
         self._compares_rows = is_two_way or rule is not ConflictRule.STOP
@@ -159,11 +161,10 @@ class Target:
         others = [] if self._writers_at_once is None else self._writers_at_once.sessions
         return [each.thread_id() for each in (self._connection, self._schema_connection) if each] + others
 
-    def take_over(self) -> Progress:
+    def take_over(self) -> Checkpoint:
         """Become the runner of the task, and learn where the last one has stopped."""
-        progress = self._store.take_over(self._connection)
-        self.pending = progress.pending
-        return progress
+        checkpoint, self.pending = self._store.take_over(self._connection)
+        return checkpoint
 
     def schema(self, name: TableName) -> TableSchema | None:
         """A table of the target; None if there is none."""
@@ -285,7 +286,7 @@ class Target:
             self._set(b"foreign_key_checks", b"1" if after is None and cascades else b"0")
             if before is not None:
                 if after is not None and ABSENT in after:
-                    raise ReplicationError(f"the first copy of {name} needs binlog_row_image=FULL at the source")
+                    raise ReplicationError(f"the snapshot of {name} needs binlog_row_image=FULL at the source")
                 statement = writer.delete(before) if after is None else writer.update(before, after)
                 if statement is not None:
                     statement.counts, statement.separator = False, None
@@ -294,7 +295,7 @@ class Target:
                 self._add(writer.insert([after], keeps_existing=True))
 
     def insert_copied(self, source: Table, name: TableName, rows: list[tuple[Any, ...]]) -> None:
-        """Insert rows that the first copy has read."""
+        """Insert rows that the snapshot has read."""
         writer = self.writer(source, name)
         self._set(b"foreign_key_checks", b"0")
         self._set_mode(writer.has_enum_error(rows))
@@ -404,9 +405,9 @@ class Target:
         """Whether rows or tables were changed since the last commit."""
         return self._is_open or bool(self._queue) or self._is_passed
 
-    def store_copy(self, table: TableName, copy: TableCopy | None) -> None:
-        """Store the state of a first copy with the transaction."""
-        self._add(self._store.copy_statement(table, copy))
+    def store_table(self, table: TableName, state: TableState | None) -> None:
+        """Store the state of a table's snapshot with the transaction."""
+        self._add(self._store.table_statement(table, state))
 
     def _settle(self) -> None:
         """Wait for the transactions that others write."""

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
+from corral.mysql.errors import ConflictError
 from corral.mysql.servers import disconnect, query
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_batch
-from corral.mysql.task_errors import ConflictError
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.mysql.errors import UnreachableError
-from corral.mysql.task_errors import ReplicationError
+from corral.mysql.errors import ReplicationError, UnreachableError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

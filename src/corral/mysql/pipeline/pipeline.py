@@ -1,0 +1,228 @@
+"""From the events of the source and the steps of the snapshot to a sink."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from dataclasses import replace
+from functools import cache
+from typing import TYPE_CHECKING
+
+from corral.mysql.binlog.events import Heartbeat, Query, Rows, TransactionStart
+from corral.mysql.binlog.gtids import parse_position
+from corral.mysql.binlog.tracker import Tracker
+from corral.mysql.errors import ReplicationError
+from corral.mysql.pipeline.status import Reporter, Status
+from corral.mysql.schema.selection import TableName
+from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.source.history import without_history
+from corral.mysql.source.logged_statements import LoggedStatements
+from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from corral.mysql.binlog.events import Event
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.sinks.base import Sink, SinkContext
+    from corral.mysql.source.snapshot import SnapshotStep
+
+__all__ = ["Pipeline"]
+
+log = logging.getLogger("corral.replicator")
+
+
+class Pipeline:
+    """Selects changes, runs the snapshot between transactions, and decides when the sink commits.
+
+    Args:
+        report: is called about once a second.
+        start: continue here instead of at the sink's checkpoint.
+        skips: leave out the next transaction that changes something.
+    """
+
+    def __init__(
+        self, context: SinkContext, sink: Sink, report: Callable[[Status], None], start: Position | None, *, skips: bool
+    ) -> None:
+        self._settings = settings = context.settings
+        self._source = source = context.source
+        self._snapshot = context.snapshot
+        self._sink = sink
+        self.reporter = Reporter(report, self._status)
+        self._is_selected = cache(settings.selection.has)
+        self._statements = LoggedStatements(source, settings.selection)
+        self._patterns = [list(settings.selection.include), list(settings.selection.exclude)]
+        self._skips = skips
+        self._is_skipping = False
+        self._copied_rows = self._changed_rows = 0
+        self._prepared_after: dict[str, Position] = {}
+        """Where the binlog must be read from for each prepared XA transaction."""
+        stored = sink.checkpoint
+        for name, state in stored.tables.items():
+            self._snapshot.update(name, state)
+        self._position = start or stored.position or self._first_position()
+        self.read_from = start or stored.read_from or self._position
+        """Where the binlog must be read from."""
+        self._is_replaying = self.read_from != self._position
+        """Whether the binlog is before the checkpoint, and is read only for its prepared transactions."""
+        self._is_known = False
+        """Whether the sink has this transaction already."""
+        self._tracker = Tracker(self.read_from, source.server)
+        source.check_log(self.read_from)
+        self._log_kept_s = source.log_kept_s()
+        sink.start(self._position, is_new=start is None and stored.position is None)
+        if start is not None or not sink.is_recovering:
+            self._reach(None)
+            sink.commit()
+        self._committed_s = time.monotonic()
+        if sink.ends_with is not None and not self._has(source.position(), sink.ends_with):
+            raise _lacks(sink.ends_with)
+        log.info("task %s continues at %s", settings.name, self._position)
+
+    def _first_position(self) -> Position:
+        """Where a new task begins. Each table either exists there, or is created later in the binlog."""
+        settings, source = self._settings, self._source
+        tables = None
+        while tables != (tables := source.tables(settings.selection)):
+            time.sleep(RENAMING_S)
+            position = source.settled_position() if settings.two_way else source.position()
+        for name in tables if settings.first_copy else ():
+            self._snapshot.update(name, TableState())
+        return position
+
+    def handle(self, event: Event, *, has_more: bool) -> None:
+        """Apply an event. ``has_more`` tells that the next one has arrived, so a commit can wait for it."""
+        for passed in self._sink.filter(event):
+            self._apply(passed, has_more=has_more)
+
+    def _apply(self, event: Event, *, has_more: bool) -> None:
+        tracker = self._tracker
+        is_end = tracker.follow(event)
+        if isinstance(event, TransactionStart):
+            if event.gtid is None:
+                raise ReplicationError("the source does not use GTIDs any more: set gtid_mode=ON")
+            self._is_known = self._is_replaying and self._has(self._position, event.gtid)
+        elif isinstance(event, Rows) and not self._is_known:
+            self._apply_rows(event)
+        elif isinstance(event, Query) and not self._is_known:
+            self._apply_statement(event)
+        if tracker.is_in_transaction or not (is_end or isinstance(event, Heartbeat)):
+            return
+        if self._is_replaying and not self._has(tracker.position, self._position.gtids):
+            return
+        self._is_replaying = False
+        self._position = tracker.position
+        gtid = tracker.gtid if is_end else None
+        if is_end or not self._sink.has_changes:
+            self._reach(gtid)
+        if self._is_skipping:
+            # Commit at once: if a later transaction failed in the same batch, this one would come back.
+            self._skips = self._is_skipping = has_more = False
+            self._committed_s = -math.inf
+        ends_with = self._sink.ends_with
+        if ends_with is None or ends_with == gtid:
+            self._commit_if_due(has_more=has_more and ends_with is None)
+        elif self._has(self._position, ends_with):
+            raise _lacks(ends_with)
+
+    def _apply_rows(self, event: Rows) -> None:
+        sink, tracker = self._sink, self._tracker
+        name = TableName(event.table.schema, event.table.name)
+        is_selected = self._is_selected(name) and not self._source.is_sequence(name)
+        if self._skips:
+            if is_selected or sink.has_cascades(event, name):
+                self._skip(f"{event.change.value} in {name}: {event.rows}")
+            return
+        sink.follow_cascades(event, name)
+        if not is_selected or not sink.wants_rows(name):
+            return
+        schema = sink.schema(name)
+        for rows in (event,) if schema is None or schema.row_end is None else without_history(event, schema.row_end):
+            self._snapshot.note_rows(rows, name)
+            self._changed_rows += len(rows.rows)
+            sink.write_rows(rows, name, tracker.gtid or "", tracker.file)
+
+    def _apply_statement(self, event: Query) -> None:
+        statement = self._statements.read(event)
+        if statement is not None and self._skips:
+            self._skip(statement.text)
+        elif statement is not None:
+            self._statements.check(statement)
+            self._sink.apply_ddl(statement, event, self._tracker.gtid or "")
+
+    def _skip(self, change: str) -> None:
+        self._is_skipping = True
+        log.warning("left out of transaction %s: %s", self._tracker.gtid, change)
+
+    def _has(self, position: Position, gtids: str) -> bool:
+        """Whether all of these transactions are before a position."""
+        is_mariadb = self._source.server.is_mariadb
+        return parse_position(gtids, is_mariadb=is_mariadb) <= parse_position(position.gtids, is_mariadb=is_mariadb)
+
+    def _reach(self, gtid: str | None) -> None:
+        read_from = self.read_from if self._is_replaying else next(iter(self._prepared_after.values()), None)
+        self._sink.reach(Checkpoint(self._position, dict(self._snapshot.pending), read_from, self._patterns), gtid)
+
+    def _commit_if_due(self, *, has_more: bool) -> None:
+        sink, snapshot = self._sink, self._snapshot
+        may_step = not has_more or snapshot.is_due(self._position)
+        if not (may_step or sink.is_full):
+            return
+        now_s = time.monotonic()
+        if sink.has_changes or sink.ends_with is not None or now_s - self._committed_s > sink.idle_commit_s:
+            self._committed_s = now_s
+            if snapshot.pending:
+                sink.commit()
+            else:
+                sink.commit_soon()
+        if may_step:
+            for step in snapshot.steps(self._position):
+                self._run_step(step)
+        if not has_more and not snapshot.pending:
+            sink.add_tables(self._position)
+
+    def _run_step(self, step: SnapshotStep) -> None:
+        name, sink = step.name, self._sink
+        if step.definition is not None:
+            sink.create_table(name, step.definition)
+        elif step.result is None:
+            sink.drop_table(name)
+        copied = self._snapshot.pending[name].copied
+        for rows in filter(None, step.rows()):
+            assert step.table is not None
+            sink.write_snapshot(name, step.table, rows, self._position)
+            copied += len(rows)
+            self._copied_rows += len(rows)
+            self.reporter.tick()
+        state = step.result and replace(step.result, copied=copied)
+        self._snapshot.update(name, state)
+        self._reach(None)
+        sink.end_step(name, state)
+        if state is not None and state.phase is Phase.DONE:
+            log.info("the snapshot of %s is complete: %d rows", name, copied)
+        self.reporter.tick()
+
+    def _status(self, lag_s: float) -> Status:
+        counts = len(self._snapshot.pending), self._copied_rows, self._changed_rows
+        return Status(self._position, *counts, lag_s, self._sink.conflicts, self._log_kept_s)
+
+    # Rows of prepared XA transactions: see corral.mysql.source.xa.KeptRows
+
+    def keep(self, transaction: str, number: int, table: bytes, data: bytes) -> None:
+        """Store an event until its transaction ends."""
+        self._prepared_after.setdefault(transaction, self._tracker.position)
+        self._sink.keep(transaction, number, table, data)
+
+    def kept(self, transaction: str) -> Iterator[tuple[bytes, bytes]]:
+        """The events of a transaction. One that the sink has already may have been prepared before ``read_from``."""
+        return iter([(b"", b"")]) if self._is_known else self._sink.kept(transaction)
+
+    def forget(self, transaction: str) -> None:
+        """Delete the events of a transaction."""
+        self._prepared_after.pop(transaction, None)
+        self._sink.forget(transaction)
+
+
+def _lacks(gtid: str) -> ReplicationError:
+    return ReplicationError(f"the source lacks transactions that were copied already: {gtid}")

@@ -1,0 +1,231 @@
+"""Which tables of the target came from the source, and how far their snapshots are."""
+
+from __future__ import annotations
+
+import logging
+from enum import Enum
+from typing import TYPE_CHECKING
+
+from corral.mysql.errors import ReplicationError
+from corral.mysql.schema.changes import parse_statement
+from corral.mysql.servers import quoted, text_literal
+from corral.mysql.source.snapshot import Phase, TableState
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.sinks.database.table_adjustments import TableAdjustments
+    from corral.mysql.sinks.database.target import Target
+    from corral.mysql.source.database import Source
+    from corral.mysql.source.snapshot import Snapshot
+
+__all__ = ["CopiedTables", "Treatment"]
+
+log = logging.getLogger("corral.replicator")
+
+
+class Treatment(Enum):
+    """What happens to a change of a row."""
+
+    APPLY = "apply"
+    PARTLY = "partly"
+    """The table has only some of its rows yet."""
+    SKIP = "skip"
+    """The table is copied later."""
+
+
+def _has_rows(server: Source | Target, name: TableName) -> bool:
+    return bool(server.query(f"SELECT 1 FROM {quoted(*name)} LIMIT 1"))
+
+
+class CopiedTables:
+    """Creates and drops tables for the snapshot, and stores each table's state at the target."""
+
+    def __init__(
+        self, source: Source, target: Target, selection: Selection, snapshot: Snapshot, adjustments: TableAdjustments
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._selection = selection
+        self._snapshot = snapshot
+        self._pending = snapshot.pending
+        self._adjustments = adjustments
+        self._complete: set[TableName] = set()
+        """The source's tables that the target has in full. Only these are ever dropped or renamed there."""
+
+    def load(self, states: Mapping[TableName, TableState]) -> None:
+        """Take the complete tables from a checkpoint."""
+        self._complete = {name for name, state in states.items() if state.phase is Phase.DONE}
+
+    def store_pending(self) -> None:
+        """Commit the pending tables of a new task."""
+        for name, state in self._pending.items():
+            self._target.store_table(name, state)
+        self._target.commit()
+
+    def has(self, name: TableName) -> bool:
+        """Whether a table is not complete."""
+        return name in self._pending
+
+    def is_complete(self, name: TableName) -> bool:
+        """Whether the target is known to have all of a table."""
+        return name in self._complete
+
+    def tables_of(self, schema: str) -> list[TableName]:
+        """The tables of a database of the source that are copied, completely or not."""
+        return sorted(name for name in (*self._complete, *self._pending) if name.schema == schema)
+
+    def treatment(self, name: TableName) -> Treatment:
+        """What to do with changes of a table's rows."""
+        state = self._pending.get(name)
+        if state is None:
+            return Treatment.APPLY
+        return Treatment.PARTLY if state.phase is Phase.COPYING else Treatment.SKIP
+
+    # Which tables came from the source. A change is stored with the next commit, unless a method says otherwise.
+
+    def reconcile(self, *, fills_empty: bool) -> None:
+        """At the start of a run: compare with the settings and with the tables that the target has. This commits.
+
+        With ``fills_empty``, an empty table that a person has prepared for a newly included one gets a snapshot.
+        """
+        for name, state in list(self._pending.items()):
+            if not self._selection.has(name):
+                self.forget(name)
+            elif state.phase is Phase.CREATING:
+                self.drop(name)
+        candidates = [name for name in self._source.tables(self._selection) if name not in self._pending]
+        targets = {name: self._selection.target(name) for name in (*self._complete, *candidates)}
+        existing = self._target.existing(targets.values())
+        for name in [name for name in self._complete if targets[name] not in existing or not self._selection.has(name)]:
+            self.forget(name)
+        for name in candidates:
+            if targets[name] not in existing or name in self._complete:
+                continue
+            if fills_empty and not _has_rows(self._target, targets[name]) and _has_rows(self._source, name):
+                self.add(name)
+            else:
+                self.adopt(name)
+        self._target.commit()
+        self._adjustments.adjust_all(self._complete)
+
+    def adopt(self, name: TableName) -> None:
+        """Register a table that the target has, unless another table of the source has made it."""
+        target = self._selection.target(name)
+        if not any(self.has(each) or self.is_complete(each) for each in self._selection.sources(target)):
+            schema = self._target.schema(target)
+            if schema is not None and schema.is_table:
+                self.register(name)
+
+    def register(self, name: TableName) -> None:
+        """Note that the target has all of a table."""
+        self._note(name, TableState(Phase.DONE))
+
+    def add(self, name: TableName) -> None:
+        """Copy one more table."""
+        if name not in self._pending:
+            self._note(name, TableState())
+
+    def forget(self, name: TableName) -> None:
+        """Note that a table is gone."""
+        self._note(name, None)
+
+    def discard(self, name: TableName) -> None:
+        """Drop a table at the target, and copy it again if the source has it. This commits."""
+        self.store(name, TableState(Phase.CREATING))
+        # Its changes are skipped from now on, so its old rows would block deletes in its parents.
+        self.drop(name)
+
+    def restart(self, name: TableName, reason: str) -> None:
+        """As :meth:`discard`, within a transaction."""
+        log.warning("%s is copied again, because %s", name, reason)
+        self._snapshot.interrupt([name])
+        self._snapshot.unchunked.add(name)
+        self._target.delete_all(self._selection.target(name))
+        self._note(name, TableState(Phase.CREATING))
+
+    # What is in the binlog
+
+    def note_cascade(self, name: TableName) -> None:
+        """See :meth:`Snapshot.note_cascade`."""
+        self._snapshot.note_cascade(name)
+
+    def note_ddl(self, names: list[TableName]) -> None:
+        """Begin tables again that change while they are copied. There must be no open transaction."""
+        self._snapshot.interrupt(names)
+        for name in names:
+            state = self._pending.get(name)
+            if state is not None and state.phase is Phase.COPYING:
+                log.info("%s has changed during its snapshot, which begins again", name)
+                self.discard(name)
+            elif state is not None and state.phase is Phase.CREATING:
+                # Another table may get its name.
+                self.drop(name)
+
+    def create_sequences(self, statement: Statement) -> None:
+        """Create the sequences that the defaults of a table name. Their state is not copied."""
+        for name in {each.name for each in statement.mentions if each.is_sequence}:
+            target = self._selection.target(name)
+            if self._target.server.is_mariadb and self._target.schema(target) is None:
+                options = ""
+                if self._source.is_sequence(name):
+                    ((_, text),) = self._source.query(f"SHOW CREATE SEQUENCE {quoted(*name)}")
+                    options = text.decode().rpartition("`")[2]
+                self._create_database(name)
+                self._target.change_schema(f"CREATE SEQUENCE {quoted(*target)}{options}")
+
+    # Tables at the target
+
+    def drop(self, name: TableName) -> None:
+        """Drop a table at the target, if it is there."""
+        target = self._selection.target(name)
+        if self._target.schema(target) is not None:
+            self._target.change_schema(f"DROP TABLE IF EXISTS {quoted(*target)}")
+
+    def _create_database(self, name: TableName) -> None:
+        """Create the database of a table that the settings have included later, or have moved."""
+        database = self._selection.target(name).schema
+        where = f"FROM information_schema.schemata WHERE schema_name = {text_literal(database)}"
+        if not self._target.query(f"SELECT 1 {where}"):
+            collation = self._source.databases(self._selection).get(name.schema)
+            options = f" COLLATE {collation}" if collation else ""
+            self._target.change_schema(f"CREATE DATABASE IF NOT EXISTS {quoted(database)}{options}")
+
+    def create(self, name: TableName, definition: str) -> None:
+        """Create the table at the target. From now on changes are applied to it."""
+        target = self._selection.target(name)
+        if self._pending[name].phase is Phase.CREATING:
+            self.drop(name)
+        if self._target.schema(target) is not None:
+            if _has_rows(self._target, target):
+                raise ReplicationError(f"the target has rows in {target}: empty the table, or set first_copy = false")
+        else:
+            self.store(name, TableState(Phase.CREATING))
+            statement = parse_statement(definition, name.schema)
+            try:
+                self._create_database(name)
+                self.create_sequences(statement)
+                self._target.change_schema(statement.with_names(self._selection.target, self._selection.column_names))
+            except ReplicationError:
+                # A person may create it in another way. That table must not be taken for a part of this attempt.
+                self.store(name, TableState())
+                raise
+        self._adjustments.adjust(name)
+        log.info("the snapshot of %s begins", name)
+
+    def _note(self, name: TableName, state: TableState | None) -> None:
+        self._complete.discard(name)
+        if state is not None and state.phase is Phase.DONE:
+            self._complete.add(name)
+        self._snapshot.update(name, state)
+        self._target.store_table(name, state)
+
+    def store(self, name: TableName, state: TableState | None) -> None:
+        """Commit a table's state with the rows before it. The next chunk is read while one is committed."""
+        self._note(name, state)
+        if state is not None and state.phase is Phase.COPYING:
+            self._target.commit_soon()
+        else:
+            self._target.commit()

@@ -1,0 +1,211 @@
+"""The sink that keeps tables of another MySQL or MariaDB server the same as the source's."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from corral.mysql.binlog.events import Change
+from corral.mysql.errors import ReplicationError
+from corral.mysql.schema.selection import TableName
+from corral.mysql.schema.tables import add_names
+from corral.mysql.servers import quoted
+from corral.mysql.sinks.base import Sink
+from corral.mysql.sinks.database.added_tables import AddedTables
+from corral.mysql.sinks.database.cascades import Cascades
+from corral.mysql.sinks.database.copied_tables import CopiedTables, Treatment
+from corral.mysql.sinks.database.loop_prevention import LoopPrevention
+from corral.mysql.sinks.database.schema_applier import SchemaApplier
+from corral.mysql.sinks.database.table_adjustments import TableAdjustments
+from corral.mysql.sinks.database.target import Target
+from corral.mysql.source.snapshot import Phase
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.binlog.events import Event, Query, Rows
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.binlog.tables import Table
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.sinks.base import Checkpoint, SinkContext
+    from corral.mysql.source.snapshot import TableState
+
+__all__ = ["DatabaseSink"]
+
+
+class DatabaseSink(Sink):
+    """Applies rows and DDL. The checkpoint is in the target's database ``corral_replicator``."""
+
+    idle_commit_s = 1.0
+
+    def __init__(self, context: SinkContext) -> None:
+        super().__init__(context)
+        settings, source, selection = self._settings, self._source, self._selection
+        self._target = target = Target(
+            settings.target,
+            settings.name,
+            source.collations,
+            is_two_way=settings.two_way,
+            rule=settings.conflicts,
+            newest_by=settings.newest_by,
+            selection=selection,
+            writers=1 if context.is_careful else settings.writers,
+            merges=not context.is_careful,
+        )
+        self._target_name = cache(selection.target)
+        adjustments = TableAdjustments(target, selection, is_two_way=settings.two_way)
+        self._tables = tables = CopiedTables(source, target, selection, self._snapshot, adjustments)
+        self._ddl = SchemaApplier(source, target, selection, tables, adjustments, is_two_way=settings.two_way)
+        self._cascades = Cascades(source, target, selection, tables, is_two_way=settings.two_way)
+        self._loops = LoopPrevention(target.server.identity, selection)
+        # In a bidirectional task, a table may be missing because its DROP is on the way to the source.
+        self._added = AddedTables(source, target, selection) if settings.first_copy and not settings.two_way else None
+
+    def open(self) -> None:
+        self.checkpoint = self._target.take_over()
+        self._tables.load(self.checkpoint.tables)
+
+    def start(self, position: Position, *, is_new: bool) -> None:
+        self._target.position = position
+        self._loops.announced = position.announced
+        if is_new:
+            if self._settings.two_way:
+                # Announcing DDL commits the position, which must not be stored without the pending tables.
+                self._tables.store_pending()
+            for schema, collation in self._source.databases(self._selection).items():
+                database = quoted(self._selection.target_database(schema))
+                self._target.change_schema(f"CREATE DATABASE IF NOT EXISTS {database} COLLATE {collation}")
+            self._tables.store_pending()
+        if not self.is_recovering:
+            self._tables.reconcile(fills_empty=self._added is not None)
+
+    def close(self) -> None:
+        self._target.close()
+
+    def filter(self, event: Event) -> Iterator[Event]:
+        for passed in self._loops.follow(event):
+            yield passed
+            if passed is not event:
+                # This DDL was run at the target first.
+                self._source.forget_schemas()
+                self._target.forget_schemas()
+                self._tables.reconcile(fills_empty=False)
+
+    def describe(self, table: Table) -> None:
+        # The target has the same columns at the same position.
+        name = TableName(table.schema, table.name)
+        if not self._selection.has(name) or self._tables.treatment(name) is Treatment.SKIP:
+            return
+        schema = self._target.schema(self._selection.target(name))
+        if schema is None and (self._added is not None or self._source.is_sequence(name)):
+            # Its rows are left out. A table is copied as a whole.
+            return
+        if schema is None:
+            raise ReplicationError(f"the target has no table {self._selection.target(name)}")
+        try:
+            add_names(table, schema)
+        except ValueError as error:
+            raise ReplicationError(
+                f"{name} is not the same on both sides ({error}): set binlog_row_metadata=FULL at the source"
+            ) from error
+        # The target may have other names.
+        old_names = {new: old for old, new in self._selection.column_names(name).items()}
+        for column in table.columns:
+            column.name = old_names.get(str(column.name), column.name)
+
+    def has_cascades(self, event: Rows, name: TableName) -> bool:
+        return bool(self._cascades.effects(event, name))
+
+    def follow_cascades(self, event: Rows, name: TableName) -> None:
+        self._cascades.follow(event, name)
+
+    def wants_rows(self, name: TableName) -> bool:
+        if self._tables.treatment(name) is Treatment.SKIP:
+            return False
+        if self._added is not None and self.schema(name) is None:
+            self._added.expect(name)
+            return False
+        return True
+
+    def schema(self, name: TableName) -> TableSchema | None:
+        return self._target.schema(self._target_name(name))
+
+    def write_rows(self, event: Rows, name: TableName, gtid: str, file: str) -> None:
+        target = self._target_name(name)
+        if self._tables.treatment(name) is Treatment.PARTLY:
+            self._target.apply_partly(event, target)
+        else:
+            is_parent = event.change is Change.DELETE and self._source.foreign_keys(self._selection).is_parent(name)
+            self._target.apply(event, target, has_parents=self._cascades.can_check(event, name), is_parent=is_parent)
+
+    def apply_ddl(self, statement: Statement, event: Query, gtid: str) -> None:
+        self._ddl.apply(statement, event, gtid)
+
+    def create_table(self, name: TableName, definition: str) -> None:
+        self._tables.create(name, definition)
+
+    def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
+        self._target.insert_copied(table, self._target_name(name), rows)
+
+    def end_step(self, name: TableName, state: TableState | None) -> None:
+        self._tables.store(name, state)
+
+    def drop_table(self, name: TableName) -> None:
+        if self._snapshot.pending[name].phase is not Phase.WAITING:
+            self._tables.drop(name)
+
+    def add_tables(self, position: Position) -> None:
+        names = [] if self._added is None else self._added.found(position)
+        for name in names:
+            self._tables.add(name)
+        if names:
+            self._target.commit()
+
+    def restart_snapshot(self, name: TableName) -> None:
+        self._tables.note_ddl([name])
+        if self._tables.is_complete(name):
+            self._tables.discard(name)
+        else:
+            self._tables.add(name)
+
+    @property
+    def has_changes(self) -> bool:
+        return self._target.has_changes
+
+    @property
+    def is_full(self) -> bool:
+        return self._target.is_full
+
+    @property
+    def is_recovering(self) -> bool:
+        # The tables must stay as they are: they tell whether the previous run has completed its DDL.
+        return self._target.pending is not None and bool(self._target.pending.gtid)
+
+    def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
+        assert checkpoint.position is not None
+        self._target.position = replace(checkpoint.position, announced=self._loops.announced)
+
+    def commit(self) -> None:
+        self._target.commit()
+
+    def commit_soon(self) -> None:
+        self._target.commit_soon()
+
+    def keep(self, transaction: str, number: int, table: bytes, data: bytes) -> None:
+        self._target.keep(transaction, number, table, data)
+
+    def kept(self, transaction: str) -> Iterator[tuple[bytes, bytes]]:
+        return self._target.kept(transaction)
+
+    def forget(self, transaction: str) -> None:
+        self._target.forget(transaction)
+
+    @property
+    def conflicts(self) -> int:
+        return self._target.conflicts
+
+    @property
+    def sessions(self) -> list[int]:
+        return self._target.sessions

@@ -1,0 +1,229 @@
+"""The initial snapshot: reads tables while they change, without locks.
+
+A table is read in chunks, in the order of its key. For each chunk:
+
+1. Wait until everything that the sink has is visible at the source.
+2. Read the chunk, and then the end of the binlog.
+3. Apply the binlog up to there, and note the keys of the rows in it.
+4. Write the rows that were not noted, and commit them with the checkpoint.
+
+So at every position the sink has a subset of the source's rows, and an interrupted snapshot continues with the next
+chunk. A table without a key is read whole, from one consistent read.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator
+
+    from corral.mysql.binlog.events import Rows
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.binlog.tables import Table
+    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.source.database import Source, TableReader
+
+__all__ = ["RENAMING_S", "Phase", "Snapshot", "SnapshotStep", "TableState"]
+
+RENAMING_S: Final = 0.1
+"""A table that is being renamed can be missing for a moment, and the binlog shows the rename only afterwards."""
+_MISSING_S: Final = 10 * RENAMING_S
+_FIRST_ROWS: Final = 200
+_MIN_ROWS: Final = 10
+_MAX_ROWS: Final = 20_000
+_CHUNK_BYTES: Final = 512 * 1024
+"""One writer of a target database can take this much, so the next chunk is read while this one is inserted."""
+
+log = logging.getLogger("corral.replicator")
+
+
+class Phase(Enum):
+    """How far the snapshot of a table is. Checkpoints store the values."""
+
+    WAITING = "waiting"
+    CREATING = "creating"
+    """As WAITING, but a table that exists at the target was left by an earlier attempt."""
+    COPYING = "copying"
+    DONE = "done"
+
+
+@dataclass(frozen=True, slots=True)
+class TableState:
+    """The progress of one table's snapshot."""
+
+    phase: Phase = Phase.WAITING
+    rest: str | None = None
+    """The SQL condition for the remaining rows; None before the first chunk."""
+    copied: int = 0
+
+
+@dataclass(slots=True)
+class SnapshotStep:
+    """Work for the sink, due when the binlog has been applied up to ``end``."""
+
+    name: TableName
+    end: Position
+    result: TableState | None
+    """The table's state after this step, without the count of rows; None if the source has dropped it."""
+    definition: str | None = None
+    """CREATE TABLE, in the first step of a table for a database."""
+    table: Table | None = None
+    batches: Iterable[list[tuple[Any, ...]]] = ()
+    key: dict[str, int] = field(default_factory=dict)
+    """In a chunk: the index of each key column, by its name in lower case."""
+    changed: set[tuple[Any, ...]] = field(default_factory=set)
+    """The keys that the binlog has changed since the chunk was read."""
+
+    def rows(self) -> Iterator[list[tuple[Any, ...]]]:
+        """The rows that the binlog has not superseded, in batches."""
+        indexes = self.key.values()
+        for rows in self.batches:
+            yield [row for row in rows if tuple(row[i] for i in indexes) not in self.changed] if self.changed else rows
+
+
+@dataclass(slots=True)
+class _Missing:
+    """Tables that the source does not have. The binlog up to ``end`` tells whether they were renamed."""
+
+    names: set[TableName]
+    end: Position
+    since_s: float = field(default_factory=time.monotonic)
+
+
+class Snapshot:
+    """Reads the pending tables one after the other, parents first. Sinks add tables, and restart them after DDL."""
+
+    def __init__(self, source: Source, selection: Selection, *, for_records: bool) -> None:
+        """With ``for_records``, rows include generated columns and have the key that the binlog names."""
+        self._source = source
+        self._selection = selection
+        self._for_records = for_records
+        self.pending: dict[TableName, TableState] = {}
+        """The tables that are not complete. Change it with :meth:`update`."""
+        self.unchunked: set[TableName] = set()
+        """Tables that are read whole although they have a key."""
+        self._step: SnapshotStep | _Missing | None = None
+        self._order: list[TableName] = []
+        self._limit = _FIRST_ROWS
+        self._reader: tuple[TableSchema, TableReader, Table] | None = None
+
+    def update(self, name: TableName, state: TableState | None) -> None:
+        """Set the state of a table; None forgets it."""
+        if state is None or state.phase is Phase.DONE:
+            self.pending.pop(name, None)
+        else:
+            self.pending[name] = state
+
+    def covers(self, name: TableName) -> bool:
+        """Whether the table is still to be read whole, so that the result will include its changes up to now."""
+        state, step = self.pending.get(name), self._step
+        if state is None or state.phase is Phase.COPYING:
+            return False
+        if isinstance(step, SnapshotStep) and step.name == name:
+            return step.table is not None
+        schema = self._source.cached_schema(name)
+        return schema is not None and not self._is_chunked(schema)
+
+    def note_rows(self, event: Rows, name: TableName) -> None:
+        """Note changed rows: the chunk may have old versions of them."""
+        step = self._step
+        if not isinstance(step, SnapshotStep) or step.name != name or not step.key:
+            return
+        names = [str(column.name).lower() for column in event.table.columns]
+        if not step.key.keys() <= set(names):
+            # The chunk was read after DDL that is still ahead in the binlog.
+            self._step = None
+            return
+        indexes = [names.index(column) for column in step.key]
+        for images in event.images:
+            step.changed.update(tuple(row[index] for index in indexes) for row in images if row is not None)
+
+    def note_cascade(self, name: TableName) -> None:
+        """A foreign key may have changed rows unseen: read the chunk again, smaller, to make that less likely."""
+        if isinstance(self._step, SnapshotStep) and self._step.name == name and self._step.key:
+            self._step = None
+            self._limit = max(_MIN_ROWS, self._limit // 4)
+
+    def interrupt(self, names: Collection[TableName]) -> None:
+        """Discard what was read of these tables and is not written yet."""
+        step, self._order = self._step, []
+        if step is not None and not (step.names if isinstance(step, _Missing) else {step.name}).isdisjoint(names):
+            self._step = None
+
+    def is_due(self, position: Position) -> bool:
+        """Whether :meth:`steps` must be called before the binlog is applied any further."""
+        return self._step is not None and position.place >= self._step.end.place
+
+    def steps(self, position: Position) -> Iterator[SnapshotStep]:
+        """The steps that are due between two transactions. Call :meth:`update` with the result of each."""
+        while self.pending:
+            step = self._step = self._step or self._prepare(position)
+            if step is None or not self.is_due(position):
+                return
+            self._step = None
+            if isinstance(step, SnapshotStep):
+                yield step
+            elif time.monotonic() - step.since_s < _MISSING_S:
+                self._step = replace(step, end=self._source.position())
+                return
+            elif step.names.isdisjoint(self._source.tables(self._selection)):
+                yield from (SnapshotStep(name, step.end, None) for name in sorted(step.names & self.pending.keys()))
+
+    def _prepare(self, position: Position) -> SnapshotStep | _Missing | None:
+        name = next((name for name, state in self.pending.items() if state.phase is Phase.COPYING), None)
+        if name is None:
+            return self._begin_table()
+        schema = self._source.schema(name)
+        if schema is None:
+            return _Missing({name}, self._source.position())
+        # A table without a key has lost it in DDL that is still ahead in the binlog.
+        return self._read_chunk(schema) if schema.key and self._source.shows_all_before(position) else None
+
+    def _begin_table(self) -> SnapshotStep | _Missing | None:
+        if self.pending.keys().isdisjoint(self._order):
+            self._order = self._source.tables(self._selection)
+        name = next((name for name in self._order if name in self.pending), None)
+        if name is None:
+            return _Missing(set(self.pending), self._source.position())
+        schema = self._source.schema(name)
+        definition = None if schema is None or self._for_records else self._source.definition(schema)
+        if schema is None or not schema.is_table or (definition is None and not self._for_records):
+            self._order = []
+            return None
+        if self._is_chunked(schema):
+            return SnapshotStep(name, self._source.position(), TableState(Phase.COPYING), definition)
+        if not schema.key:
+            log.warning("%s has no key, so its snapshot is one step that cannot be resumed", name)
+        end, reader, batches = self._source.read_whole(schema, with_generated=self._for_records)
+        return SnapshotStep(name, end, TableState(Phase.DONE), definition, self._table(schema, reader), batches)
+
+    def _is_chunked(self, schema: TableSchema) -> bool:
+        # Chunks can repeat a row that the binlog had, which consumers recognise only by the key of its record.
+        has_key = bool(schema.key and (schema.record_key or not self._for_records))
+        return has_key and schema.name not in self.unchunked
+
+    def _table(self, schema: TableSchema, reader: TableReader) -> Table:
+        if not self._for_records:
+            return reader.table
+        names = [column.name for column in reader.table.columns]
+        return replace(reader.table, primary_key=tuple(map(names.index, schema.record_key)) or None)
+
+    def _read_chunk(self, schema: TableSchema) -> SnapshotStep:
+        if self._reader is None or self._reader[0] != schema:
+            reader = self._source.reader(schema, with_generated=self._for_records)
+            self._reader = schema, reader, self._table(schema, reader)
+        _, reader, table = self._reader
+        rows = reader.read(self.pending[schema.name].rest, self._limit)
+        end = self._source.position()
+        is_last = len(rows) < self._limit
+        result = TableState(Phase.DONE) if is_last else TableState(Phase.COPYING, reader.rest_after(rows[-1]))
+        size = sum(len(value) if isinstance(value, bytes | str) else 8 for row in rows[::10] for value in row) * 10
+        self._limit = max(_MIN_ROWS, min(_MAX_ROWS, len(rows) * _CHUNK_BYTES // max(size, 1)))
+        key = {str(table.columns[index].name).lower(): index for index in reader.table.primary_key or ()}
+        return SnapshotStep(schema.name, end, result, table=table, batches=[rows], key=key)

@@ -8,12 +8,12 @@ import pytest
 
 from corral.mysql.binlog.gtids import GtidSet, MariadbPosition
 from corral.mysql.errors import ReplicationError
-from corral.mysql.pipeline.from_task import parse_position
 from corral.mysql.schema.changes import Action, parse_statement
 from corral.mysql.schema.dialects import translated
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.servers import Server
 from corral.mysql.settings import read_task
+from corral.mysql.source.start_position import read_position
 
 
 @pytest.mark.parametrize(
@@ -142,9 +142,9 @@ def test_mariadb_keeps_the_last_id_of_each_domain() -> None:
 
 
 def test_positions_are_read_as_people_see_them() -> None:
-    assert parse_position("0-1-5 (binlog.000001:77)").gtids == parse_position("0-1-5").gtids == "0-1-5"
+    assert read_position("0-1-5 (binlog.000001:77)").gtids == read_position("0-1-5").gtids == "0-1-5"
     with pytest.raises(ReplicationError, match="is not a position"):
-        parse_position('{"a": 1}')
+        read_position('{"a": 1}')
 
 
 def test_patterns_select_tables() -> None:

@@ -1,6 +1,14 @@
 """Why a task stops or retries."""
 
-__all__ = ["ConflictError", "HopelessError", "PurgedError", "ReplacedError", "ReplicationError", "UnreachableError"]
+__all__ = [
+    "ConflictError",
+    "HopelessError",
+    "PurgedError",
+    "ReplacedError",
+    "ReplicationError",
+    "UnreachableError",
+    "check_version",
+]
 
 
 class HopelessError(Exception):
@@ -25,3 +33,11 @@ class PurgedError(ReplicationError):
 
 class ReplacedError(Exception):
     """Another runner has taken over the task."""
+
+
+def check_version(stored: int, known: int, where: str) -> None:
+    """Refuse a stored format that is newer than this code. Data without a version has version 1."""
+    if stored > known:
+        raise ReplicationError(
+            f"a newer Corral has written {where} (format {stored}, not {known}): upgrade this worker"
+        )

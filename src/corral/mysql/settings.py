@@ -41,6 +41,10 @@ class Topics:
     """The topic of a table is PREFIX.DATABASE.TABLE."""
     properties: Mapping[str, str] = field(default_factory=dict, repr=False)
     """Settings of librdkafka, such as those for TLS and SASL."""
+    heartbeat_s: int = 0
+    """How often a heartbeat record is written; 0: never."""
+    schemas: bool = False
+    """Whether records carry their schemas, for Kafka Connect's JsonConverter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +82,8 @@ class TaskSettings:
     """Where changes go instead of to the target."""
     webhook: Webhook | None = None
     """Where changes go instead of to the target."""
+    start_at: str | None = None
+    """Where a new task begins, without a snapshot: GTIDs, or ``FILE:OFFSET``."""
 
     @property
     def writes_records(self) -> bool:
@@ -103,6 +109,7 @@ _KEYS: Final = (
     "hide",
     "rename",
     "first_copy",
+    "start_at",
     "server_id",
     "two_way",
     "conflicts",
@@ -134,6 +141,9 @@ def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
         raise ReplicationError(f"{name}.conflicts must be one of {', '.join(rules)}, not {rule!r}")
     if (rule == "newest") != ("newest_by" in table):
         raise ReplicationError(f'{name}: conflicts = "newest" and newest_by = "COLUMN" belong together')
+    start_at = _typed(name, table, "start_at", str, None)
+    if start_at is not None and (not start_at.strip() or table.get("first_copy") is not False):
+        raise ReplicationError(f"{name}.start_at needs GTIDs or FILE:OFFSET, and first_copy = false")
     return TaskSettings(
         name,
         _read_address(f"{name}.source", table.get("source")),
@@ -152,6 +162,7 @@ def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
         writers=_typed(name, table, "writers", int, 4),
         topics=topics,
         webhook=webhook,
+        start_at=start_at,
     )
 
 
@@ -159,7 +170,7 @@ def _read_topics(place: str, table: object) -> Topics:
     if not isinstance(table, Mapping) or "brokers" not in table or "prefix" not in table:
         raise ReplicationError(f"{place} needs brokers and prefix")
     # The commands replace command_config by its settings when they read the file.
-    _check_keys(place, table, ("brokers", "prefix", "properties", "command_config"))
+    _check_keys(place, table, ("brokers", "prefix", "properties", "command_config", "heartbeat_s", "schemas"))
     if "command_config" in table:
         raise ReplicationError(f"{place}.command_config must be the path of a file, in tasks.toml")
     prefix = _typed(place, table, "prefix", str, None)
@@ -174,7 +185,11 @@ def _read_topics(place: str, table: object) -> Topics:
                 f"{place}.properties.{key} must be a text or a number: put names with dots in quotes"
             )
     texts = {key: str(value).lower() if isinstance(value, bool) else str(value) for key, value in properties.items()}
-    return Topics(_typed(place, table, "brokers", str, None), prefix, texts)
+    heartbeat_s = _typed(place, table, "heartbeat_s", int, 0)
+    if heartbeat_s < 0:
+        raise ReplicationError(f"{place}.heartbeat_s must be at least 0, not {heartbeat_s}")
+    schemas = _typed(place, table, "schemas", bool, False)
+    return Topics(_typed(place, table, "brokers", str, None), prefix, texts, heartbeat_s, schemas)
 
 
 def _read_webhook(place: str, table: object) -> Webhook:

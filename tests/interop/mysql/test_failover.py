@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from corral.mysql.errors import PurgedError, ReplicationError
-from corral.mysql.pipeline.from_task import parse_position
+from corral.mysql.source.start_position import read_position
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
@@ -75,7 +75,7 @@ def test_the_source_is_replaced_by_its_replica(kind: str, tmp_path: Path) -> Non
         # What the manual says: continue from now on, and copy the tables again.
         target.run("DROP TABLE shop.t")
         ((gtids,),) = new.run(f"SELECT @@{'gtid_binlog_pos' if new.is_mariadb else 'GLOBAL.gtid_executed'}")
-        with task.starting_at(parse_position(gtids)):
+        with task.starting_at(read_position(gtids)):
             while not target.run("SHOW TABLES FROM shop"):
                 assert time.monotonic() < limit, task.error
                 time.sleep(0.1)

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from corral import client
+from corral.mysql.errors import UnreachableError
 from corral.mysql.tasks import core
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.runner import HopelessError
@@ -187,3 +188,22 @@ def test_another_key_cannot_read_the_passwords(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="another key"):
         Vault.open(tmp_path / "other").decrypt(stored)
     assert (tmp_path / "key").stat().st_mode & 0o077 == 0
+
+
+def test_requests_last_until_a_run_has_stored_them(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        registry, copying = scene.registry, scene.copying
+        await registry.create("shop", SETTINGS)
+        await registry.pause("shop")
+        await scene.start("one")
+        await registry.rewind("shop", "77")
+        await scene.until("shop", lambda task: task.report.pending_position == "77")
+        copying.fault = UnreachableError("the source is away")
+        await registry.snapshot("shop", ["shop.orders"])
+        await scene.until("shop", lambda task: task.state is State.RETRYING)
+        copying.fault = None
+        task = await scene.until("shop", lambda task: task.state is State.RUNNING)
+        assert (copying.runs[-1][3], copying.snapshots[-1]) == ("77", ("shop.orders",))
+        assert (task.report.pending_position, task.report.pending_snapshots) == (None, ())
+
+    play(server, tmp_path / "key", scenario)

@@ -39,6 +39,7 @@ class Task:
         self.error: Exception | None = None
         self._start: Position | None = None
         self._skips = False
+        self.snapshots: list[str] = []
         self.notes: Any = None
 
     def starting_at(self, position: Position) -> Self:
@@ -53,7 +54,10 @@ class Task:
 
     def __enter__(self) -> Self:
         self.error = None
-        self._replication = Replication(self.settings, self._report, self._start, self.notes, skips=self._skips)
+        self._replication = Replication(
+            self.settings, self._report, self._start, self.notes, skips=self._skips, snapshots=self.snapshots
+        )
+        self.snapshots, self.status = [], None
         self._start, self._skips = None, False
         self._thread = threading.Thread(target=self._run)
         self._thread.start()

@@ -37,13 +37,16 @@ class Copying:
         self.runs: list[tuple[str, str, dict[str, Any], str | None]] = []
         self.notes: list[str] = []
         """What each run has found of the one before."""
+        self.snapshots: list[tuple[str, ...]] = []
         self.active: dict[str, int] = {}
         self.fault: Exception | None = None
 
     def of(self, worker: str) -> Callable[..., Run]:
-        return lambda name, settings, position, report, notes: Run(
-            self, worker, name, settings, position, report, notes
-        )
+        def make_run(name: str, settings: Any, position: Any, report: Any, notes: Any, snapshots: Any) -> Run:
+            self.snapshots.append(snapshots)
+            return Run(self, worker, name, settings, position, report, notes)
+
+        return make_run
 
 
 class Run:

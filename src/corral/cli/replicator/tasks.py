@@ -110,7 +110,7 @@ def _describe(found: Task) -> Iterator[tuple[str, object]]:
     rows = f"{report.copied_rows:,} copied and {report.changed_rows:,} changed by this worker"
     yield "rows", f"{rows}, {report.rows_per_s:g} a second"
     if report.tables_left:
-        yield "first copy", f"{report.tables_left} tables left"
+        yield "snapshot", f"{report.tables_left} tables left"
     if report.conflicts:
         yield "conflicts", f"{report.conflicts} rows"
     if report.at_ms:
@@ -240,7 +240,7 @@ def move(name: str, zookeeper: Service, key_file: Path) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @service_options
 def rewind(name: str, position: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
-    """Continue a task from another POSITION, a set of GTIDs."""
+    """Continue a task from another POSITION: a set of GTIDs, or FILE:OFFSET in the source's binlog."""
     if not yes:
         click.confirm(f"Changes after {position} are applied again. Rewind {name}?", abort=True)
     _ask(name, zookeeper, lambda registry: registry.rewind(name, position), *_WORKING)
@@ -255,6 +255,18 @@ def skip(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
     if not yes:
         click.confirm(f"The next transaction of {name} will be missing at the target. Leave it out?", abort=True)
     _ask(name, zookeeper, lambda registry: registry.skip(name), *_WORKING)
+
+
+@task.command()
+@_name_argument
+@click.argument("tables", nargs=-1, required=True, metavar="DATABASE.TABLE...")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@service_options
+def snapshot(name: str, tables: tuple[str, ...], yes: bool, zookeeper: Service, key_file: Path) -> None:
+    """Take a new snapshot of tables, while the task follows the changes of all."""
+    if not yes:
+        click.confirm(f"A target database drops {', '.join(tables)} first. Take the snapshot?", abort=True)
+    _ask(name, zookeeper, lambda registry: registry.snapshot(name, tables), State.COPYING, State.RUNNING, State.FAILED)
 
 
 @task.command()

@@ -19,6 +19,7 @@ from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.history import without_history
 from corral.mysql.source.logged_statements import LoggedStatements
 from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
+from corral.mysql.source.start_position import read_position, resolve_position
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -39,17 +40,27 @@ class Pipeline:
     Args:
         report: is called about once a second.
         start: continue here instead of at the sink's checkpoint.
+        snapshots: tables that get a new snapshot. The list is emptied when the checkpoint has them.
         skips: leave out the next transaction that changes something.
     """
 
     def __init__(
-        self, context: SinkContext, sink: Sink, report: Callable[[Status], None], start: Position | None, *, skips: bool
+        self,
+        context: SinkContext,
+        sink: Sink,
+        report: Callable[[Status], None],
+        start: Position | None,
+        snapshots: list[str],
+        *,
+        skips: bool,
     ) -> None:
         self._settings = settings = context.settings
         self._source = source = context.source
         self._snapshot = context.snapshot
         self._sink = sink
-        self.reporter = Reporter(report, self._status)
+        self.reporter = Reporter(lambda status: None if snapshots else report(status), self._status)
+        """The first report confirms the requests of this run, so it must not come before they are stored."""
+        self._requested = snapshots
         self._is_selected = cache(settings.selection.has)
         self._statements = LoggedStatements(source, settings.selection)
         self._patterns = [list(settings.selection.include), list(settings.selection.exclude)]
@@ -58,6 +69,8 @@ class Pipeline:
         self._copied_rows = self._changed_rows = 0
         self._prepared_after: dict[str, Position] = {}
         """Where the binlog must be read from for each prepared XA transaction."""
+        self._requested_tables = list(map(self._find_table, snapshots))
+        start = start and resolve_position(source, start)
         stored = sink.checkpoint
         for name, state in stored.tables.items():
             self._snapshot.update(name, state)
@@ -75,6 +88,7 @@ class Pipeline:
         if start is not None or not sink.is_recovering:
             self._reach(None)
             sink.commit()
+        self._restart_snapshots()
         self._committed_s = time.monotonic()
         if sink.ends_with is not None and not self._has(source.position(), sink.ends_with):
             raise _lacks(sink.ends_with)
@@ -83,6 +97,8 @@ class Pipeline:
     def _first_position(self) -> Position:
         """Where a new task begins. Each table either exists there, or is created later in the binlog."""
         settings, source = self._settings, self._source
+        if settings.start_at is not None:
+            return resolve_position(source, read_position(settings.start_at))
         tables = None
         while tables != (tables := source.tables(settings.selection)):
             time.sleep(RENAMING_S)
@@ -90,6 +106,22 @@ class Pipeline:
         for name in tables if settings.first_copy else ():
             self._snapshot.update(name, TableState())
         return position
+
+    def _find_table(self, text: str) -> TableName:
+        if self._settings.two_way:
+            raise ReplicationError("a two-way task takes no new snapshot: start it again, and run verify --repair")
+        name = next((name for name in self._source.tables(self._settings.selection) if str(name) == text), None)
+        if name is None:
+            raise ReplicationError(f"no snapshot of {text}: the task copies no such table. Start the task again")
+        return name
+
+    def _restart_snapshots(self) -> None:
+        if self._requested and not self._sink.is_recovering:
+            for name in self._requested_tables:
+                self._sink.restart_snapshot(name)
+            self._reach(None)
+            self._sink.commit()
+            self._requested.clear()
 
     def handle(self, event: Event, *, has_more: bool) -> None:
         """Apply an event. ``has_more`` tells that the next one has arrived, so a commit can wait for it."""
@@ -176,6 +208,7 @@ class Pipeline:
                 sink.commit()
             else:
                 sink.commit_soon()
+        self._restart_snapshots()
         if may_step:
             for step in snapshot.steps(self._position):
                 self._run_step(step)

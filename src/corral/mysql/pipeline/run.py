@@ -28,7 +28,7 @@ from corral.mysql.source.snapshot import Snapshot
 from corral.mysql.source.xa import PreparedTransactions
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.selection import TableName
@@ -71,6 +71,7 @@ class Replication:
         notes: Notes | None = None,
         *,
         skips: bool = False,
+        snapshots: Sequence[str] = (),
     ) -> None:
         """Prepare a run; nothing is sent yet.
 
@@ -80,12 +81,15 @@ class Replication:
             start: continue here instead of at the stored position.
             notes: where the position is kept if the target is a webhook.
             skips: leave out the next transaction that changes something.
+            snapshots: tables (``DATABASE.TABLE``) that get a new snapshot.
         """
         self._settings = settings
         self._report = report
         self._start = start
         self._notes = notes
         self._skips = skips
+        self._snapshots = list(snapshots)
+        """The pipeline empties this when its checkpoint has them."""
         self._careful_until = 0.0
         """Until then each transaction is committed alone, and each row has its own statement. So the one that fails is
         known, and the order is the source's."""
@@ -163,7 +167,7 @@ class Replication:
         if sink.checkpoint.position is None and self._start is None:
             # Later, tables and privileges are judged when they are needed.
             raise_for_errors(check_task(settings))
-        pipeline = Pipeline(context, sink, self._add_bytes, self._start, skips=self._skips)
+        pipeline = Pipeline(context, sink, self._add_bytes, self._start, self._snapshots, skips=self._skips)
         stream = Stream(settings.source, pipeline.read_from, settings.replica_id, sink.describe)
         self._follow(opened, source, stream, pipeline)
 

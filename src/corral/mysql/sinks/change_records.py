@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.rows import Row
-    from corral.mysql.binlog.tables import Column
+    from corral.mysql.binlog.tables import Column, Table
 
-__all__ = ["Record", "change_records"]
+__all__ = ["Record", "change_records", "column_labels"]
 
 Decode: TypeAlias = "Callable[[bytes, int | None], str]"
 
@@ -63,11 +63,7 @@ def change_records(
         raise ReplicationError(
             "topics need the names of columns in the log: set binlog_row_metadata=FULL at the source"
         )
-    names = names or {}
-    labels = [
-        None if column.name in hidden else names.get(str(column.name).lower(), str(column.name))
-        for column in table.columns
-    ]
+    labels = column_labels(table, hidden, names or {})
     key_labels = [labels[index] for index in table.primary_key or ()]
     if None in key_labels:
         raise ReplicationError(f"a column of the primary key of {table.schema}.{table.name} cannot be hidden")
@@ -102,6 +98,14 @@ def change_records(
         yield Record(key, _value(envelope, operation))
         if after is None and key is not None:
             yield Record(key, None)
+
+
+def column_labels(table: Table, hidden: frozenset[str], names: Mapping[str, str]) -> list[str | None]:
+    """The name of each column in records; None if it is hidden."""
+    return [
+        None if column.name in hidden else names.get(str(column.name).lower(), str(column.name))
+        for column in table.columns
+    ]
 
 
 def _value(envelope: dict[str, Any], operation: str) -> bytes:

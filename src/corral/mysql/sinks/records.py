@@ -12,7 +12,7 @@ from corral.mysql.binlog.events import Change, Header, Rows
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.sinks.base import Sink
-from corral.mysql.sinks.change_records import change_records
+from corral.mysql.sinks.change_records import change_records, column_labels
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ class RecordSink(Sink):
         self._snapshot.update(name, TableState())
 
     def _write(self, event: Rows, name: TableName, gtid: str | None, file: str) -> None:
-        settings = self._settings
+        settings, names, target = self._settings, self._selection.column_names(name), self._selection.target(name)
         columns = [str(column.name) for column in event.table.columns]
         hidden = self._selection.hidden_columns(name, columns)
         if self._source.server.is_mariadb and is_hash_column(columns[-1], None):
@@ -93,9 +93,15 @@ class RecordSink(Sink):
             self._source.decode,
             is_snapshot=gtid is None,
             hidden=hidden,
-            names=self._selection.column_names(name),
+            names=names,
         )
-        self.write(self._selection.target(name), records, gtid)
+        self.write(target, self._encode(records, target, event.table, column_labels(event.table, hidden, names)), gtid)
+
+    def _encode(
+        self, records: Iterable[Record], name: TableName, table: Table, labels: list[str | None]
+    ) -> Iterable[Record]:
+        """For a sink whose records have another format than plain JSON."""
+        return records
 
 
 def tables_to_json(tables: Mapping[TableName, TableState]) -> dict[str, Any]:

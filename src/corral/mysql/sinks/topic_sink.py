@@ -22,9 +22,10 @@ from corral.kafka.client.librdkafka import JAVA_PARTITIONER, make_consumer, make
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.mysql.binlog.positions import Position
-from corral.mysql.errors import ReplicationError, UnreachableError
+from corral.mysql.errors import ReplicationError, UnreachableError, check_version
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.change_records import Record
+from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
 from corral.mysql.sinks.topic_clients import CLIENT_ID, check_topics, client_properties, topic_name
 from corral.system.settings.errors import ConfigError
@@ -32,6 +33,7 @@ from corral.system.settings.errors import ConfigError
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from corral.mysql.binlog.tables import Table
     from corral.mysql.findings import Finding
     from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
@@ -65,6 +67,9 @@ class TopicSink(RecordSink):
         task, topics = context.settings.name, context.settings.topics
         assert topics is not None
         self._topics = topics
+        self._schemas: dict[TableName, tuple[Table, ConnectSchemas]] = {}
+        self._heartbeat_due_s = 0.0
+        self.idle_commit_s = min(self.idle_commit_s, topics.heartbeat_s or self.idle_commit_s)
         self._prefix = topics.prefix
         self._name = task
         self._positions = f"{topics.prefix}.positions"
@@ -230,8 +235,7 @@ class TopicSink(RecordSink):
                     raise KafkaException(error)
         finally:
             consumer.close()
-        if self._metadata.get("version", _VERSION) > _VERSION:
-            raise ReplicationError(f"a newer version of Corral has written {self._positions}: upgrade this worker")
+        check_version(self._metadata.get("version", 1), _VERSION, f"the topic {self._positions}")
         return replace(found, patterns=self._metadata.get("patterns"))
 
     def _read_record(self, key: bytes, value: bytes | None, found: Checkpoint) -> Checkpoint:
@@ -287,6 +291,15 @@ class TopicSink(RecordSink):
             raise ReplicationError(f"{self._tables[topic]} and {table} would share the topic {topic}: rename one")
         self._produce(topic, records)
 
+    def _encode(
+        self, records: Iterable[Record], name: TableName, table: Table, labels: list[str | None]
+    ) -> Iterable[Record]:
+        if not self._topics.schemas:
+            return records
+        if name not in self._schemas or self._schemas[name][0] is not table:
+            self._schemas[name] = table, ConnectSchemas(topic_name(self._prefix, name), table, labels)
+        return map(self._schemas[name][1].wrap, records)
+
     def _produce(self, topic: str, records: Iterable[Record]) -> None:
         with self._explained():
             for key, value, headers in records:
@@ -323,6 +336,10 @@ class TopicSink(RecordSink):
         if metadata != self._metadata:
             self._metadata = metadata
             self._produce(self._positions, [Record(self._metadata_key, json.dumps(metadata).encode())])
+        if self._topics.heartbeat_s and time.monotonic() >= self._heartbeat_due_s:
+            self._heartbeat_due_s = time.monotonic() + self._topics.heartbeat_s
+            heartbeat = heartbeat_record(self._prefix, has_schemas=self._topics.schemas)
+            self._produce(f"__debezium-heartbeat.{self._prefix}", [heartbeat])
         self._produce(self._positions, [Record(self._name.encode(), json.dumps(checkpoint).encode())])
         with self._explained():
             self._producer.flush()

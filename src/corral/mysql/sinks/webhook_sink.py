@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.positions import Position
-from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.errors import ConflictError, ReplicationError, check_version
 from corral.mysql.findings import Finding
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 __all__ = ["WebhookSink"]
 
+_VERSION: Final = 1
+"""Of the notes. It is beside the position, where older workers ignore it."""
 _BYTES: Final = 1024 * 1024
 """A request has changes of about this size at most, or a single one."""
 
@@ -73,6 +75,7 @@ class WebhookSink(RecordSink):
 
     def open(self) -> None:
         stored: dict[str, Any] = json.loads(self._notes.read() or "{}")
+        check_version(stored.get("version", 1), _VERSION, "the checkpoint of the webhook")
         self.checkpoint = _checkpoint(stored)
         self._reached = _End(self.checkpoint, None, 0)
         self.ends_with = stored.get("ends_with")
@@ -162,6 +165,7 @@ class WebhookSink(RecordSink):
         checkpoint = self.checkpoint
         assert checkpoint.position is not None
         content = {
+            "version": _VERSION,
             "position": checkpoint.position.to_json(),
             "copies": tables_to_json(checkpoint.tables),
             "read_from": checkpoint.read_from and checkpoint.read_from.to_json(),

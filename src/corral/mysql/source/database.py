@@ -47,6 +47,7 @@ _PARSERS: Final[dict[Kind, Callable[[bytes], Any]]] = {
 }
 
 
+_INTEGER_TYPES: Final = {"tinyint": 1, "smallint": 2, "mediumint": 9, "int": 3, "bigint": 8}
 _SIZE: Final = re.compile(r"^\w+\((\d+)\)")
 _UNKNOWN: Final = (1049, 1146)
 """The errors for a database and a table that do not exist."""
@@ -286,7 +287,7 @@ class TableReader:
             *schema.name,
             tuple(
                 Column(
-                    type=0,
+                    type=_INTEGER_TYPES.get(column.data_type, 0),
                     metadata=_metadata(column),
                     kind=column.kind,
                     members=read_members(connection, schema.name, column)

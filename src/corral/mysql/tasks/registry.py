@@ -140,6 +140,10 @@ class Registry:
         """Ask that the next transaction is left out, and start the task."""
         await self._ask(await self._find(name), position=SKIP, wanted=Wanted.RUNNING)
 
+    async def snapshot(self, name: str, tables: Sequence[str]) -> None:
+        """Ask for a new snapshot of tables (``DATABASE.TABLE``), and start the task."""
+        await self._ask(await self._find(name), snapshots=tuple(tables), wanted=Wanted.RUNNING)
+
     async def note_comparison(self, name: str, different: Sequence[str]) -> None:
         """Remember which tables have other rows at the target. The Monitor tells people of them."""
         path = comparison_path(await self._find(name))
@@ -234,7 +238,7 @@ class Registry:
         before = Control.from_json(znode.data) if znode is not None else Control()
         control = replace(
             before,
-            **{"position": None, "leave": None} | changes,
+            **{"position": None, "leave": None, "snapshots": ()} | changes,
             by=self._person,
             at_ms=time.time_ns() // 1_000_000,
             number=before.number + 1,

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from corral.client import NodeExistsError, NoNodeError
+from corral.mysql.binlog.positions import SKIP
 from corral.mysql.errors import HopelessError, UnreachableError
 from corral.mysql.tasks.paths import control_path, failures_path
 from corral.mysql.tasks.states import Control, Failures, Report, State, Wanted
@@ -56,7 +57,9 @@ class Run(Protocol):
         """What the run has been waiting for, if it knows."""
 
 
-MakeRun: TypeAlias = "Callable[[str, dict[str, Any], str | None, Callable[[Status], None], _Notes], Run]"
+MakeRun: TypeAlias = (
+    "Callable[[str, dict[str, Any], str | None, Callable[[Status], None], _Notes, tuple[str, ...]], Run]"
+)
 
 
 class _Notes:
@@ -94,7 +97,7 @@ class Runner:
         make_run: MakeRun,
     ) -> None:
         """``make_run`` gets the name and the settings of a task, a position to continue from or None, a function that
-        takes reports from any thread, and the notes of the run before."""
+        takes reports from any thread, the notes of the run before, and the tables that get a new snapshot."""
         self._zk = zk
         self._vault = vault
         self._worker = worker
@@ -126,6 +129,7 @@ class _Work:
         attempts = 0
         while True:
             self._control = await self._read_control()
+            self._accept_requests()
             if self._control.leave == self._worker and self._control.number > self._last.request:
                 # Reported first, so that it counts only once.
                 self._report(State.STARTING)
@@ -153,7 +157,8 @@ class _Work:
                 attempts >= _ATTEMPTS_MAX and not may_pass and await self._have_all_failed(reason)
             ):
                 log.error("task %s has failed: %s", self._execution.name, reason)
-                self._report(State.FAILED, reason)
+                # The requests may be the reason, so the next start is without them.
+                self._report(State.FAILED, reason, pending_position=None, pending_snapshots=())
                 await self._execution.commit()
                 await self._wait()
                 attempts = 0
@@ -164,12 +169,23 @@ class _Work:
                 self._report(State.RETRYING, reason)
                 await self._wait(min(_FIRST_PAUSE_S * 2 ** (attempts - 1), _LONGEST_PAUSE_S))
 
+    def _accept_requests(self) -> None:
+        """Keep a new position or snapshot until a run has stored it, also through pauses and failed attempts."""
+        control, last = self._control, self._last
+        if control.number > last.request:
+            self._last = replace(
+                last,
+                pending_position=last.pending_position if control.position in (None, SKIP) else control.position,
+                pending_snapshots=tuple(dict.fromkeys(last.pending_snapshots + control.snapshots)),
+            )
+
     async def _run_once(self) -> Exception | None:
         """Run until people want something else (None), or something fails."""
         settings = self._vault.decrypt(json.loads(self._execution.definition or b"{}"))
         loop = asyncio.get_running_loop()
-        # A position is asked for once: the request that is followed already does not count again.
-        position = self._control.position if self._control.number > self._last.request else None
+        # A skip counts for one attempt only: a second one could leave out another transaction.
+        skips = self._control.position == SKIP and self._control.number > self._last.request
+        position = SKIP if skips and self._last.pending_position is None else self._last.pending_position
         if self._last.state is State.RETRYING:
             # The reason stays until the attempt is successful: it may take long to find that a server is still away.
             self._report(State.RETRYING, self._last.reason)
@@ -182,6 +198,7 @@ class _Work:
                 position,
                 lambda status: loop.call_soon_threadsafe(self._take, status),
                 _Notes(self._last.notes, self._store_notes, loop),
+                self._last.pending_snapshots,
             )
         except Exception as error:
             return error
@@ -224,6 +241,8 @@ class _Work:
         self._report(
             State.COPYING if status.tables_left else State.RUNNING,
             position=str(status.position),
+            pending_position=None,
+            pending_snapshots=(),
             tables_left=status.tables_left,
             copied_rows=status.copied_rows,
             changed_rows=status.changed_rows,

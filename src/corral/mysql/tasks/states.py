@@ -84,8 +84,10 @@ class Control(_Stored):
     """Continue from this position instead of the stored one; SKIP: leave out the next transaction."""
     leave: str | None = None
     """This worker has to give the task to another one."""
+    snapshots: tuple[str, ...] = ()
+    """These tables get a new snapshot."""
 
-    READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {"wanted": Wanted}
+    READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {"wanted": Wanted, "snapshots": tuple}
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,8 +122,12 @@ class Report(_Stored):
     """How long the source keeps its log; 0: for ever, or unknown."""
     notes: str = ""
     """What the run has left for the next one. See :class:`corral.mysql.sinks.base.Notes`."""
+    pending_position: str | None = None
+    """A requested position that no run has stored yet."""
+    pending_snapshots: tuple[str, ...] = ()
+    """Requested snapshots that no run has stored yet."""
 
-    READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {"state": State}
+    READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {"state": State, "pending_snapshots": tuple}
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.positions import Position
-from corral.mysql.errors import ReplacedError
+from corral.mysql.errors import ReplacedError, check_version
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.servers import query, quoted, text_literal
 from corral.mysql.sinks.base import Checkpoint
@@ -18,6 +19,9 @@ if TYPE_CHECKING:
 
 __all__ = ["CheckpointStore", "PendingChange"]
 
+_VERSION: Final = 1
+"""Of these tables. It is in their comment, because older workers refuse a position with another field."""
+_COMMENT: Final = "corral format "
 _TASKS: Final = quoted(OWN_DATABASE, "tasks")
 _COPIES: Final = quoted(OWN_DATABASE, "copies")
 _PREPARED: Final = quoted(OWN_DATABASE, "prepared")
@@ -29,7 +33,7 @@ _TABLES: Final = (
         position LONGTEXT,
         pending LONGTEXT,
         changed TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)
-    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4""",
+    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'""",
     f"""CREATE TABLE IF NOT EXISTS {_COPIES} (
         task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
         source_schema VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
@@ -38,7 +42,7 @@ _TABLES: Final = (
         rest LONGTEXT,
         copied BIGINT UNSIGNED NOT NULL,
         PRIMARY KEY (task, source_schema, source_table)
-    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4""",
+    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'""",
     f"""CREATE TABLE IF NOT EXISTS {_PREPARED} (
         task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
         transaction VARCHAR(300) CHARACTER SET ascii COLLATE ascii_bin,
@@ -46,7 +50,7 @@ _TABLES: Final = (
         definition LONGBLOB NOT NULL,
         changes LONGBLOB NOT NULL,
         PRIMARY KEY (task, transaction, number)
-    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4""",
+    ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'""",
 )
 
 
@@ -72,10 +76,11 @@ class CheckpointStore:
         """Become the runner of the task. Waits for a transaction of the runner before, which then fails."""
         # Creating a table that exists may wait for the runner before.
         own = text_literal(OWN_DATABASE)
-        if (
-            len(query(connection, f"SELECT 1 FROM information_schema.tables WHERE table_schema = {own}"))
-            < len(_TABLES) - 1
-        ):
+        comments = query(connection, f"SELECT table_comment FROM information_schema.tables WHERE table_schema = {own}")
+        for (comment,) in comments:
+            if match := re.fullmatch(rf"{_COMMENT}(\d+)", (comment or b"").decode()):
+                check_version(int(match[1]), _VERSION, f"the database {OWN_DATABASE} of the target")
+        if len(comments) < len(_TABLES) - 1:
             for statement in _TABLES:
                 query(connection, statement)
         query(connection, f"INSERT IGNORE INTO {_TASKS} (name, runner) VALUES ({self._task}, 0)")

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from corral.mysql.binlog.decoder import FILE_MAGIC, Decoder
-from corral.mysql.binlog.errors import BinlogError, CorruptEventError, UnsupportedEventError
 from corral.mysql.binlog.events import Change, Commit, Query, Rows, TransactionStart
 from corral.mysql.binlog.json_changes import changed_json
 from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.errors import BinlogError, CorruptEventError, UnsupportedEventError
 from tests.support.mysql.columns import COLUMNS, rows
 from tests.support.paths import DATA
 

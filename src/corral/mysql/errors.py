@@ -1,12 +1,15 @@
 """Why a task stops or retries."""
 
 __all__ = [
+    "BinlogError",
     "ConflictError",
+    "CorruptEventError",
     "HopelessError",
     "PurgedError",
     "ReplacedError",
     "ReplicationError",
     "UnreachableError",
+    "UnsupportedEventError",
     "check_version",
 ]
 
@@ -33,6 +36,18 @@ class PurgedError(ReplicationError):
 
 class ReplacedError(Exception):
     """Another runner has taken over the task."""
+
+
+class BinlogError(HopelessError):
+    """The binary log cannot be read any further."""
+
+
+class CorruptEventError(BinlogError):
+    """An event is damaged."""
+
+
+class UnsupportedEventError(BinlogError):
+    """An event has a content that cannot be copied. The message says which setting of the source avoids it."""
 
 
 def check_version(stored: int, known: int, where: str) -> None:

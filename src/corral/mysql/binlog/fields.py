@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from corral.mysql.binlog.errors import CorruptEventError
+from corral.mysql.errors import CorruptEventError
 
 __all__ = ["Fields"]
 

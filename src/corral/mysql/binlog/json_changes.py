@@ -6,9 +6,9 @@ import json
 import re
 from typing import Any, Final
 
-from corral.mysql.binlog.errors import CorruptEventError
 from corral.mysql.binlog.fields import Fields
 from corral.mysql.binlog.json_values import json_text
+from corral.mysql.errors import CorruptEventError
 
 __all__ = ["changed_json"]
 

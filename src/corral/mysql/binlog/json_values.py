@@ -11,8 +11,8 @@ import struct
 from typing import Final
 
 from corral.mysql.binlog.decimals import decimal_reader
-from corral.mysql.binlog.errors import CorruptEventError
 from corral.mysql.binlog.temporal import packed_datetime, packed_time
+from corral.mysql.errors import CorruptEventError
 
 __all__ = ["json_text"]
 

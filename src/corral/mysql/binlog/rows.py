@@ -11,11 +11,11 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.decimals import decimal_reader
-from corral.mysql.binlog.errors import CorruptEventError, UnsupportedEventError
 from corral.mysql.binlog.json_changes import changed_json
 from corral.mysql.binlog.json_values import json_text
 from corral.mysql.binlog.tables import BINARY, Kind
 from corral.mysql.binlog.temporal import date, old_datetime, old_time, old_timestamp, readers_of
+from corral.mysql.errors import CorruptEventError, UnsupportedEventError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -10,8 +10,8 @@ import pymysql
 from pymysql.protocol import MysqlPacket
 
 from corral.mysql.binlog.decoder import Decoder
-from corral.mysql.binlog.errors import BinlogError
 from corral.mysql.binlog.gtids import GtidSet
+from corral.mysql.errors import BinlogError
 from corral.mysql.pymysql_internals import (
     read_ok_packet,
     send_command,

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.mysql.binlog.errors import CorruptEventError, UnsupportedEventError
 from corral.mysql.binlog.fields import Fields
+from corral.mysql.errors import CorruptEventError, UnsupportedEventError
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from corral.mysql.binlog.errors import CorruptEventError
+from corral.mysql.errors import CorruptEventError
 
 __all__ = ["TaggedGtid", "read_tagged_gtid"]
 

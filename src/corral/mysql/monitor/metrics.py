@@ -21,8 +21,8 @@ __all__ = ["serve_metrics", "task_metrics"]
 _FIGURES: Final = (
     ("lag_seconds", GAUGE, "lag_s", "How old the last change was when it was applied."),
     ("rows_per_second", GAUGE, "rows_per_s", "Rows that are written."),
-    ("tables_left", GAUGE, "tables_left", "Tables whose first copy is not complete."),
-    ("copied_rows_total", COUNTER, "copied_rows", "Rows of the first copy, since the task was started."),
+    ("tables_left", GAUGE, "tables_left", "Tables whose snapshot is not complete."),
+    ("copied_rows_total", COUNTER, "copied_rows", "Rows of the snapshot, since the task was started."),
     ("changed_rows_total", COUNTER, "changed_rows", "Changed rows, since the task was started."),
     ("conflicts_total", COUNTER, "conflicts", "Rows that were changed at the target, since the task was started."),
     ("log_bytes_total", COUNTER, "log_bytes", "What was read of the source's log, since the task was started."),

@@ -9,7 +9,7 @@ from corral.move.checkpoints.cutovers import read_departures, write_departures
 from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import read_progress
 from corral.move.copy.fetching import find_other
-from corral.move.endpoints import MoveError
+from corral.move.errors import MoveError
 from corral.move.estate import read_ends, read_topics
 from corral.move.group_offsets import commit, read_groups
 from corral.move.groups import NotCopiedError, resume
@@ -18,7 +18,7 @@ from corral.move.opposite import read_opposite
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.group_offsets import Group
 
 __all__ = ["NotYetError", "Step", "Turnover"]
@@ -44,7 +44,9 @@ class Step(NamedTuple):
 class Turnover:
     """Moves groups from one cluster to the other one."""
 
-    def __init__(self, source: Endpoint, target: Endpoint, name: str, patterns: Sequence[str], *, back: bool) -> None:
+    def __init__(
+        self, source: ClientProperties, target: ClientProperties, name: str, patterns: Sequence[str], *, back: bool
+    ) -> None:
         """``back``: from the target to the source of the move."""
         self._source = source
         self._target = target
@@ -58,12 +60,12 @@ class Turnover:
 
         ``force`` is for a group that returns although it has not read records which only the new cluster has.
 
-        Raises NotYetError, MoveError, KafkaException.
+        Raises NotYetError, MoveError, ClientError.
         """
         topics = read_topics(self.leaving, self._patterns)
         group = read_groups(self.leaving, topics, [name]).get(name)
         if group is None:
-            raise MoveError(f"{self.leaving.address} has no group {name} with offsets of these topics")
+            raise MoveError(f"{self.leaving.bootstrap_servers} has no group {name} with offsets of these topics")
         there = read_groups(self.entering, topics, [name]).get(name)
         departures = read_departures(self._target, self._name, name, back=self._is_back)
         left = {
@@ -75,7 +77,7 @@ class Turnover:
             return group, sorted(left.values())
         for side, found in ((self.leaving, group), (self.entering, there)):
             if found is not None and found.has_members:
-                raise NotYetError(f"{name} has members at {side.address}: stop its consumers first")
+                raise NotYetError(f"{name} has members at {side.bootstrap_servers}: stop its consumers first")
         # Copying goes on meanwhile. So the maps come after the ends of what the group could read, which they must
         # cover, and before the ends of what it will read, which must cover them.
         read = {topic for topic, _ in group.offsets}
@@ -93,7 +95,7 @@ class Turnover:
         for place, offset in sorted(group.offsets.items()):
             if place not in ends:
                 raise NotYetError(
-                    f"{self.entering.address} lacks {place[0]}-{place[1]}, which {name} reads:"
+                    f"{self.entering.bootstrap_servers} lacks {place[0]}-{place[1]}, which {name} reads:"
                     " copy it, or leave the topic out with --topic"
                 )
             step = left.get(place)
@@ -125,7 +127,7 @@ class Turnover:
         return Step(place, offset, min(max(found, first), max(end, first)), max(0, first - found))
 
     def _find_own(
-        self, endpoint: Endpoint, place: tuple[str, int], start: int, stop: int, copies: OffsetMap | None
+        self, endpoint: ClientProperties, place: tuple[str, int], start: int, stop: int, copies: OffsetMap | None
     ) -> int | None:
         """The first record of a range that is not a copy."""
         copies = copies or OffsetMap()
@@ -148,13 +150,14 @@ class Turnover:
                 if self._find_own(self.leaving, place, max(start, offset, first), stop, known) is not None:
                     raise NotYetError(
                         f"{group.name} has not read all records of {place[0]}-{place[1]} that were written to"
-                        f" {self.leaving.address}, and {self.entering.address} lacks them. Copy them back first:"
-                        f" corral move run --from {self.leaving.address} --to {self.entering.address};"
+                        f" {self.leaving.bootstrap_servers}, and {self.entering.bootstrap_servers} lacks them."
+                        f" Copy them back first: corral move run --from {self.leaving.bootstrap_servers}"
+                        f" --to {self.entering.bootstrap_servers};"
                         " or leave them behind with --force"
                     )
 
     def commit(self, group: Group, steps: Sequence[Step]) -> None:
-        """Let the group go on there. Raises LinkError, MoveError, KafkaException.
+        """Let the group go on there. Raises ClientError, MoveError.
 
         If this is interrupted, the same command finds the same steps again, as long as no consumer has started there.
         """

@@ -6,19 +6,17 @@ import asyncio
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.protocol.messages.cluster import (
-    DescribableLogDirTopic,
-    DescribeLogDirsRequest,
-    DescribeLogDirsResponse,
-)
+from corral.kafka.admin.cluster import describe_log_dirs, replica_sizes
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.client import MoveClient
 from corral.move.copy.reading import ReadOptions, reading
-from corral.move.links import LinkError, Links
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from corral.move.endpoints import Endpoint
-    from corral.move.links import Place
+    from corral.kafka.client.properties import ClientProperties
+
 
 __all__ = ["Estimate", "make_estimate"]
 
@@ -36,37 +34,32 @@ class Estimate(NamedTuple):
     """As a short trial has read them; 0 if there is nothing to read."""
 
 
-def make_estimate(source: Endpoint, starts: Mapping[tuple[str, int], int]) -> Estimate:
+def make_estimate(source: ClientProperties, starts: Mapping[tuple[str, int], int]) -> Estimate:
     """Ask for sizes, and read for a moment from the first offsets on. Raises MoveError."""
 
     async def measure() -> Estimate:
-        links = Links(source)
+        client = MoveClient(source)
         try:
-            return Estimate(await _sizes(links, starts), await _try_reading(source, starts))
-        except LinkError:
+            return Estimate(await _sizes(client, starts), await _try_reading(source, starts))
+        except ClientError:
             return Estimate({}, 0.0)
         finally:
-            links.close()
+            client.close()
 
     return asyncio.run(measure()) if starts else Estimate({}, 0.0)
 
 
-async def _sizes(links: Links, starts: Mapping[tuple[str, int], int]) -> dict[str, int]:
-    leaders = await links.leaders(topic for topic, _ in starts)
-    by_leader: defaultdict[Place, defaultdict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
-    for (topic, partition), leader in leaders.items():
-        by_leader[leader][topic].append(partition)
+async def _sizes(client: MoveClient, starts: Mapping[tuple[str, int], int]) -> dict[str, int]:
+    leaders = await client.current_leaders(starts)
+    partitions = [TopicPartition(*partition) for partition in leaders]
+    directories, _ = (await describe_log_dirs(client, set(leaders.values()), partitions)).split()
     sizes: defaultdict[str, int] = defaultdict(int)
-    for leader, topics in by_leader.items():
-        wanted = [DescribableLogDirTopic(topic=topic, partitions=each) for topic, each in topics.items()]
-        answer = await links.ask(leader, DescribeLogDirsRequest(topics=wanted), DescribeLogDirsResponse)
-        for directory in answer.results:
-            for found in directory.topics:
-                sizes[found.name] += sum(each.partition_size for each in found.partitions if not each.is_future_key)
+    for partition, by_broker in replica_sizes(directories).items():
+        sizes[partition.topic] += by_broker.get(leaders.get(partition, -1), 0)
     return dict(sizes)
 
 
-async def _try_reading(source: Endpoint, starts: Mapping[tuple[str, int], int]) -> float:
+async def _try_reading(source: ClientProperties, starts: Mapping[tuple[str, int], int]) -> float:
     loop = asyncio.get_running_loop()
     size = 0
     began_s = loop.time()

@@ -11,9 +11,9 @@ import logging
 from typing import TYPE_CHECKING, Any
 
 from corral.move.checkpoints.topic import read_notes, write_notes
+from corral.move.client import MoveClient
 from corral.move.estate import change_settings
 from corral.move.group_offsets import read_groups
-from corral.move.links import Links
 from corral.move.quotas import apply_quotas, fetch_quotas
 from corral.move.rights import copy_rights, read_rights
 from corral.move.topic_settings import NOT_COPIED
@@ -21,7 +21,7 @@ from corral.move.topic_settings import NOT_COPIED
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.plan import Plan
 
 __all__ = ["Following", "changes"]
@@ -37,7 +37,9 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any]) -> dict[str, Any]
 class Following:
     """What a worker copies beside records."""
 
-    def __init__(self, source: Endpoint, target: Endpoint, name: str, *, rights: bool, quotas: bool) -> None:
+    def __init__(
+        self, source: ClientProperties, target: ClientProperties, name: str, *, rights: bool, quotas: bool
+    ) -> None:
         self._source = source
         self._target = target
         self._name = name
@@ -45,12 +47,12 @@ class Following:
         self._has_quotas = quotas
         self._rights: list[object] = []
 
-    async def look(self, links: Links, plan: Plan) -> dict[str, list[str]]:
-        """Copy what has changed. Returns the changed settings of each topic. ``links`` lead to the target.
+    async def look(self, client: MoveClient, plan: Plan) -> dict[str, list[str]]:
+        """Copy what has changed. Returns the changed settings of each topic. ``client`` leads to the target.
 
-        Raises LinkError, MoveError, KafkaException.
+        Raises ClientError, MoveError.
         """
-        notes, _ = await read_notes(links)
+        notes, _ = await read_notes(client)
         news: dict[tuple[str, ...], Any] = {}
         copied = {}
         for name, topic in plan.topics.items():
@@ -69,32 +71,29 @@ class Following:
                 log.info("%s: changed settings copied: %s", name, ", ".join(copied[name]))
             news |= {key: now for key, now in ((own_key, own), (inherited_key, inherited)) if notes.get(key) != now}
         if self._has_quotas:
-            await self._copy_quotas(links, notes, news)
-        await write_notes(links, news)
+            await self._copy_quotas(client, notes, news)
+        await write_notes(client, news)
         if self._has_rights:
             await asyncio.to_thread(self._copy_rights, plan)
         return copied
 
     async def _copy_quotas(
-        self, links: Links, notes: Mapping[tuple[str, ...], Any], news: dict[tuple[str, ...], Any]
+        self, client: MoveClient, notes: Mapping[tuple[str, ...], Any], news: dict[tuple[str, ...], Any]
     ) -> None:
         key = "quotas", self._name
-        source = Links(self._source)
-        try:
+        async with MoveClient(self._source) as source:
             now = await fetch_quotas(source)
-        finally:
-            source.close()
         if now is None:
             return
         before = notes.get(key)
         changed = changes(before or {}, now)
         if before is None and changed:
-            there = await fetch_quotas(links) or {}
+            there = await fetch_quotas(client) or {}
             for name in changed.keys() & there.keys():
                 if changed.pop(name) != there[name]:
                     log.warning("the quota %s stays at %g, as the target has it", name, there[name])
         if changed:
-            await apply_quotas(links, changed)
+            await apply_quotas(client, changed)
             log.info("%d quotas copied", len(changed))
         if now != before:
             news[key] = now

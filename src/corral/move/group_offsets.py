@@ -1,67 +1,28 @@
-"""Reads and writes the offsets and settings of groups of every kind.
-
-librdkafka does not list streams groups (KIP-1071) and share groups (KIP-932), so this uses the protocol directly.
-"""
+"""The groups that a move or a backup takes along: their offsets in the chosen topics, and their settings."""
 
 from __future__ import annotations
 
 import logging
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
+from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs, describe_configs
+from corral.kafka.admin.group_offsets import HAS_MEMBERS, GroupOffset, alter_group_offsets, fetch_group_offsets
+from corral.kafka.admin.groups import Group as ListedGroup
+from corral.kafka.admin.groups import GroupType, describe_group, list_groups
+from corral.kafka.client.errors import UnsupportedError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-    IncrementalAlterConfigsAlterableConfig,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource,
-    IncrementalAlterConfigsResponse,
-)
-from corral.kafka.protocol.messages.groups import (
-    DescribeGroupsRequest,
-    DescribeGroupsResponse,
-    ListedGroup,
-    ListGroupsRequest,
-    ListGroupsResponse,
-)
-from corral.kafka.protocol.messages.offsets import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-    OffsetFetchRequest,
-    OffsetFetchResponse,
-)
-from corral.kafka.protocol.messages.share_groups import (
-    AlterShareGroupOffsetsRequest,
-    AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-    AlterShareGroupOffsetsResponse,
-    DescribeShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequestGroup,
-    DescribeShareGroupOffsetsResponse,
-)
-from corral.move.endpoints import MoveError
-from corral.move.links import GROUP, PASSING, LinkError, Links, Place, say, with_links
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.client import MoveClient, with_client
+from corral.move.errors import MoveError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
 
-__all__ = ["CLASSIC", "SHARE", "Group", "commit", "read_groups"]
 
-CLASSIC: Final = "classic"
-SHARE: Final = "share"
-_OFFSETS_TOPIC: Final = "__consumer_offsets"
-_WITHOUT_MEMBERS: Final = ("empty", "dead")
-_GROUP_RESOURCE: Final = 32
-_OF_THE_GROUP: Final = 8
-"""Kafka's number for settings that were given to a group."""
-_RETRIABLE: Final = PASSING | {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.REQUEST_TIMED_OUT}
-"""A coordinator may not know a new topic yet."""
+__all__ = ["Group", "commit", "read_groups"]
 
 log = logging.getLogger("corral.move")
 
@@ -83,159 +44,78 @@ class Group:
     """Further topics with offsets."""
 
 
-def _check(codes: Iterable[int], action: str, links: Links) -> None:
-    """Raise LinkError or MoveError if a response has an error."""
-    errors = set(codes) - {0}
-    if errors & {ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.NON_EMPTY_GROUP}:
-        raise MoveError(f"cannot {action}: it has members at {links.address}; stop its consumers first")
-    if errors:
-        lasting = errors - _RETRIABLE
-        raise (MoveError if lasting else LinkError)(
-            f"cannot {action} at {links.address}: {say(min(lasting or errors))}"
-        )
-
-
-def read_groups(endpoint: Endpoint, topics: Iterable[str], only: Collection[str] = ()) -> dict[str, Group]:
-    """The groups that have offsets of these topics: all, or only some. Raises LinkError, MoveError."""
+def read_groups(endpoint: ClientProperties, topics: Iterable[str], only: Collection[str] = ()) -> dict[str, Group]:
+    """The groups that have offsets of these topics: all, or only some. Raises ClientError, MoveError."""
     wanted = frozenset(topics)
 
-    async def read(links: Links) -> dict[str, Group]:
+    async def read(client: MoveClient) -> dict[str, Group]:
+        # First the members, then the offsets: a consumer commits before it leaves.
+        listed = await _list_groups(client, only)
+        stored = (await fetch_group_offsets(client, listed)).complete("cannot read the offsets of {}")
         groups = {}
-        for coordinator in await _coordinators(links, only):
-            response = await links.ask(coordinator, ListGroupsRequest(), ListGroupsResponse)
-            _check([response.error_code], "list the groups", links)
-            for listed in response.groups:
-                if not only or listed.group_id in only:
-                    groups[listed.group_id] = await _read_group(links, coordinator, listed, wanted)
-        return {name: group for name, group in sorted(groups.items()) if group is not None}
+        for group in sorted(listed):
+            if chosen := {partition: row for partition, row in stored[group.name].items() if partition.topic in wanted}:
+                groups[group.name] = Group(
+                    group.name,
+                    str(group.type),
+                    {partition: row.offset for partition, row in chosen.items()},
+                    {partition: row.metadata for partition, row in chosen.items() if row.metadata},
+                    {} if group.type == GroupType.CLASSIC else await _read_settings(client, group.name),
+                    group.has_members,
+                    frozenset(partition.topic for partition in stored[group.name]) - wanted,
+                )
+        return groups
 
-    return with_links(endpoint, read)
+    return with_client(endpoint, read)
 
 
-async def _coordinators(links: Links, only: Collection[str]) -> set[Place]:
-    """The brokers that together know the groups. Raises LinkError if some groups have no coordinator now."""
-    metadata = await links.metadata([_OFFSETS_TOPIC])
-    brokers = {broker.node_id: Place(broker.host, broker.port) for broker in metadata.brokers}
-    if brokers and all(partition.leader_id in brokers for partition in metadata.topics[0].partitions):
-        return set(brokers.values())
+async def _list_groups(client: MoveClient, only: Collection[str]) -> list[ListedGroup]:
+    by_broker, errors = (await list_groups(client, retry_s=0)).split()
+    if not errors:
+        return [group for groups in by_broker.values() for group in groups if not only or group.name in only]
     if not only:
-        raise LinkError(f"some groups at {links.address} have no coordinator: a broker is down")
-    return {await links.coordinator(GROUP, name) for name in only}
+        raise next(iter(errors.values())).about(f"cannot list the groups at {client.address}")
+    # Named groups need only their own coordinators.
+    return [described.group for name in only if (described := await describe_group(client, name))]
 
 
-async def _read_group(links: Links, coordinator: Place, listed: ListedGroup, topics: frozenset[str]) -> Group | None:
-    """None if the group has no offsets of these topics."""
-    name, kind = listed.group_id, listed.group_type.lower() or CLASSIC
-    # First the members, then the offsets: a consumer commits before it leaves.
-    state = listed.group_state
-    if not state:
-        described = await links.ask(coordinator, DescribeGroupsRequest(groups=[name]), DescribeGroupsResponse)
-        _check([described.groups[0].error_code], f"describe the group {name}", links)
-        state = described.groups[0].group_state
-    read = _read_start_offsets if kind == SHARE else _read_committed_offsets
-    stored = await read(links, coordinator, name)
-    chosen = {place: value for place, value in stored.items() if place[0] in topics}
-    if not chosen:
-        return None
-    return Group(
-        name,
-        kind,
-        {place: offset for place, (offset, _) in chosen.items()},
-        {place: metadata for place, (_, metadata) in chosen.items() if metadata},
-        {} if kind == CLASSIC else await _read_settings(links, coordinator, name),
-        state.lower() not in _WITHOUT_MEMBERS,
-        frozenset(topic for topic, _ in stored) - topics,
-    )
+async def _read_settings(client: MoveClient, name: str) -> dict[str, str]:
+    values, errors = (await describe_configs(client, [ConfigResource(ConfigType.GROUP, name)])).split()
+    for error in errors.values():
+        if error.code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
+            log.warning("the settings of the group %s are left out: this user lacks the ACL DescribeConfigs", name)
+        elif error.code != ErrorCode.INVALID_REQUEST:  # Before Kafka 4.0 groups have no settings.
+            raise error.about(f"cannot read the settings of {name} at {client.address}")
+    return {key: entry.value or "" for entries in values.values() for key, entry in entries.items() if entry.is_own}
 
 
-async def _read_committed_offsets(
-    links: Links, coordinator: Place, name: str
-) -> dict[tuple[str, int], tuple[int, str | None]]:
-    response = await links.ask(coordinator, OffsetFetchRequest(group_id=name, topics=None), OffsetFetchResponse)
-    rows = [(topic.name, partition) for topic in response.topics for partition in topic.partitions]
-    _check([response.error_code, *(row.error_code for _, row in rows)], f"read the offsets of {name}", links)
-    return {
-        (topic, row.partition_index): (row.committed_offset, row.metadata)
-        for topic, row in rows
-        if row.committed_offset >= 0
-    }
-
-
-async def _read_start_offsets(
-    links: Links, coordinator: Place, name: str
-) -> dict[tuple[str, int], tuple[int, str | None]]:
-    request = DescribeShareGroupOffsetsRequest(
-        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=name, topics=None)]
-    )
-    group = (await links.ask(coordinator, request, DescribeShareGroupOffsetsResponse)).groups[0]
-    rows = [(topic.topic_name, partition) for topic in group.topics for partition in topic.partitions]
-    _check([group.error_code, *(row.error_code for _, row in rows)], f"read the offsets of {name}", links)
-    return {(topic, row.partition_index): (row.start_offset, None) for topic, row in rows if row.start_offset >= 0}
-
-
-async def _read_settings(links: Links, coordinator: Place, name: str) -> dict[str, str]:
-    resource = DescribeConfigsResource(resource_type=_GROUP_RESOURCE, resource_name=name, configuration_keys=None)
-    response = await links.ask(coordinator, DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
-    result = response.results[0]
-    if result.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
-        log.warning("the settings of the group %s are left out: this user lacks the ACL DescribeConfigs", name)
-    elif result.error_code != ErrorCode.INVALID_REQUEST:  # Before Kafka 4.0 groups have no settings.
-        _check([result.error_code], f"read the settings of {name}", links)
-    return {entry.name: entry.value or "" for entry in result.configs if entry.config_source == _OF_THE_GROUP}
-
-
-def commit(endpoint: Endpoint, group: Group, offsets: Mapping[tuple[str, int], int]) -> None:
+def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[tuple[str, int], int]) -> None:
     """Store offsets for a group without members, with their metadata and the group's settings.
 
-    A consumer or streams group gets its kind when its first member joins. Raises LinkError, MoveError.
+    A consumer or streams group gets its kind when its first member joins. Raises ClientError, MoveError.
     """
+    rows = {
+        TopicPartition(*partition): GroupOffset(offset, group.metadata.get(partition, ""))
+        for partition, offset in offsets.items()
+    }
+    action = f"cannot store the offsets of {group.name}"
 
-    async def store(links: Links) -> None:
-        coordinator = await links.coordinator(GROUP, group.name)
-        write = _write_start_offsets if group.kind == SHARE else _write_committed_offsets
-        _check(await write(links, coordinator, group, offsets), f"store the offsets of {group.name}", links)
+    async def store(client: MoveClient) -> None:
+        _, errors = (await alter_group_offsets(client, ListedGroup(group.name, group.kind), rows)).split()
+        for error in errors.values():
+            if error.code in HAS_MEMBERS:
+                raise MoveError(f"{action}: it has members at {client.address}; stop its consumers first")
+            if isinstance(error, UnsupportedError) and group.kind == GroupType.SHARE:
+                raise MoveError(f"{action}: {client.address} has no share groups")
+            raise error.about(f"{action} at {client.address}")
         if group.settings:
-            await _write_settings(links, coordinator, group)
+            changes = {ConfigResource(ConfigType.GROUP, group.name): group.settings}
+            for error in (await alter_configs(client, changes)).split()[1].values():
+                if error.is_retriable:
+                    raise error
+                # The group can work without them, and a cluster with other limits would refuse them for ever.
+                log.warning(
+                    "%s refuses the settings %s of the group %s: %s", client.address, group.settings, group.name, error
+                )
 
-    with_links(endpoint, store)
-
-
-async def _write_committed_offsets(
-    links: Links, coordinator: Place, group: Group, offsets: Mapping[tuple[str, int], int]
-) -> list[int]:
-    topics: dict[str, OffsetCommitRequestTopic] = {}
-    for place, offset in offsets.items():
-        topics.setdefault(place[0], OffsetCommitRequestTopic(name=place[0])).partitions.append(
-            OffsetCommitRequestPartition(
-                partition_index=place[1], committed_offset=offset, committed_metadata=group.metadata.get(place, "")
-            )
-        )
-    request = OffsetCommitRequest(group_id=group.name, topics=list(topics.values()))
-    response = await links.ask(coordinator, request, OffsetCommitResponse)
-    return [partition.error_code for topic in response.topics for partition in topic.partitions]
-
-
-async def _write_start_offsets(
-    links: Links, coordinator: Place, group: Group, offsets: Mapping[tuple[str, int], int]
-) -> list[int]:
-    if (await links.connect(coordinator)).version(AlterShareGroupOffsetsRequest) < 0:
-        raise MoveError(f"cannot store the offsets of {group.name}: {links.address} has no share groups")
-    topics: dict[str, AlterShareGroupOffsetsRequestTopic] = {}
-    for (topic, partition), offset in offsets.items():
-        topics.setdefault(topic, AlterShareGroupOffsetsRequestTopic(topic_name=topic)).partitions.append(
-            AlterShareGroupOffsetsRequestPartition(partition_index=partition, start_offset=offset)
-        )
-    request = AlterShareGroupOffsetsRequest(group_id=group.name, topics=list(topics.values()))
-    response = await links.ask(coordinator, request, AlterShareGroupOffsetsResponse)
-    return [response.error_code, *(row.error_code for topic in response.responses for row in topic.partitions)]
-
-
-async def _write_settings(links: Links, coordinator: Place, group: Group) -> None:
-    configs = [IncrementalAlterConfigsAlterableConfig(name=key, value=value) for key, value in group.settings.items()]
-    resource = IncrementalAlterConfigsResource(resource_type=_GROUP_RESOURCE, resource_name=group.name, configs=configs)
-    request = IncrementalAlterConfigsRequest(resources=[resource])
-    result = (await links.ask(coordinator, request, IncrementalAlterConfigsResponse)).responses[0]
-    if result.error_code:
-        # The group can work without them, and a cluster with other limits would refuse them for ever.
-        reason = say(result.error_code, result.error_message)
-        log.warning("%s refuses the settings %s of the group %s: %s", links.address, group.settings, group.name, reason)
+    with_client(endpoint, store)

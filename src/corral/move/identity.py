@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from corral.move.links import Links, Place
+    from corral.move.client import MoveClient
+
 
 __all__ = ["Identity", "fetch_identities"]
 
@@ -31,9 +33,13 @@ class Identity(NamedTuple):
         return None
 
 
-async def fetch_identities(links: Links, topics: Iterable[str], broker: Place | None = None) -> dict[str, Identity]:
-    """The identity of each of these topics that exists. Raises LinkError, MoveError."""
-    metadata = await links.metadata(sorted(set(topics)), broker)
+async def fetch_identities(client: MoveClient, topics: Iterable[str], broker: int | None = None) -> dict[str, Identity]:
+    """The identity of each of these topics that exists, as one broker knows it. Raises ClientError, MoveError."""
+    named = [MetadataRequestTopic(name=name) for name in sorted(set(topics))]
+    connection = await (client.any_broker() if broker is None else client.broker(broker))
+    metadata = await connection.request(
+        MetadataRequest(topics=named, allow_auto_topic_creation=False), MetadataResponse
+    )
     return {
         topic.name or "": Identity(metadata.cluster_id, topic.topic_id.hex() if any(topic.topic_id) else None)
         for topic in metadata.topics

@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from corral.move.endpoints import TIMEOUT_S
-from corral.move.estate import NewTopic, add_partitions, create_topics, read_ends, read_topics
-from corral.move.links import CLIENT_ID
+from corral.kafka.admin.topics import NewTopic
+from corral.move.client import CLIENT_ID
+from corral.move.estate import add_partitions, create_topics, read_cluster, read_ends, read_topics
 from corral.move.topic_settings import COPIED_BY, TargetDefaults, batch_limit, losses, time_rules
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.estate import Topic
 
 __all__ = ["Plan", "make_plan", "prepare_target"]
@@ -53,14 +53,14 @@ class Plan:
 
 
 def make_plan(
-    source: Endpoint,
-    target: Endpoint,
+    source: ClientProperties,
+    target: ClientProperties,
     patterns: Iterable[str],
     *,
     is_begun: bool = False,
     created: Collection[str] = (),
 ) -> Plan:
-    """Compare both clusters. Raises LinkError, MoveError, KafkaException.
+    """Compare both clusters. Raises ClientError, MoveError.
 
     ``is_begun``: records at the target may come from an earlier run. ``created`` has the topics that it created.
     """
@@ -82,10 +82,10 @@ def make_plan(
     return plan
 
 
-def _plan_new(plan: Plan, target: Endpoint, topics: list[Topic]) -> None:
+def _plan_new(plan: Plan, target: ClientProperties, topics: list[Topic]) -> None:
     if not topics:
         return
-    brokers = len(target.admin.list_topics(timeout=TIMEOUT_S).brokers)
+    brokers = len(read_cluster(target).brokers)
     defaults = TargetDefaults(target, topics[0].name, min(topics[0].replicas, brokers))
     for topic in topics:
         replicas = min(topic.replicas, brokers)
@@ -120,11 +120,11 @@ def _plan_existing(plan: Plan, topic: Topic, there: Topic, *, is_created: bool) 
     plan.warnings += losses(name, topic.all_settings, there.all_settings)
 
 
-def prepare_target(target: Endpoint, plan: Plan, *, keeps_offsets: bool = False) -> None:
+def prepare_target(target: ClientProperties, plan: Plan, *, keeps_offsets: bool = False) -> None:
     """Create the topics that are missing, with their settings, and add partitions.
 
-    With ``keeps_offsets``, only this program can write to new topics. Raises KafkaException.
+    With ``keeps_offsets``, only this program can write to new topics. Raises ClientError.
     """
     mark = {COPIED_BY: CLIENT_ID} if keeps_offsets else {}
-    create_topics(target, {name: new._replace(settings={**new.settings, **mark}) for name, new in plan.new.items()})
+    create_topics(target, {name: new._replace(configs={**new.configs, **mark}) for name, new in plan.new.items()})
     add_partitions(target, {name: plan.topics[name].partitions for name in plan.more_partitions})

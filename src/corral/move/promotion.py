@@ -6,16 +6,17 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.client import CLIENT_ID
 from corral.move.copy.fetching import find_other
-from corral.move.endpoints import MoveError
+from corral.move.errors import MoveError
 from corral.move.estate import change_settings, read_ends, read_topics
-from corral.move.links import CLIENT_ID
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
+
 
 __all__ = ["promote_topics"]
 
@@ -25,10 +26,12 @@ _KNOWN_S: Final = 1.0
 """All brokers know a changed setting after this time."""
 
 
-def promote_topics(source: Endpoint, target: Endpoint, move: str, patterns: Sequence[str], *, force: bool) -> list[str]:
+def promote_topics(
+    source: ClientProperties, target: ClientProperties, move: str, patterns: Sequence[str], *, force: bool
+) -> list[str]:
     """Let everybody write to the topics that match. Returns their names.
 
-    If records are missing, nothing changes, unless it is forced. Raises LinkError, MoveError, KafkaException.
+    If records are missing, nothing changes, unless it is forced. Raises ClientError, MoveError.
     """
     there = read_topics(target, patterns)
     copies = {name: topic for name, topic in there.items() if topic.all_settings.get(COPIED_BY)}
@@ -52,7 +55,7 @@ def promote_topics(source: Endpoint, target: Endpoint, move: str, patterns: Sequ
     return sorted(copies)
 
 
-def _missing(source: Endpoint, target: Endpoint, names: Sequence[str]) -> list[str]:
+def _missing(source: ClientProperties, target: ClientProperties, names: Sequence[str]) -> list[str]:
     """Topics of the source with records behind the target's end, or with an open transaction."""
     topics = read_topics(source, names).values()
     written, ends = read_ends(source, topics, committed=False), read_ends(source, topics)

@@ -1,62 +1,51 @@
-"""Copies the access rights to topics and groups."""
+"""Copies the ACLs of topics and groups."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from corral.move.endpoints import TIMEOUT_S
+from corral.kafka.admin.acls import create_acls, describe_acls
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.security.acls import Filter, PatternType, ResourceType
+from corral.move.client import with_client
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from confluent_kafka.admin import AclBinding
-
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.admin.acls import AclBinding
+    from corral.kafka.client.properties import ClientProperties
 
 __all__ = ["copy_rights", "read_rights"]
 
 
 def read_rights(
-    source: Endpoint, topics: Collection[str], groups: Callable[[], Collection[str]]
+    source: ClientProperties, topics: Collection[str], groups: Callable[[], Collection[str]]
 ) -> list[AclBinding] | None:
     """The rules for these topics and groups, and those for names that begin alike. None: the cluster has no rules.
 
     ``groups`` is only called if the cluster has rules.
     """
-    from confluent_kafka import KafkaError, KafkaException
-    from confluent_kafka.admin import (
-        AclBindingFilter,
-        AclOperation,
-        AclPermissionType,
-        ResourcePatternType,
-        ResourceType,
-    )
-
-    anything: Any = None  # the library declares texts only
-    everything = AclBindingFilter(
-        *(ResourceType.ANY, anything, ResourcePatternType.ANY, anything, anything),
-        *(AclOperation.ANY, AclPermissionType.ANY),
-    )
     try:
-        rules = source.admin.describe_acls(everything, request_timeout=TIMEOUT_S).result()
-    except KafkaException as error:
-        if error.args[0].code() == KafkaError.SECURITY_DISABLED:
+        rules = with_client(source, lambda client: describe_acls(client, Filter()))
+    except ClientError as error:
+        if error.code == ErrorCode.SECURITY_DISABLED:
             return None
-        raise
-    names = {ResourceType.TOPIC: topics, ResourceType.GROUP: groups()}
+        raise error.about(f"cannot read the ACLs of {source.bootstrap_servers}") from None
+    names: dict[int, Collection[str]] = {ResourceType.TOPIC: topics, ResourceType.GROUP: groups()}
 
-    def concerns(rule: AclBinding) -> bool:
-        if rule.restype not in names or rule.name == "*":
-            return rule.restype in names
-        if rule.resource_pattern_type is ResourcePatternType.PREFIXED:
-            return any(name.startswith(rule.name) for name in names[rule.restype])
-        return rule.name in names[rule.restype]
+    def concerns(resource_type: int, name: str, pattern_type: int) -> bool:
+        if resource_type not in names or name == "*":
+            return resource_type in names
+        if pattern_type == PatternType.PREFIXED:
+            return any(resource.startswith(name) for resource in names[resource_type])
+        return name in names[resource_type]
 
-    return [rule for rule in rules if concerns(rule)]
+    return [rule for rule in rules if concerns(*rule.pattern)]
 
 
-def copy_rights(target: Endpoint, rules: list[AclBinding]) -> None:
-    """Add rules to the target; those that it has stay one. Raises KafkaException."""
-    if rules:
-        for future in target.admin.create_acls(rules, request_timeout=TIMEOUT_S).values():
-            future.result()
+def copy_rights(target: ClientProperties, rules: list[AclBinding]) -> None:
+    """Add ACLs to the target, unless it has them. Raises ClientError."""
+    with_client(target, lambda client: create_acls(client, rules)).complete(
+        f"cannot create ACLs at {target.bootstrap_servers}"
+    )

@@ -10,21 +10,22 @@ from fnmatch import fnmatchcase
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.reports import losses_in, patterns_in, reports_in
 from corral.move.checkpoints.topic import read_notes, read_progress
+from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import Returning
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.time_rules import suspended_rules
-from corral.move.endpoints import MoveError
+from corral.move.errors import MoveError
 from corral.move.estate import describe_open, read_ends, read_topics
-from corral.move.links import LinkError, Links, with_links
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.checkpoints.ranges import OffsetMap
-    from corral.move.endpoints import Endpoint
 
 __all__ = ["Status", "TopicStatus"]
 
@@ -47,14 +48,16 @@ class TopicStatus:
 
 
 class Status:
-    """A snapshot of a move. Raises LinkError, MoveError, KafkaException."""
+    """A snapshot of a move. Raises ClientError, MoveError."""
 
-    def __init__(self, source: Endpoint, target: Endpoint, name: str, patterns: Sequence[str] | None) -> None:
+    def __init__(
+        self, source: ClientProperties, target: ClientProperties, name: str, patterns: Sequence[str] | None
+    ) -> None:
         """Without ``patterns`` it has the topics that the runs of the move were given, and all before the first run."""
         self._source = source
         self._target = target
         self._name = name
-        self._notes = with_links(target, read_notes).entries
+        self._notes = with_client(target, read_notes).entries
         self.workers = reports_in(self._notes, name)
         self.topics = read_topics(source, patterns or ["*"])
         self.other_topics: list[str] = []
@@ -120,7 +123,7 @@ class Status:
         """The records that a run would copy from these offsets, and the offsets that there was no time for."""
         records: Counter[tuple[str, int]] = Counter()
         rest = dict(offsets)
-        source, target = Links(self._source), Links(self._target)
+        source, target = MoveClient(self._source), MoveClient(self._target)
         try:
             options = ReadOptions(
                 until={place: span.stop for place, span in offsets.items()},
@@ -128,7 +131,7 @@ class Status:
                 keeps_offsets=True,
             )
             starts = {place: span.start for place, span in offsets.items()}
-            with suppress(TimeoutError, LinkError, MoveError):
+            with suppress(TimeoutError, ClientError, MoveError):
                 async with asyncio.timeout(_COUNTING_S), reading(self._source, starts, options) as reader:
                     while any(rest.values()):
                         for chunk in await reader.next(_COUNTING_S):

@@ -5,21 +5,16 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.admin.topics import NewTopic, create_topics
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.topics import (
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreatableTopicResult,
-    CreateTopicsRequest,
-    CreateTopicsResponse,
-)
+from corral.move.client import with_client
 from corral.move.copy.batches import NO_LIMIT
-from corral.move.links import with_links
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
+
 
 __all__ = [
     "COPIED_BY",
@@ -101,7 +96,7 @@ def losses(topic: str, source: Mapping[str, str], target: Mapping[str, str]) -> 
 class TargetDefaults:
     """What a cluster gives to a new topic. It is asked with CreateTopics requests that only validate (KIP-525)."""
 
-    def __init__(self, target: Endpoint, topic: str, replicas: int) -> None:
+    def __init__(self, target: ClientProperties, topic: str, replicas: int) -> None:
         """``topic`` and ``replicas`` are those of a topic that this user may create."""
         self._target = target
         self._topic = topic
@@ -109,30 +104,35 @@ class TargetDefaults:
 
     @cached_property
     def values(self) -> dict[str, str]:
-        """The default of each setting; empty if the cluster does not tell. Raises LinkError, MoveError."""
-        return {entry.name: entry.value or "" for entry in self._validate({}).configs or ()}
+        """The default of each setting; empty if the cluster does not tell. Raises ClientError, MoveError."""
+        defaults, _ = self._validate({})
+        return defaults
 
     @cached_property
     def _has_tiers(self) -> bool:
         settings = {"remote.storage.enable": "true", "cleanup.policy": "delete"}
-        return self._validate(settings).error_code != ErrorCode.INVALID_CONFIG
+        return self._validate(settings)[1] != ErrorCode.INVALID_CONFIG
 
-    def _validate(self, settings: Mapping[str, str]) -> CreatableTopicResult:
-        def ask(name: str) -> CreatableTopicResult:
-            configs = [CreatableTopicConfig(name=key, value=value) for key, value in settings.items()]
-            topic = CreatableTopic(name=name, num_partitions=1, replication_factor=self._replicas, configs=configs)
-            request = CreateTopicsRequest(topics=[topic], validate_only=True)
-            return with_links(self._target, lambda links: links.ask_controller(request, CreateTopicsResponse)).topics[0]
+    def _validate(self, settings: Mapping[str, str]) -> tuple[dict[str, str], int]:
+        """The effective settings, and the error code."""
+        new = NewTopic(1, self._replicas, settings)
+
+        def ask(name: str) -> tuple[dict[str, str], int]:
+            results = with_client(self._target, lambda client: create_topics(client, {name: new}, validate_only=True))
+            values, errors = results.split()
+            if errors and (errors[name].is_retriable or not errors[name].code):
+                raise errors[name].about(f"cannot read the topic defaults of {self._target.bootstrap_servers}")
+            return values.get(name, {}), errors[name].code if errors else ErrorCode.NONE
 
         result = ask(self._topic)
-        return ask(f"{self._topic[:200]}-defaults") if result.error_code == ErrorCode.TOPIC_ALREADY_EXISTS else result
+        return ask(f"{self._topic[:200]}-defaults") if result[1] == ErrorCode.TOPIC_ALREADY_EXISTS else result
 
     def settings_for(
         self, topic: str, own: Mapping[str, str], inherited: Mapping[str, str], replicas: int
     ) -> tuple[dict[str, str], list[str]]:
         """The settings to create a topic with, and a warning for each one that this cluster cannot take.
 
-        ``own`` were given to the topic at the source, ``inherited`` come from its broker. Raises LinkError, MoveError.
+        ``own`` were given to the topic at the source, ``inherited`` come from its broker. Raises ClientError.
         """
         defaults = self.values
         if defaults:

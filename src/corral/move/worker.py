@@ -8,19 +8,22 @@ import time
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.client import TIMEOUT_S
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.bindings import bind, find_conflicts
 from corral.move.checkpoints.reports import REPORT_S, Report, losses_in, write_patterns, write_report
 from corral.move.checkpoints.topic import SLOTS, create_progress_topic, fetch_progress, note_format, read_notes, slot_of
+from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier, Counts, Journey
 from corral.move.copy.loop_prevention import Returning
 from corral.move.copy.pace import Pace
 from corral.move.copy.same_offsets import KeepingCopier
 from corral.move.copy.time_rules import TimeRules, suspended_rules
 from corral.move.copy.writing import TakenOverError
-from corral.move.endpoints import TIMEOUT_S, MoveError
+from corral.move.errors import MoveError
 from corral.move.estate import OPEN_WAIT_S, describe_open, read_settled_ends
 from corral.move.following import Following
-from corral.move.links import LinkError, Links, patiently
 from corral.move.opposite import fetch_copied_ends
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
@@ -30,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Container, Sequence
 
     from corral.client import Client
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.identity import Identity
     from corral.move.plan import Plan
     from corral.move.sharing import Sharing
@@ -49,8 +52,8 @@ class Worker:
 
     def __init__(
         self,
-        source: Endpoint,
-        target: Endpoint,
+        source: ClientProperties,
+        target: ClientProperties,
         name: str,
         patterns: Sequence[str],
         *,
@@ -136,15 +139,17 @@ class Worker:
         """Copy until this is stopped or, with ``once``, everything is there.
 
         Several workers with the same coordination service ``zk`` share the work; for ``is_private`` see
-        :class:`Shared`. Raises MoveError, KafkaException.
+        :class:`Shared`. Raises MoveError, ClientError.
         """
-        source, target = Links(self._source), Links(self._target)
+        source, target = MoveClient(self._source), MoveClient(self._target)
         try:
-            source_id, target_id = [(await links.metadata()).cluster_id for links in (source, target)]
+            source_id, target_id = [(await client.metadata()).cluster_id for client in (source, target)]
             if source_id is not None and source_id == target_id:
-                raise MoveError(f"{self._source.address} and {self._target.address} are the same cluster")
+                raise MoveError(
+                    f"{self._source.bootstrap_servers} and {self._target.bootstrap_servers} are the same cluster"
+                )
             await asyncio.to_thread(create_progress_topic, self._target)
-            await patiently(lambda: note_format(target))
+            await target.retry(lambda: note_format(target))
             self._copied_ends = await fetch_copied_ends(source, target_id)
             journey = Journey(
                 *(self._name, self._source, self._target, source_id, Returning(source, target_id), self._pace),
@@ -158,14 +163,14 @@ class Worker:
                 self._copier = KeepingCopier if self._keeps_offsets else Copier
                 await self._work(journey, source, target)
             if shared is None or not await shared.has_workers():
-                await patiently(lambda: self._time_rules.restore(target))
-        except LinkError as error:
+                await target.retry(lambda: self._time_rules.restore(target))
+        except ClientError as error:
             raise MoveError(str(error)) from error
         finally:
             source.close()
             target.close()
 
-    async def _work(self, journey: Journey, source: Links, target: Links) -> None:
+    async def _work(self, journey: Journey, source: MoveClient, target: MoveClient) -> None:
         serving = [asyncio.create_task(self._serve(slot, journey)) for slot in range(SLOTS)]
         others = [asyncio.create_task(self._keep_reporting(target))]
         ending: list[asyncio.Task[object]] = [asyncio.create_task(self._stopped.wait())]
@@ -186,7 +191,7 @@ class Worker:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
-        with suppress(LinkError):
+        with suppress(ClientError):
             await self._report(target, is_last=True)
 
     # Copying
@@ -237,7 +242,7 @@ class Worker:
         if self._once and not copier.is_stopped:
             self._finished.add(slot)
 
-    async def _wait_for_end(self, target: Links) -> None:
+    async def _wait_for_end(self, target: MoveClient) -> None:
         """Return when all slots are finished, also those of other workers."""
         assert self._until is not None
         while True:
@@ -259,8 +264,8 @@ class Worker:
 
     # Topics and settings
 
-    async def _look(self, source: Links, target: Links, *, is_first: bool = False) -> None:
-        """Prepare the target for what the source has now. Raises MoveError, LinkError, KafkaException."""
+    async def _look(self, source: MoveClient, target: MoveClient, *, is_first: bool = False) -> None:
+        """Prepare the target for what the source has now. Raises MoveError, ClientError."""
         maps = await fetch_progress(target, self._name, range(SLOTS)) if is_first else {}
         is_begun = not is_first or bool(maps)
         notes, _ = await read_notes(target)
@@ -279,7 +284,7 @@ class Worker:
             if plan.obstacles:
                 raise MoveError("; ".join(plan.obstacles.values()))
             if not plan.topics and self._once:
-                raise MoveError(f"no topic of {self._source.address} matches")
+                raise MoveError(f"no topic of {self._source.bootstrap_servers} matches")
         conflicts = await find_conflicts(source, target, self._name, plan.topics, maps)
         for topic in conflicts.keys() - self._conflicts.keys():
             log.error("%s", conflicts[topic])
@@ -306,7 +311,7 @@ class Worker:
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
         self._place(plan)
 
-    async def _update_target(self, source: Links, target: Links, plan: Plan) -> None:
+    async def _update_target(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:
         if not self._keeps_offsets:
             # A topic that keeps offsets stores batches as they come, whatever its rules.
             await self._time_rules.claim(target, plan.new)
@@ -323,13 +328,13 @@ class Worker:
         self._tell()
 
     def _prepare(self, plan: Plan) -> None:
-        from confluent_kafka import KafkaError, KafkaException
-
         try:
             prepare_target(self._target, plan, keeps_offsets=self._keeps_offsets)
-        except KafkaException as error:
-            if self._keeps_offsets and error.args[0].code() == KafkaError.INVALID_CONFIG:
-                raise MoveError(f"{self._target.address} cannot keep offsets: only Corral's brokers can") from error
+        except ClientError as error:
+            if self._keeps_offsets and error.code == ErrorCode.INVALID_CONFIG:
+                raise MoveError(
+                    f"{self._target.bootstrap_servers} cannot keep offsets: only Corral's brokers can"
+                ) from error
             raise
 
     def _place(self, plan: Plan) -> None:
@@ -349,9 +354,7 @@ class Worker:
         self._places = places
         self._tell()
 
-    async def _keep_looking(self, source: Links, target: Links) -> None:
-        from confluent_kafka import KafkaException
-
+    async def _keep_looking(self, source: MoveClient, target: MoveClient) -> None:
         looks = 0
         while True:
             await asyncio.sleep(self._refresh_s)
@@ -359,7 +362,7 @@ class Worker:
             try:
                 await self._look(source, target)
                 self._problem = None
-            except (LinkError, KafkaException, MoveError) as error:
+            except (ClientError, MoveError) as error:
                 self._problem = str(error)
                 log.warning("cannot look for changed topics: %s", error)
             if looks % _RETRY_LOOKS == 0:
@@ -369,7 +372,7 @@ class Worker:
 
     # Reports
 
-    async def _keep_reporting(self, target: Links) -> None:
+    async def _keep_reporting(self, target: MoveClient) -> None:
         before, before_s = dict(self.counts.records), time.monotonic()
         while True:
             await asyncio.sleep(REPORT_S)
@@ -380,10 +383,12 @@ class Worker:
                 if count != before.get(topic, 0)
             }
             before, before_s = dict(self.counts.records), now_s
-            with suppress(LinkError):
+            with suppress(ClientError):
                 await self._report(target, rates)
 
-    async def _report(self, target: Links, rates: dict[str, float] | None = None, *, is_last: bool = False) -> None:
+    async def _report(
+        self, target: MoveClient, rates: dict[str, float] | None = None, *, is_last: bool = False
+    ) -> None:
         problems = [str(error) for copier in self._copiers.values() for error in copier.failed.values()]
         problems += [copier.problem for copier in self._copiers.values() if copier.problem is not None]
         problems += self._obstacles.values()

@@ -10,14 +10,15 @@ from contextlib import nullcontext
 import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
+from corral.kafka.client.properties import ClientProperties
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import status
 from corral.move.checkpoints.topic import write_notes
+from corral.move.client import with_client
 from corral.move.copy import fetching, reading
 from corral.move.copy.writing import produce
-from corral.move.endpoints import Endpoint, PartitionError
+from corral.move.errors import PartitionError
 from corral.move.estate import change_settings
-from corral.move.links import with_links
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker
@@ -53,7 +54,7 @@ def write(broker, topic, numbers, producer=None):
 
 
 def endpoint(broker):
-    return Endpoint({"bootstrap.servers": broker.address})
+    return ClientProperties(bootstrap_servers=broker.address)
 
 
 def delete_topic(broker, topic):
@@ -181,16 +182,16 @@ def test_header_names_that_are_not_utf8_pass_unchanged(brokers):
     source, target = brokers
     source.create_topic("odd", message_timestamp_type="LogAppendTime")
 
-    async def send(links):
+    async def send(client):
         batch = build_batch([Record(0, MONTH_AGO_MS, b"k", b"v", (("\udcff", b"1"),))])
-        return await produce(links, await links.leaders(["odd"]), ("odd", 0), batch)
+        return await produce(client, ("odd", 0), batch)
 
-    async def names(links):
-        return [record.headers[0][0] async for _, record in fetching.walk(links, "odd", 0)]
+    async def names(client):
+        return [record.headers[0][0] async for _, record in fetching.walk(client, "odd", 0)]
 
-    assert not with_links(endpoint(source), send).error_code
+    assert not with_client(endpoint(source), send).error_code
     move(brokers, "odd", "run", "--once")
-    assert with_links(endpoint(target), names) == ["\udcff"]
+    assert with_client(endpoint(target), names) == ["\udcff"]
     assert "the same, 1 and 1 records" in move(brokers, "odd", "verify")
 
 
@@ -279,7 +280,7 @@ def test_a_newer_format_is_refused(brokers):
     move(brokers, "format", "run", "--once")
 
     def set_version(version):
-        with_links(endpoint(brokers[1]), lambda links: write_notes(links, {("format",): {"version": version}}))
+        with_client(endpoint(brokers[1]), lambda client: write_notes(client, {("format",): {"version": version}}))
 
     set_version(2)
     try:

@@ -11,9 +11,9 @@ import pytest
 from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions
 
-from corral.move.endpoints import Endpoint
-from corral.move.links import Links
-from corral.move.quotas import apply_quotas, read_quotas
+from corral.kafka.client.properties import ClientProperties
+from corral.move.client import MoveClient, with_client
+from corral.move.quotas import apply_quotas, fetch_quotas
 from corral.testing import Broker, Server
 from tests.support.move.commands import LIMIT_S, create, read, run, status, write
 from tests.support.move.following import following
@@ -41,9 +41,9 @@ def setting(broker: Broker, topic: str, name: str) -> str | None:
 
 
 async def set_quota(broker: Broker, name: str, value: float) -> None:
-    links = Links(Endpoint({"bootstrap.servers": broker.address}))
-    await apply_quotas(links, {name: value})
-    links.close()
+    client = MoveClient(ClientProperties(bootstrap_servers=broker.address))
+    await apply_quotas(client, {name: value})
+    client.close()
 
 
 def test_a_run_follows_changes(brokers: tuple[Broker, Broker]) -> None:
@@ -51,7 +51,7 @@ def test_a_run_follows_changes(brokers: tuple[Broker, Broker]) -> None:
 
     source, target = brokers
     admin = AdminClient({"bootstrap.servers": source.address})
-    there = Endpoint({"bootstrap.servers": target.address})
+    there = ClientProperties(bootstrap_servers=target.address)
     quota = json.dumps([[["user", "ann"]], "producer_byte_rate"])
     create(source, "follow-a", 1, **{"retention.ms": "200000000"})
     write(source, "follow-a", range(0, 10, 2))
@@ -70,7 +70,7 @@ def test_a_run_follows_changes(brokers: tuple[Broker, Broker]) -> None:
         asyncio.run(set_quota(source, quota, 2e6))
         wait_until(lambda: status(brokers, "follow") == {"follow-a": (15, 0), "follow-b": (10, 0)})
         wait_until(lambda: setting(target, "follow-a", "retention.ms") == "300000000")
-        wait_until(lambda: (read_quotas(there) or {}).get(quota) == 2e6)
+        wait_until(lambda: (with_client(there, fetch_quotas) or {}).get(quota) == 2e6)
     assert "DIFFERENT" not in run(brokers, "follow", "verify")
     output = run(brokers, "follow", "plan")
     assert "Copying takes at least" in output

@@ -14,12 +14,12 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from corral.kafka.client.properties import ClientProperties
 from corral.move import cutover as turnover
 from corral.move import group_offsets
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, SLOTS, slot_of
+from corral.move.client import MoveClient
 from corral.move.copy.fetching import walk
-from corral.move.endpoints import Endpoint
-from corral.move.links import Links
 from corral.testing import Broker
 from tests.support.move.commands import LIMIT_S, NOW_MS, create, read, run, status, write
 
@@ -132,7 +132,7 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
 
     def kill_source(*arguments: Any, **more: Any) -> Any:
         monkeypatch.undo()
-        monkeypatch.setattr("corral.move.links.TIMEOUT_S", 0.5)
+        monkeypatch.setattr("corral.move.client.TIMEOUT_S", 0.5)
         source.kill()
         try:
             return group_offsets.read_groups(*arguments, **more)
@@ -142,7 +142,7 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
 
     monkeypatch.setattr(turnover, "read_groups", kill_source)
     output = run(brokers, "turn", "cutover", "turner", "--dry-run", "--wait", str(LIMIT_S))
-    assert "Waiting: no connection" in output
+    assert "Waiting: no broker answers" in output
     assert " from 20 to " in output
 
     for entered, options in ((target, []), (source, ["--back"])):
@@ -175,10 +175,10 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
 def test_notes_about_deleted_records_are_deleted(brokers: tuple[Broker, Broker]) -> None:
     async def count_notes() -> int:
         """Also old versions that are still stored."""
-        links = Links(Endpoint({"bootstrap.servers": brokers[1].address}))
+        client = MoveClient(ClientProperties(bootstrap_servers=brokers[1].address))
         slot = slot_of("old", 0)
-        notes = [record.key async for _, record in walk(links, PROGRESS_TOPIC, slot) if record.value]
-        links.close()
+        notes = [record.key async for _, record in walk(client, PROGRESS_TOPIC, slot) if record.value]
+        client.close()
         return sum(json.loads(key or b"")[0] == "old" for key in notes)
 
     create(brokers[0], "old", 1)

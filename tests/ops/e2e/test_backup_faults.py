@@ -9,7 +9,7 @@ from confluent_kafka.admin import AdminClient
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
-from corral.move.endpoints import Endpoint
+from corral.kafka.client.properties import ClientProperties
 from corral.move.estate import change_settings
 from corral.ops.backup import records
 from corral.ops.backup.archive import Archive
@@ -38,7 +38,7 @@ def values(broker, topic):
 
 def begin_backup(broker, topic, folder):
     """As if the command were killed after it has written the plan."""
-    Backup(str(folder), Endpoint({"bootstrap.servers": broker.address}), None, [topic], LIMIT_S)
+    Backup(str(folder), ClientProperties(bootstrap_servers=broker.address), None, [topic], LIMIT_S)
 
 
 def test_records_that_are_deleted_during_a_backup_are_named(brokers, tmp_path):
@@ -75,7 +75,7 @@ def test_records_that_their_topic_would_refuse_today_are_restored(brokers, tmp_p
     source.create_topic("__strict", retention_ms=86_400_000)
     fill(source, "__strict", ["x" * 5000, "y"], timestamp=MONTH_AGO_MS)
     rules = {"max.message.bytes": "1000", "cleanup.policy": "compact", "message.timestamp.before.max.ms": "1000"}
-    change_settings(Endpoint({"bootstrap.servers": source.address}), "__strict", rules)
+    change_settings(ClientProperties(bootstrap_servers=source.address), "__strict", rules)
     wait_until(lambda: rules.items() <= settings_of(source, "__strict").items())
     folder = tmp_path / "daily" / "1"
     assert "intact" in command("backup", folder, "-b", source.address)

@@ -10,6 +10,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 
 from corral.cli.main import corral
+from corral.kafka.client.errors import BrokerError
+from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from corral.kafka.protocol.messages.share_groups import (
     AlterShareGroupOffsetsRequest,
@@ -27,8 +29,7 @@ from corral.kafka.protocol.messages.streams_groups import (
     Topology,
 )
 from corral.kafka.records.batch import Record, build_batch
-from corral.move.endpoints import Endpoint
-from corral.move.links import GROUP, PASSING, with_links
+from corral.move.client import with_client
 from tests.support.waiting import wait_until
 
 LIMIT_S = 120
@@ -50,14 +51,14 @@ def settings_of(broker, name, kind=ConfigResource.Type.TOPIC):
 
 
 def ask_coordinator(broker, group, request, response, error_of=lambda response: response.error_code):
-    async def ask(links):
-        return await links.ask(await links.coordinator(GROUP, group), request, response)
+    async def ask(client):
+        return await (await client.coordinator(group)).request(request, response)
 
     responses = []
 
     def is_answered():
-        responses.append(with_links(Endpoint({"bootstrap.servers": broker.address}), ask))
-        return error_of(responses[-1]) not in PASSING
+        responses.append(with_client(ClientProperties(bootstrap_servers=broker.address), ask))
+        return not BrokerError(error_of(responses[-1])).is_retriable
 
     wait_until(is_answered)
     assert not error_of(responses[-1]), responses[-1]

@@ -10,13 +10,12 @@ import click
 from click.core import ParameterSource
 
 from corral.cli.messaging.cluster import cluster_options, explain_errors
-from corral.cli.messaging.direct import security
 from corral.cli.messaging.output import printable, progress
 from corral.cli.move.clusters import wait_option
 from corral.client import Acl
+from corral.kafka.client.errors import ClientError
 from corral.kafka.tiers.stores import StoreError
-from corral.move.endpoints import Endpoint, MoveError
-from corral.move.links import LinkError
+from corral.move.errors import MoveError
 from corral.ops.backup.archive import PLAN, ZNODES, Archive, BackupError
 from corral.ops.backup.plan import Plan
 from corral.ops.backup.restoring import TopicRestore
@@ -27,6 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from corral.cli.messaging.cluster import Cluster
+    from corral.kafka.client.properties import ClientProperties
 
 _INCOMPLETE: Final = 3
 """The exit status when everything possible was done, and something is missing."""
@@ -51,7 +51,7 @@ def _explained(cluster: Cluster) -> Iterator[None]:
     try:
         with explain_errors(cluster):
             yield
-    except (BackupError, LinkError, MoveError, StoreError) as error:
+    except (BackupError, ClientError, MoveError, StoreError) as error:
         raise click.ClickException(str(error)) from None
 
 
@@ -63,9 +63,9 @@ def _wants_topics() -> bool:
     )
 
 
-def _endpoint(cluster: Cluster) -> Endpoint:
+def _endpoint(cluster: Cluster) -> ClientProperties:
     cluster.check_access()
-    return Endpoint(cluster.settings, *security(cluster.settings))
+    return cluster.properties
 
 
 def _print_missing(messages: Sequence[str]) -> None:

@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corral.cli.messaging.client_properties import read_client_properties
-from corral.cli.messaging.cluster import check_reachable, explain
-from corral.cli.messaging.direct import security
-from corral.move.endpoints import Endpoint, MoveError
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.librdkafka import explain
+from corral.kafka.client.properties import ClientProperties
+from corral.move.client import CLIENT_ID
+from corral.move.errors import MoveError
 from corral.move.estate import OPEN_WAIT_S
-from corral.move.links import LinkError
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -79,21 +82,22 @@ def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:
     ) -> None:
         from confluent_kafka import KafkaException
 
-        ends = []
-        for address, properties in ((source, from_config), (target, to_config)):
-            try:
-                check_reachable(address)
-            except click.ClickException:
-                # What is forced may not need both clusters.
-                if not more.get("force"):
-                    raise
-            settings = {} if properties is None else read_client_properties(properties)
-            ends.append(Endpoint(settings | {"bootstrap.servers": address}, *security(settings)))
         try:
+            # What is forced may not need both clusters.
+            is_needed = not more.get("force")
+            ends = [_connect(*end, is_needed=is_needed) for end in ((source, from_config), (target, to_config))]
             command(source=ends[0], target=ends[1], patterns=patterns or ALL_TOPICS, **more)
-        except (MoveError, LinkError) as error:
+        except (MoveError, ClientError, ConfigError) as error:
             raise click.ClickException(str(error)) from error
         except KafkaException as error:
-            raise click.ClickException(explain(error)) from error
+            raise click.ClickException(explain(error.args[0])) from error
 
     return with_clusters
+
+
+def _connect(address: str, path: Path | None, *, is_needed: bool) -> ClientProperties:
+    """Read client properties, and try them, so that a mistake is named at once. Raises ClientError."""
+    properties = load_properties(path, {"bootstrap.servers": address})
+    if is_needed:
+        run_blocking(KafkaClient(properties, CLIENT_ID, fail_fast=True), KafkaClient.metadata)
+    return properties

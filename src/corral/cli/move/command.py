@@ -18,13 +18,13 @@ from corral.cli.move.promote import promote
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_notes, read_progress
+from corral.move.client import with_client
 from corral.move.copy.time_rules import suspended_rules
-from corral.move.endpoints import MoveError
+from corral.move.errors import MoveError
 from corral.move.estimate import make_estimate
 from corral.move.group_offsets import read_groups
-from corral.move.links import with_links
 from corral.move.plan import make_plan
-from corral.move.quotas import read_quotas
+from corral.move.quotas import fetch_quotas
 from corral.move.rights import read_rights
 from corral.move.status import Status
 from corral.move.verify.run import verify_topics
@@ -35,7 +35,7 @@ from corral.system.settings.errors import ConfigError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.estimate import Estimate
 
 _SHOW_S: Final = 1.0
@@ -58,13 +58,15 @@ move.add_command(promote)
 @move.command()
 @json_option
 @two_clusters
-def plan(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
+def plan(
+    source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], name: str, as_json: bool
+) -> None:
     """Say what moves, how much it is and how long it takes, and what does not move. Nothing is changed."""
-    created = suspended_rules(with_links(target, read_notes).entries, name)
+    created = suspended_rules(with_client(target, read_notes).entries, name)
     found = make_plan(source, target, patterns, is_begun=bool(read_progress(target, name)), created=created)
     found.obstacles |= read_conflicts(source, target, name, found.topics)
     inherited = {
-        topic: {key: value for key, value in new.settings.items() if key not in found.topics[topic].settings}
+        topic: {key: value for key, value in new.configs.items() if key not in found.topics[topic].settings}
         for topic, new in found.new.items()
     }
     estimate = make_estimate(source, {place: first for place, (first, _) in found.ends.items()})
@@ -80,7 +82,7 @@ def plan(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: st
     ]
     groups = read_groups(source, found.topics)
     rights = read_rights(source, found.topics.keys(), groups.keys)
-    quotas = read_quotas(source)
+    quotas = with_client(source, fetch_quotas)
     size = sum(estimate.sizes.values())
     seconds = size / estimate.bytes_per_s if size and estimate.bytes_per_s else None
     if as_json:
@@ -178,8 +180,8 @@ def _report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
 @click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
 @two_clusters
 def run(
-    source: Endpoint,
-    target: Endpoint,
+    source: ClientProperties,
+    target: ClientProperties,
     patterns: tuple[str, ...],
     name: str,
     once: bool,
@@ -254,7 +256,9 @@ async def _keep_showing(worker: Worker, show: Callable[[int, int | None], None])
 @move.command()
 @json_option
 @two_clusters
-def status(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
+def status(
+    source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], name: str, as_json: bool
+) -> None:
     """Show for each topic how many records are missing at the target, how fast they come, and why not."""
     state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
     topics, problems = state.measure()
@@ -277,14 +281,16 @@ def status(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: 
 @move.command()
 @wait_option
 @two_clusters
-def verify(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, wait: float) -> None:
+def verify(
+    source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], name: str, wait: float
+) -> None:
     """Read both clusters as a consumer does, and check that the target has every record of the source.
 
     The exit status is 1 if it lacks any, also if they are only not copied yet.
     """
     state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
     if not state.topics:
-        raise MoveError(f"no topic of {source.address} matches")
+        raise MoveError(f"no topic of {source.bootstrap_servers} matches")
     different = 0
     for verdict in verify_topics(source, target, state.topics, wait):
         click.echo(verdict.text)

@@ -7,16 +7,15 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.messaging.cluster import explain
 from corral.cli.messaging.output import dry_run_option
 from corral.cli.move.clusters import two_clusters
+from corral.kafka.client.errors import ClientError
 from corral.move.cutover import NotYetError, Turnover
-from corral.move.endpoints import MoveError
-from corral.move.links import PASSING, LinkError
+from corral.move.errors import MoveError
 
 if TYPE_CHECKING:
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.cutover import Step
-    from corral.move.endpoints import Endpoint
     from corral.move.group_offsets import Group
 
 __all__ = ["cutover"]
@@ -38,8 +37,8 @@ _AGAIN_S: Final = 0.2
 @dry_run_option
 @two_clusters
 def cutover(
-    source: Endpoint,
-    target: Endpoint,
+    source: ClientProperties,
+    target: ClientProperties,
     patterns: tuple[str, ...],
     name: str,
     groups: tuple[str, ...],
@@ -71,23 +70,19 @@ def cutover(
 
 def _prepare(turnover: Turnover, group: str, wait_s: float, *, force: bool) -> tuple[Group, list[Step]]:
     """Wait until a group can move. Meanwhile brokers may be away."""
-    from confluent_kafka import KafkaError, KafkaException
-
-    away = {KafkaError._TRANSPORT, KafkaError._TIMED_OUT, KafkaError._ALL_BROKERS_DOWN, *PASSING}
     deadline_s = time.monotonic() + wait_s
     is_told = False
     while True:
         try:
             return turnover.prepare(group, force=force)
-        except (NotYetError, LinkError, KafkaException) as error:
-            if isinstance(error, KafkaException) and error.args[0].code() not in away:
+        except (NotYetError, ClientError) as error:
+            if isinstance(error, ClientError) and not error.is_retriable:
                 raise
             if time.monotonic() >= deadline_s:
                 if isinstance(error, NotYetError):
                     raise MoveError(str(error)) from error
                 raise
             if not is_told:
-                text = explain(error) if isinstance(error, KafkaException) else error
-                click.echo(f"Waiting: {text}", err=True)
+                click.echo(f"Waiting: {error}", err=True)
                 is_told = True
         time.sleep(_AGAIN_S)

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 import click
 
 from corral.cli.move.clusters import two_clusters
-from corral.move.endpoints import MoveError
+from corral.move.errors import MoveError
 from corral.move.promotion import promote_topics
 
 if TYPE_CHECKING:
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
 
 __all__ = ["promote"]
 
@@ -21,13 +21,15 @@ __all__ = ["promote"]
     "--force", is_flag=True, help="Although records are missing, for example because the old cluster is lost."
 )
 @two_clusters
-def promote(source: Endpoint, target: Endpoint, patterns: tuple[str, ...], name: str, force: bool) -> None:
+def promote(
+    source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], name: str, force: bool
+) -> None:
     """Let producers write to topics that `run --keep-offsets` has copied.
 
     Stop the producers at the old cluster first.
     """
     promoted = promote_topics(source, target, name, patterns, force=force)
     if not promoted:
-        raise MoveError(f"{target.address} has no such topic that keeps offsets")
+        raise MoveError(f"{target.bootstrap_servers} has no such topic that keeps offsets")
     for topic in promoted:
-        click.echo(f"{topic}: producers can write to {target.address}")
+        click.echo(f"{topic}: producers can write to {target.bootstrap_servers}")

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.move.bounds import fetch_ends, fetch_firsts
+from corral.kafka.protocol.partitions import EARLIEST, LATEST
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, notes_of, read_notes, write_notes
+from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
 from corral.move.copy.loop_prevention import keeping_moves_from
 from corral.move.identity import Identity, fetch_identities
-from corral.move.links import Links, with_links
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.checkpoints.ranges import OffsetMap
-    from corral.move.endpoints import Endpoint
 
 __all__ = ["bind", "find_conflicts", "read_conflicts"]
 
 _BINDING: Final = "identity"
 
 
-async def _read_bindings(target: Links, move: str) -> dict[str, tuple[Identity, Identity]]:
+async def _read_bindings(target: MoveClient, move: str) -> dict[str, tuple[Identity, Identity]]:
     notes, _ = await read_notes(target)
     return {
         topic: (Identity(*note["source"]), Identity(*note["target"]))
@@ -30,8 +30,8 @@ async def _read_bindings(target: Links, move: str) -> dict[str, tuple[Identity, 
     }
 
 
-async def bind(source: Links, target: Links, move: str, topics: Collection[str]) -> dict[str, Identity]:
-    """Store the identities of topics that have none yet. Returns those at the source. Raises LinkError, MoveError."""
+async def bind(source: MoveClient, target: MoveClient, move: str, topics: Collection[str]) -> dict[str, Identity]:
+    """Store the identities of topics that have none yet. Returns those at the source. Raises ClientError, MoveError."""
     bindings = await _read_bindings(target, move)
     new = [topic for topic in topics if topic not in bindings]
     if new:
@@ -44,9 +44,13 @@ async def bind(source: Links, target: Links, move: str, topics: Collection[str])
 
 
 async def find_conflicts(
-    source: Links, target: Links, move: str, topics: Collection[str], maps: Mapping[tuple[str, int], OffsetMap]
+    source: MoveClient,
+    target: MoveClient,
+    move: str,
+    topics: Collection[str],
+    maps: Mapping[tuple[str, int], OffsetMap],
 ) -> dict[str, str]:
-    """A message for each topic of the source whose checkpoints belong to another log. Raises LinkError, MoveError.
+    """A message for each topic of the source whose checkpoints belong to another log. Raises ClientError, MoveError.
 
     Where ids are not known, the checkpoints in ``maps`` are compared with both logs instead.
     """
@@ -59,8 +63,8 @@ async def find_conflicts(
     reasons: dict[str, str | None] = {}
     for topic in begun:
         before = bindings.get(topic, unknown)
-        reasons[topic] = before[0].conflict(ours.get(topic), source.address) or before[1].conflict(
-            theirs.get(topic), target.address
+        reasons[topic] = before[0].conflict(ours.get(topic), source.bootstrap_servers) or before[1].conflict(
+            theirs.get(topic), target.bootstrap_servers
         )
     for place, copied in maps.items():
         topic = place[0]
@@ -76,7 +80,7 @@ async def find_conflicts(
 
 
 async def _contradiction(
-    source: Links, target: Links, place: tuple[str, int], copied: OffsetMap, *, keeps_offsets: bool
+    source: MoveClient, target: MoveClient, place: tuple[str, int], copied: OffsetMap, *, keeps_offsets: bool
 ) -> str | None:
     """Why the logs cannot be those that a checkpoint was written for; None if they can."""
     # With kept offsets the checkpoint also counts offsets without records, which the target does not get.
@@ -89,29 +93,28 @@ async def _contradiction(
         ),
     )
     last = []
-    for links, after, least_end in sides:
-        if place not in await links.leaders([place[0]]):
-            return f"{links.address} has no leader for partition {place[1]}"
-        first, end = (await fetch_firsts(links, [place]))[place], (await fetch_ends(links, [place]))[place]
+    for client, after, least_end in sides:
+        if not await client.current_leaders([place]):
+            return f"{client.address} has no leader for partition {place[1]}"
+        first, end = await client.offset(place, EARLIEST), await client.offset(place, LATEST)
         if end < least_end:
-            return f"partition {place[1]} has fewer records at {links.address} than were copied"
+            return f"partition {place[1]} has fewer records at {client.address} than were copied"
         if first < after <= end:
-            last += [(record.key, record.value) async for _, record in walk(links, *place, after - 1, after)]
+            last += [(record.key, record.value) async for _, record in walk(client, *place, after - 1, after)]
     if len(set(last)) > 1:
         return f"the last record that was copied of partition {place[1]} differs between the clusters"
     return None
 
 
-def read_conflicts(source: Endpoint, target: Endpoint, move: str, topics: Collection[str]) -> dict[str, str]:
+def read_conflicts(
+    source: ClientProperties, target: ClientProperties, move: str, topics: Collection[str]
+) -> dict[str, str]:
     """:func:`find_conflicts` for blocking code."""
 
-    async def read(links: Links) -> dict[str, str]:
-        source_links = Links(source)
-        try:
+    async def read(client: MoveClient) -> dict[str, str]:
+        async with MoveClient(source) as source_client:
             return await find_conflicts(
-                source_links, links, move, topics, await fetch_progress(links, move, range(SLOTS))
+                source_client, client, move, topics, await fetch_progress(client, move, range(SLOTS))
             )
-        finally:
-            source_links.close()
 
-    return with_links(target, read)
+    return with_client(target, read)

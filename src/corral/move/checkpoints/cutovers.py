@@ -5,48 +5,40 @@ A command that is killed can be repeated: a group that has gone on at the other 
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.move.checkpoints.topic import create_progress_topic, read_notes, write_notes
-from corral.move.links import Links, patiently
+from corral.move.client import with_client
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
+
 
 __all__ = ["read_departures", "write_departures"]
 
 _GROUP: Final = "group"
 
 
-def read_departures(target: Endpoint, move: str, group: str, *, back: bool) -> dict[tuple[str, int], int]:
+def read_departures(target: ClientProperties, move: str, group: str, *, back: bool) -> dict[tuple[str, int], int]:
     """Where a group was when it left a cluster the last time: the target if ``back``, otherwise the source.
 
-    Topics that have gone the other way since then are missing. Raises LinkError, MoveError.
+    Topics that have gone the other way since then are missing. Raises ClientError, MoveError.
     """
-
-    async def read() -> dict[tuple[str, int], int]:
-        links = Links(target)
-        try:
-            notes, _ = await read_notes(links)
-        finally:
-            links.close()
-        return {
-            (key[3], partition): offset
-            for key, note in notes.items()
-            if key[:3] == (_GROUP, move, group) and note["back"] == back
-            for partition, offset in note["offsets"]
-        }
-
-    return asyncio.run(read())
+    notes, _ = with_client(target, read_notes)
+    return {
+        (key[3], partition): offset
+        for key, note in notes.items()
+        if key[:3] == (_GROUP, move, group) and note["back"] == back
+        for partition, offset in note["offsets"]
+    }
 
 
 def write_departures(
-    target: Endpoint, move: str, group: str, offsets: Mapping[tuple[str, int], int], *, back: bool
+    target: ClientProperties, move: str, group: str, offsets: Mapping[tuple[str, int], int], *, back: bool
 ) -> None:
-    """Note where a group was when it left. Raises LinkError, MoveError, KafkaException."""
+    """Note where a group was when it left. Raises ClientError, MoveError."""
     create_progress_topic(target)
     by_topic: dict[str, list[tuple[int, int]]] = {}
     for (topic, partition), offset in offsets.items():
@@ -54,12 +46,4 @@ def write_departures(
     notes: dict[tuple[str, ...], Any] = {
         (_GROUP, move, group, topic): {"back": back, "offsets": found} for topic, found in by_topic.items()
     }
-
-    async def write() -> None:
-        links = Links(target)
-        try:
-            await write_notes(links, notes)
-        finally:
-            links.close()
-
-    asyncio.run(patiently(write))
+    with_client(target, lambda client: write_notes(client, notes))

@@ -10,7 +10,8 @@ from corral.move.checkpoints.topic import notes_of, write_notes
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from corral.move.links import Links
+    from corral.move.client import MoveClient
+
 
 __all__ = [
     "REPORT_S",
@@ -44,8 +45,8 @@ class Report(NamedTuple):
     """The topics that it copies, as names or patterns."""
 
 
-async def write_report(target: Links, move: str, worker: str, report: Report | None) -> None:
-    """Store a report; None: the worker ends. Raises LinkError, MoveError."""
+async def write_report(target: MoveClient, move: str, worker: str, report: Report | None) -> None:
+    """Store a report; None: the worker ends. Raises ClientError, MoveError."""
     note: dict[str, Any] | None = None
     if report is not None:
         note = report._asdict() | {"at_ms": time.time_ns() // 1_000_000}
@@ -62,8 +63,8 @@ def reports_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[Report]:
     ]
 
 
-async def write_patterns(target: Links, move: str, patterns: Iterable[str]) -> None:
-    """Store which topics a run was given. Raises LinkError, MoveError."""
+async def write_patterns(target: MoveClient, move: str, patterns: Iterable[str]) -> None:
+    """Store which topics a run was given. Raises ClientError, MoveError."""
     await write_notes(target, {(_PATTERN, move, pattern): True for pattern in patterns})
 
 
@@ -83,8 +84,8 @@ class Loss(NamedTuple):
         return f"{self.place[0]}-{self.place[1]}: the source deleted offsets {span} before they were copied"
 
 
-async def write_losses(target: Links, move: str, losses: Iterable[Loss]) -> None:
-    """Store losses, before a checkpoint passes over them. Raises LinkError, MoveError."""
+async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:
+    """Store losses, before a checkpoint passes over them. Raises ClientError, MoveError."""
     await write_notes(
         target, {(_LOSS, move, topic, str(index), str(span.start)): span.stop for (topic, index), span in losses}
     )

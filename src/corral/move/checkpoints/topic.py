@@ -16,23 +16,21 @@ import time
 import zlib
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.kafka.protocol.messages.data import (
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from corral.kafka.admin.topics import NewTopic
+from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.ranges import OffsetMap, Stretch
+from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
-from corral.move.endpoints import TIMEOUT_S, MoveError
-from corral.move.estate import PROGRESS_TOPIC
-from corral.move.links import LinkError, Links, say, with_links
+from corral.move.copy.writing import produce
+from corral.move.errors import MoveError
+from corral.move.estate import PROGRESS_TOPIC, create_topics, read_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
+
 
 __all__ = [
     "NOTES",
@@ -70,20 +68,11 @@ def slot_of(topic: str, partition: int) -> int:
     return (zlib.crc32(topic.encode()) + partition) % SLOTS
 
 
-def create_progress_topic(target: Endpoint) -> None:
-    """Create the topic unless it exists. Raises KafkaException."""
-    from confluent_kafka import KafkaError, KafkaException
-    from confluent_kafka.admin import NewTopic
-
-    found = target.admin.list_topics(timeout=TIMEOUT_S)
-    if PROGRESS_TOPIC in found.topics:
-        return
-    topic = NewTopic(PROGRESS_TOPIC, SLOTS + 1, min(3, len(found.brokers)), config=_SETTINGS)
-    try:
-        target.admin.create_topics([topic], operation_timeout=TIMEOUT_S)[PROGRESS_TOPIC].result()
-    except KafkaException as error:
-        if error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
-            raise
+def create_progress_topic(target: ClientProperties) -> None:
+    """Create the topic unless it exists. Raises ClientError."""
+    cluster = read_cluster(target)
+    if PROGRESS_TOPIC not in cluster.topics:
+        create_topics(target, {PROGRESS_TOPIC: NewTopic(SLOTS + 1, min(3, len(cluster.brokers)), _SETTINGS)})
 
 
 def entry(
@@ -99,27 +88,27 @@ def entry_key(move: str, topic: str, partition: int, first: int) -> bytes:
     return json.dumps([move, topic, partition, first]).encode()
 
 
-async def fetch_entries(links: Links, slots: Iterable[int], *, settled: bool = False) -> dict[bytes, bytes]:
+async def fetch_entries(client: MoveClient, slots: Iterable[int], *, settled: bool = False) -> dict[bytes, bytes]:
     """The newest value of each key, in the order of copying. For ``settled`` see :func:`fetch_progress`.
 
-    Raises LinkError, MoveError.
+    Raises ClientError, MoveError.
     """
     newest: dict[bytes, bytes] = {}
     for slot in slots:
-        async for _, record in walk(links, PROGRESS_TOPIC, slot, settled=settled):
+        async for _, record in walk(client, PROGRESS_TOPIC, slot, settled=settled):
             newest[record.key or b""] = record.value or b""
     return newest
 
 
 async def fetch_progress(
-    links: Links, move: str, slots: Iterable[int], *, settled: bool = False
+    client: MoveClient, move: str, slots: Iterable[int], *, settled: bool = False
 ) -> dict[tuple[str, int], OffsetMap]:
-    """The map of each partition that a move has begun to copy. Raises LinkError, MoveError.
+    """The map of each partition that a move has begun to copy. Raises ClientError, MoveError.
 
     A transaction does not become visible in all partitions at once. With ``settled``, the map has every copy that
     somebody could read before this call.
     """
-    return maps_of(await fetch_entries(links, slots, settled=settled), move)
+    return maps_of(await fetch_entries(client, slots, settled=settled), move)
 
 
 def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[tuple[str, int], OffsetMap]:
@@ -135,9 +124,9 @@ def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[tuple[str, int], 
     return maps
 
 
-def read_progress(target: Endpoint, move: str, *, settled: bool = False) -> dict[tuple[str, int], OffsetMap]:
+def read_progress(target: ClientProperties, move: str, *, settled: bool = False) -> dict[tuple[str, int], OffsetMap]:
     """As :func:`fetch_progress`, for all slots."""
-    return with_links(target, lambda links: fetch_progress(links, move, range(SLOTS), settled=settled))
+    return with_client(target, lambda client: fetch_progress(client, move, range(SLOTS), settled=settled))
 
 
 class Notes(NamedTuple):
@@ -148,16 +137,16 @@ class Notes(NamedTuple):
     """Where later notes begin."""
 
 
-async def read_notes(links: Links, position: int = 0) -> Notes:
-    """The newest note for each key, from an offset on. Raises LinkError, MoveError."""
+async def read_notes(client: MoveClient, position: int = 0) -> Notes:
+    """The newest note for each key, from an offset on. Raises ClientError, MoveError."""
     entries: dict[tuple[str, ...], Any] = {}
-    async for offset, record in walk(links, PROGRESS_TOPIC, NOTES, position):
+    async for offset, record in walk(client, PROGRESS_TOPIC, NOTES, position):
         entries[tuple(json.loads(record.key or b""))] = json.loads(record.value or b"null")
         position = offset + 1
     version = entries.get(_FORMAT_KEY, {}).get("version", _VERSION)
     if version != _VERSION:
         raise MoveError(
-            f"{PROGRESS_TOPIC} at {links.address} has format {version}, and this version of Corral knows {_VERSION}: "
+            f"{PROGRESS_TOPIC} at {client.address} has format {version}, and this version of Corral knows {_VERSION}: "
             "use the version that began the move"
         )
     return Notes(entries, position)
@@ -168,27 +157,23 @@ def notes_of(notes: Mapping[tuple[str, ...], Any], kind: str, move: str) -> dict
     return {key[2:]: note for key, note in notes.items() if key[:2] == (kind, move) and note is not None}
 
 
-async def note_format(links: Links) -> None:
-    """Check the version of the progress topic, or store it. Raises LinkError, MoveError."""
-    if _FORMAT_KEY not in (await read_notes(links)).entries:
-        await write_notes(links, {_FORMAT_KEY: {"version": _VERSION}})
+async def note_format(client: MoveClient) -> None:
+    """Check the version of the progress topic, or store it. Raises ClientError, MoveError."""
+    if _FORMAT_KEY not in (await read_notes(client)).entries:
+        await write_notes(client, {_FORMAT_KEY: {"version": _VERSION}})
 
 
-async def write_notes(links: Links, entries: Mapping[tuple[str, ...], Any]) -> None:
-    """Write notes that all can read when this returns. Raises LinkError, MoveError."""
+async def write_notes(client: MoveClient, entries: Mapping[tuple[str, ...], Any]) -> None:
+    """Write notes that all can read when this returns. Raises ClientError, MoveError."""
     if not entries:
         return
-    leader = (await links.leaders([PROGRESS_TOPIC])).get((PROGRESS_TOPIC, NOTES))
-    if leader is None:
-        raise LinkError(f"{PROGRESS_TOPIC} has no leader")
+    # The client may be older than the partition's leader.
+    client.invalidate()
     now_ms = time.time_ns() // 1_000_000
     batch = build_batch(
         Record(index, now_ms, json.dumps(key).encode(), json.dumps(value).encode())
         for index, (key, value) in enumerate(entries.items())
     )
-    data = TopicProduceData(name=PROGRESS_TOPIC, partition_data=[PartitionProduceData(index=NOTES, records=batch)])
-    request = ProduceRequest(acks=-1, timeout_ms=int(TIMEOUT_S * 1000), topic_data=[data])
-    answer = await links.ask(leader, request, ProduceResponse)
-    code = answer.responses[0].partition_responses[0].error_code
+    code = (await produce(client, (PROGRESS_TOPIC, NOTES), batch)).error_code
     if code:
-        raise LinkError(f"cannot write to {PROGRESS_TOPIC}: {say(code)}")
+        raise UnavailableError(f"cannot write to {PROGRESS_TOPIC}: {BrokerError(code)}")

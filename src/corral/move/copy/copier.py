@@ -10,26 +10,28 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.client import TIMEOUT_S
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.partitions import EARLIEST
 from corral.kafka.records.batch import Record, build_batch
-from corral.move.bounds import fetch_firsts
 from corral.move.checkpoints.reports import Loss, write_losses
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, fetch_entries, maps_of
 from corral.move.checkpoints.writer import Ledger
+from corral.move.client import MoveClient
 from corral.move.copy.batches import Copied
 from corral.move.copy.loop_prevention import note_producer
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.writing import TimeRuleError, Writer
-from corral.move.endpoints import TIMEOUT_S, MoveError, PartitionError
-from corral.move.links import LinkError, Links
+from corral.move.errors import MoveError, PartitionError
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.loop_prevention import Returning
     from corral.move.copy.pace import Pace
     from corral.move.copy.reading import Chunk, Reader
-    from corral.move.endpoints import Endpoint
     from corral.move.identity import Identity
 
 __all__ = ["Copier", "Counts", "Journey"]
@@ -51,8 +53,8 @@ class Journey:
     """What all copiers of a worker have in common."""
 
     name: str
-    source: Endpoint
-    target: Endpoint
+    source: ClientProperties
+    target: ClientProperties
     source_id: str | None
     """The id of the source's cluster."""
     returning: Returning
@@ -137,7 +139,9 @@ class Copier:
                         continue
                 log.error("%s", error)  # noqa: TRY400
                 self.failed[error.place] = error
-            except LinkError as error:
+            except ClientError as error:
+                if not error.is_retriable:
+                    raise
                 self.problem = str(error)
                 log.warning("%s; trying again", self.problem)
                 if sum(self._counts.records.values()) > before:
@@ -158,10 +162,10 @@ class Copier:
     async def _copy_places(self, wanted: Mapping[tuple[str, int], int]) -> None:
         journey = self._journey
         writer = Writer(journey.target, f"corral-move-{journey.name}-{self._slot}", journey.keeps_times)
-        notes = Links(journey.target)
+        notes = MoveClient(journey.target)
         try:
             # Transactions of a worker before this one are complete or gone afterwards, so what is read next is final.
-            await writer.open({PROGRESS_TOPIC, *(topic for topic, _ in wanted)})
+            await writer.open()
             await note_producer(notes, writer.producer_id, journey.source_id, journey.name)
             entries = await fetch_entries(notes, [self._slot])
             ledger = Ledger(journey.name, entries)
@@ -187,11 +191,8 @@ class Copier:
     async def _note_losses(self, chunks: list[Chunk]) -> None:
         losses = [Loss(chunk.place, chunk.deleted) for chunk in chunks if chunk.deleted]
         if losses:
-            links = Links(self._journey.target)
-            try:
-                await write_losses(links, self._journey.name, losses)
-            finally:
-                links.close()
+            async with MoveClient(self._journey.target) as client:
+                await write_losses(client, self._journey.name, losses)
         for loss in losses:
             log.error("%s", loss)
             self._counts.losses[loss.place, loss.offsets.start] = loss
@@ -210,12 +211,8 @@ class Copier:
     async def _forget(self, ledger: Ledger) -> None:
         places = [place for place in ledger.places if place in self._positions]
         if places:
-            source, target = Links(self._journey.source), Links(self._journey.target)
-            try:
-                ledger.forget(await fetch_firsts(source, places), await fetch_firsts(target, places))
-            finally:
-                source.close()
-                target.close()
+            async with MoveClient(self._journey.source) as source, MoveClient(self._journey.target) as target:
+                ledger.forget(await source.offsets(places, EARLIEST), await target.offsets(places, EARLIEST))
 
     def _is_done(self) -> bool:
         until = self._until

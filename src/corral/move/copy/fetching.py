@@ -11,12 +11,9 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.admin.configs import describe_topic_configs
+from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-)
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
     FetchPartitionData,
@@ -27,16 +24,16 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import Record, read_records
-from corral.move.bounds import fetch_offset
+from corral.move.client import MoveClient, with_client
 from corral.move.copy.batches import select
 from corral.move.copy.legacy import upgrade
-from corral.move.endpoints import PartitionError
-from corral.move.links import LinkError, Links, Place, patiently, say, with_links
+from corral.move.errors import PartitionError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
+
 
 __all__ = [
     "COMMITTED",
@@ -61,7 +58,6 @@ STALL_S: Final = 120.0
 _SUSPECT_S: Final = 1.0
 """After this long without records, test whether compaction has removed them."""
 _PROBES: Final = 5
-_TOPIC_RESOURCE: Final = 2
 _MAX_TIMESTAMP: Final = -3
 _MAX_TIMESTAMP_SINCE: Final = 7
 """The version of ListOffsets that finds the record with the largest timestamp (KIP-734)."""
@@ -90,7 +86,7 @@ class Silence:
         """Raise PartitionError if the series has lasted too long. ``code`` is the error of the last response."""
         if time.monotonic() - self._excused_s > STALL_S:
             offsets = f"offsets {position} to {end - 1}" if end > position else f"offsets from {position} on"
-            cause = f" ({say(code)})" if code else ""
+            cause = f" ({BrokerError(code)})" if code else ""
             raise PartitionError(
                 place,
                 f"{address} has not sent {offsets} for {STALL_S:.0f} s{cause}; "
@@ -118,7 +114,7 @@ def stable_end(data: FetchPartitionData) -> int:
 
 
 async def _fetch(
-    links: Links, leader: Place, place: tuple[str, int], offset: int, max_bytes: int = FETCH_BYTES
+    client: MoveClient, leader: int, place: tuple[str, int], offset: int, max_bytes: int = FETCH_BYTES
 ) -> FetchPartitionData | None:
     """The response for one partition, without waiting for new records. None: a quota holds this client back."""
     partition = FetchPartition(partition=place[1], fetch_offset=offset, partition_max_bytes=max_bytes)
@@ -128,9 +124,9 @@ async def _fetch(
         isolation_level=COMMITTED,
         topics=[FetchTopic(topic=place[0], partitions=[partition])],
     )
-    response = await links.ask_encoded(leader, request, decode_fetch)
+    response = await (await client.broker(leader)).request_decoded(request, decode_fetch)
     if response.error_code:
-        raise LinkError(f"{links.address}: {say(response.error_code)}")
+        raise UnavailableError(f"{client.address}: {BrokerError(response.error_code)}")
     data = response.responses[0].partitions[0] if response.responses else None
     if data is None or (response.throttle_time_ms and not data.records):
         await asyncio.sleep(max(response.throttle_time_ms / 1000, PAUSE_S))
@@ -138,70 +134,68 @@ async def _fetch(
     return data
 
 
-async def is_compacted_away(links: Links, leader: Place, place: tuple[str, int], position: int) -> bool:
+async def is_compacted_away(client: MoveClient, leader: int, place: tuple[str, int], position: int) -> bool:
     """Whether compaction has removed all records from an offset up to the last stable offset that the caller saw.
 
     The topic must be compacted and have no remote log, and the broker's time index must know no record there. Then the
-    broker must repeatedly send an earlier record, and nothing from this offset on. Raises LinkError, MoveError.
+    broker must repeatedly send an earlier record, and nothing from this offset on. Raises ClientError, MoveError.
     """
-    resource = DescribeConfigsResource(resource_type=_TOPIC_RESOURCE, resource_name=place[0], configuration_keys=None)
-    response = await links.ask(leader, DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
-    settings = {entry.name: entry.value or "" for entry in response.results[0].configs}
+    described, _ = (await describe_topic_configs(client, [place[0]])).split()
+    settings = {key: entry.value or "" for key, entry in described.get(place[0], {}).items()}
     if "compact" not in settings.get("cleanup.policy", "") or settings.get("remote.storage.enable") == "true":
         return False
-    oldest = await fetch_offset(links, leader, place, 0)
+    oldest = await client.offset(place, 0)
     if oldest >= position:
         return False
-    has_newest = (await links.connect(leader)).version(ListOffsetsRequest) >= _MAX_TIMESTAMP_SINCE
-    if has_newest and oldest >= 0 and await fetch_offset(links, leader, place, _MAX_TIMESTAMP) >= position:
+    has_newest = (await client.broker(leader)).version(ListOffsetsRequest) >= _MAX_TIMESTAMP_SINCE
+    if has_newest and oldest >= 0 and await client.offset(place, _MAX_TIMESTAMP) >= position:
         return False
     # Each probe is an offset, and whether a batch must come from there.
     probes = [(position, False)] if oldest < 0 else [(oldest, True), (position, False)]
     for offset, has_batch in probes * _PROBES:
-        data = await _fetch(links, leader, place, offset, 1)
+        data = await _fetch(client, leader, place, offset, 1)
         if data is None or data.error_code or bool(data.records) != has_batch:
             return False
     return True
 
 
-async def _leader_of(links: Links, topic: str, partition: int) -> Place | None:
-    """None if the partition does not exist for this user. Raises LinkError while it has no leader."""
-    metadata = await links.metadata([topic])
+async def _leader_of(client: MoveClient, topic: str, partition: int) -> int | None:
+    """None if the partition does not exist for this user. Raises ClientError while it has no leader."""
+    metadata = await client.metadata([topic])
     described = metadata.topics[0]
     leaders = {each.partition_index: each.leader_id for each in described.partitions}
     if described.error_code in _ABSENT or (not described.error_code and leaders and partition not in leaders):
         return None
-    for broker in metadata.brokers:
-        if broker.node_id == leaders.get(partition):
-            return Place(broker.host, broker.port)
-    raise LinkError(f"{topic}-{partition} has no leader at {links.address}")
+    return await client.leader_id((topic, partition))
 
 
 async def walk(
-    links: Links, topic: str, partition: int, first: int = 0, stop: int | None = None, *, settled: bool = False
+    client: MoveClient, topic: str, partition: int, first: int = 0, stop: int | None = None, *, settled: bool = False
 ) -> AsyncIterator[tuple[int, Record]]:
     """The committed records between two offsets, each with its offset. Without ``stop`` it goes to the end.
 
     ``settled``: wait for transactions that are not complete yet. A partition that does not exist has no records. Raises
-    LinkError, MoveError.
+    ClientError, MoveError.
     """
     place = topic, partition
-    leader = await patiently(lambda: _leader_of(links, topic, partition))
+    leader = await client.retry(lambda: _leader_of(client, topic, partition))
     position = first
     high_watermark = 0
     silence: Silence | None = None
     while leader is not None and (stop is None or position < stop):
-        data = await _fetch(links, leader, place, position)
+        data = await _fetch(client, leader, place, position)
         if data is None:
             continue
         if data.error_code:
-            raise LinkError(f"cannot read {topic}-{partition} from {links.address}: {say(data.error_code)}")
+            raise UnavailableError(
+                f"cannot read {topic}-{partition} from {client.address}: {BrokerError(data.error_code)}"
+            )
         assert isinstance(data.records, bytes)
         before, end = position, stable_end(data)
         try:
             batches, position = select(upgrade(data.records), position, aborted_of(data), stop=stop)
         except ProtocolError as error:
-            raise PartitionError(place, f"cannot read from {links.address}: {error}") from error
+            raise PartitionError(place, f"cannot read from {client.address}: {error}") from error
         for batch in batches:
             records = read_records(bytes(batch.data), errors="surrogateescape")
             for offset, record in zip(batch.offsets(), records, strict=True):
@@ -210,8 +204,8 @@ async def walk(
                 yield offset, record
         if position == before < end:
             silence = silence or Silence()
-            if not (silence.is_test_due() and await is_compacted_away(links, leader, place, position)):
-                silence.check(links.address, place, position, end)
+            if not (silence.is_test_due() and await is_compacted_away(client, leader, place, position)):
+                silence.check(client.address, place, position, end)
                 await asyncio.sleep(PAUSE_S)
                 continue
             position = end
@@ -224,14 +218,14 @@ async def walk(
 
 
 def find_other(
-    endpoint: Endpoint, place: tuple[str, int], first: int, stop: int, is_copy: Callable[[int], bool]
+    endpoint: ClientProperties, place: tuple[str, int], first: int, stop: int, is_copy: Callable[[int], bool]
 ) -> int | None:
-    """The offset of the first record in a range that is not a copy. Raises LinkError, MoveError."""
+    """The offset of the first record in a range that is not a copy. Raises ClientError, MoveError."""
 
-    async def search(links: Links) -> int | None:
-        async for offset, _ in walk(links, *place, first, stop):
+    async def search(client: MoveClient) -> int | None:
+        async for offset, _ in walk(client, *place, first, stop):
             if not is_copy(offset):
                 return offset
         return None
 
-    return with_links(endpoint, search)
+    return with_client(endpoint, search)

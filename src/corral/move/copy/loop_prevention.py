@@ -13,7 +13,7 @@ from corral.kafka.records.batch import NO_PRODUCER
 from corral.move.checkpoints.topic import read_notes, write_notes
 
 if TYPE_CHECKING:
-    from corral.move.links import Links
+    from corral.move.client import MoveClient
 
 __all__ = ["Returning", "keeping_moves_from", "moves_from", "note_copies", "note_producer"]
 
@@ -23,7 +23,7 @@ _PRODUCER: Final = "producer"
 class Returning:
     """The producers at the source that copy from the target."""
 
-    def __init__(self, source: Links, target_id: str | None) -> None:
+    def __init__(self, source: MoveClient, target_id: str | None) -> None:
         """``target_id`` is the id of the target's cluster."""
         self.producers: set[int] = set()
         self._source = source
@@ -33,7 +33,7 @@ class Returning:
         self._reading = asyncio.Lock()
 
     async def learn(self, producers: set[int]) -> None:
-        """Look up producers that have not been seen before. Raises LinkError, MoveError."""
+        """Look up producers that have not been seen before. Raises ClientError, MoveError."""
         if producers <= self._known:
             return
         async with self._reading:
@@ -46,24 +46,24 @@ class Returning:
             self._known |= producers
 
 
-async def note_producer(target: Links, producer: int, source_id: str | None, move: str) -> None:
-    """Say that a producer copies. Raises LinkError, MoveError."""
+async def note_producer(target: MoveClient, producer: int, source_id: str | None, move: str) -> None:
+    """Say that a producer copies. Raises ClientError, MoveError."""
     await write_notes(target, {(_PRODUCER, str(producer)): {"from": source_id, "move": move}})
 
 
-async def note_copies(target: Links, source_id: str | None, move: str) -> None:
-    """Say that a move copies records with their offsets, which belong to no producer. Raises LinkError, MoveError."""
+async def note_copies(target: MoveClient, source_id: str | None, move: str) -> None:
+    """Say that a move copies records with their offsets, which belong to no producer. Raises ClientError, MoveError."""
     await write_notes(target, {(_PRODUCER, str(NO_PRODUCER), move): {"from": source_id, "move": move}})
 
 
-async def keeping_moves_from(links: Links, other_id: str | None) -> set[str]:
-    """As :func:`moves_from`, only those that keep offsets. Raises LinkError, MoveError."""
-    notes, _ = await read_notes(links)
+async def keeping_moves_from(client: MoveClient, other_id: str | None) -> set[str]:
+    """As :func:`moves_from`, only those that keep offsets. Raises ClientError, MoveError."""
+    notes, _ = await read_notes(client)
     kept = str(NO_PRODUCER)
     return {note["move"] for key, note in notes.items() if key[:2] == (_PRODUCER, kept) and note["from"] == other_id}
 
 
-async def moves_from(links: Links, other_id: str | None) -> set[str]:
-    """The names of the moves that have copied from another cluster to this one. Raises LinkError, MoveError."""
-    notes, _ = await read_notes(links)
+async def moves_from(client: MoveClient, other_id: str | None) -> set[str]:
+    """The names of the moves that have copied from another cluster to this one. Raises ClientError, MoveError."""
+    notes, _ = await read_notes(client)
     return {note["move"] for key, note in notes.items() if key[0] == _PRODUCER and note["from"] == other_id}

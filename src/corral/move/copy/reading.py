@@ -12,10 +12,12 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
+from corral.kafka.protocol.partitions import EARLIEST
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.move.bounds import EARLIEST, fetch_offset
+from corral.move.client import MoveClient
 from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
 from corral.move.copy.fetching import (
     COMMITTED,
@@ -29,18 +31,16 @@ from corral.move.copy.fetching import (
 )
 from corral.move.copy.legacy import upgrade
 from corral.move.copy.pace import Pace
-from corral.move.endpoints import PartitionError
+from corral.move.errors import PartitionError
 from corral.move.identity import fetch_identities
-from corral.move.links import LinkError, Links, say
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping, Sequence
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.batches import Copied
     from corral.move.copy.loop_prevention import Returning
-    from corral.move.endpoints import Endpoint
     from corral.move.identity import Identity
-    from corral.move.links import Place
 
 __all__ = ["Chunk", "ReadOptions", "Reader", "reading"]
 
@@ -80,7 +80,7 @@ class ReadOptions:
 
 @asynccontextmanager
 async def reading(
-    source: Endpoint, positions: Mapping[tuple[str, int], int], options: ReadOptions
+    source: ClientProperties, positions: Mapping[tuple[str, int], int], options: ReadOptions
 ) -> AsyncIterator[Reader]:
     """A reader that fetches from these offsets on while the block runs."""
     reader = Reader(source, positions, options)
@@ -95,9 +95,11 @@ async def reading(
 class Reader:
     """Reads partitions, with one request at a time to each broker that leads some of them."""
 
-    def __init__(self, source: Endpoint, positions: Mapping[tuple[str, int], int], options: ReadOptions) -> None:
-        self._links = Links(source)
-        self._address = source.address
+    def __init__(
+        self, source: ClientProperties, positions: Mapping[tuple[str, int], int], options: ReadOptions
+    ) -> None:
+        self._client = MoveClient(source)
+        self._address = source.bootstrap_servers
         self._positions = dict(positions)
         self._options = options
         self._ends: dict[tuple[str, int], int] = {}
@@ -109,7 +111,7 @@ class Reader:
     async def next(self, timeout_s: float) -> list[Chunk]:
         """New records, and partitions that were asked for the first time; nothing if that takes too long.
 
-        Raises LinkError, MoveError.
+        Raises ClientError, MoveError.
         """
         try:
             async with asyncio.timeout(timeout_s):
@@ -131,26 +133,26 @@ class Reader:
     async def _run(self) -> None:
         jobs = []
         try:
-            leaders = await self._links.leaders(topic for topic, _ in self._positions)
-            by_leader: defaultdict[Place, list[tuple[str, int]]] = defaultdict(list)
+            leaders = await self._client.current_leaders(self._positions)
+            by_leader: defaultdict[int, list[tuple[str, int]]] = defaultdict(list)
             for place in self._positions:
                 if place not in leaders:
                     await self._check_identities(None, [place])
-                    raise LinkError(f"{place[0]}-{place[1]} has no leader at {self._address}")
+                    raise UnavailableError(f"{place[0]}-{place[1]} has no leader at {self._address}")
                 by_leader[leaders[place]].append(place)
             jobs = [asyncio.create_task(self._follow(leader, places)) for leader, places in by_leader.items()]
             await asyncio.gather(*jobs)
         finally:
             for job in jobs:
                 job.cancel()
-            self._links.close()
+            self._client.close()
 
-    async def _follow(self, leader: Place, places: list[tuple[str, int]]) -> None:
+    async def _follow(self, leader: int, places: list[tuple[str, int]]) -> None:
         until = self._options.until
         while places:
-            answer = await self._links.ask_encoded(leader, self._request(places), decode_fetch)
+            answer = await (await self._client.broker(leader)).request_decoded(self._request(places), decode_fetch)
             if answer.error_code:
-                raise LinkError(f"{self._address}: {say(answer.error_code)}")
+                raise UnavailableError(f"{self._address}: {BrokerError(answer.error_code)}")
             results = {
                 (topic.topic, data.partition_index): data for topic in answer.responses for data in topic.partitions
             }
@@ -196,20 +198,20 @@ class Reader:
             ],
         )
 
-    async def _check_identities(self, broker: Place | None, places: Sequence[tuple[str, int]]) -> None:
+    async def _check_identities(self, broker: int | None, places: Sequence[tuple[str, int]]) -> None:
         """Raise PartitionError if a topic is not the one that the position belongs to."""
         expected = self._options.identities
         known = [place for place in places if place[0] in expected]
         if known:
-            identities = await fetch_identities(self._links, (topic for topic, _ in known), broker)
+            identities = await fetch_identities(self._client, (topic for topic, _ in known), broker)
             for place in known:
                 if place[0] not in identities:
                     # A broker that has just started knows no topic yet.
-                    raise LinkError(f"{self._address} does not have the topic {place[0]}")
+                    raise UnavailableError(f"{self._address} does not have the topic {place[0]}")
                 if conflict := expected[place[0]].conflict(identities[place[0]], self._address):
                     raise PartitionError(place, conflict)
 
-    async def _take(self, leader: Place, place: tuple[str, int], data: FetchPartitionData, size: int) -> Chunk | None:
+    async def _take(self, leader: int, place: tuple[str, int], data: FetchPartitionData, size: int) -> Chunk | None:
         """Use the response for one partition. None if it says nothing new. ``size`` counts all its partitions."""
         before = self._positions[place]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -219,9 +221,11 @@ class Reader:
             self._silences.setdefault(place, Silence()).check(self._address, place, before, -1, data.error_code)
             return None
         if data.error_code in _REFUSED:
-            raise PartitionError(place, f"cannot read from {self._address}: {say(data.error_code)}")
+            raise PartitionError(place, f"cannot read from {self._address}: {BrokerError(data.error_code)}")
         if data.error_code:
-            raise LinkError(f"cannot read {place[0]}-{place[1]} from {self._address}: {say(data.error_code)}")
+            raise UnavailableError(
+                f"cannot read {place[0]}-{place[1]} from {self._address}: {BrokerError(data.error_code)}"
+            )
         batches = await self._select(place, data) if data.records else ()
         end = stable_end(data)
         if self._options.until is not None:
@@ -234,8 +238,8 @@ class Reader:
         self._ends[place] = end
         return Chunk(place, batches, self._positions[place], data.high_watermark) if is_news else None
 
-    async def _leads(self, broker: Place, place: tuple[str, int]) -> bool:
-        return (await self._links.leaders([place[0]])).get(place) == broker
+    async def _leads(self, broker: int, place: tuple[str, int]) -> bool:
+        return (await self._client.current_leaders([place])).get(place) == broker
 
     async def _select(self, place: tuple[str, int], data: FetchPartitionData) -> Sequence[Copied]:
         """The batches to copy. Moves the position."""
@@ -258,11 +262,11 @@ class Reader:
             raise PartitionError(place, f"cannot read from {self._address}: {error}") from error
         return batches
 
-    async def _bear_silence(self, leader: Place, place: tuple[str, int], end: int, *, has_room: bool) -> None:
+    async def _bear_silence(self, leader: int, place: tuple[str, int], end: int, *, has_room: bool) -> None:
         """The broker has offsets up to ``end``, and has sent nothing of them."""
         position = self._positions[place]
         silence = self._silences.setdefault(place, Silence())
-        if silence.is_test_due() and await is_compacted_away(self._links, leader, place, position):
+        if silence.is_test_due() and await is_compacted_away(self._client, leader, place, position):
             self._positions[place] = end
             del self._silences[place]
         elif has_room:
@@ -271,10 +275,10 @@ class Reader:
             # Other partitions have filled the response, so this one has only waited for its turn.
             silence.excuse()
 
-    async def _pass_over_deleted(self, leader: Place, place: tuple[str, int]) -> Chunk:
+    async def _pass_over_deleted(self, leader: int, place: tuple[str, int]) -> Chunk:
         """The source does not have the next record: it was deleted there, or the whole log was replaced."""
         position = self._positions[place]
-        first = await fetch_offset(self._links, leader, place, EARLIEST)
+        first = await self._client.offset(place, EARLIEST)
         if position >= first:
             raise PartitionError(
                 place,

@@ -11,22 +11,22 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.errors import BrokerError, UnavailableError
+from corral.kafka.protocol.partitions import LATEST
 from corral.kafka.records.batch import Record, build_batch
-from corral.move.bounds import fetch_ends
 from corral.move.checkpoints.ranges import Stretch
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, entry, fetch_progress
+from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier
 from corral.move.copy.loop_prevention import note_copies
 from corral.move.copy.reading import reading
 from corral.move.copy.writing import REFUSED, produce
-from corral.move.endpoints import PartitionError
-from corral.move.links import LinkError, Links, say
+from corral.move.errors import PartitionError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.move.copy.reading import Chunk
-    from corral.move.links import Place
 
 __all__ = ["KeepingCopier"]
 
@@ -38,12 +38,11 @@ class KeepingCopier(Copier):
 
     async def _copy_places(self, wanted: Mapping[tuple[str, int], int]) -> None:
         journey = self._journey
-        links = Links(journey.target)
+        client = MoveClient(journey.target)
         try:
-            leaders = await links.leaders({PROGRESS_TOPIC, *(topic for topic, _ in wanted)})
-            await note_copies(links, journey.source_id, journey.name)
-            ends = await fetch_ends(links, wanted)
-            done = await fetch_progress(links, journey.name, [self._slot])
+            await note_copies(client, journey.source_id, journey.name)
+            ends = await client.offsets(wanted, LATEST)
+            done = await fetch_progress(client, journey.name, [self._slot])
             self._positions = {}
             for place, first in wanted.items():
                 reached = max(ends[place], done[place].copied_until if place in done else 0)
@@ -55,16 +54,14 @@ class KeepingCopier(Copier):
                 while not self.is_stopped and not self._is_done():
                     chunks = await reader.next(_AGAIN_S)
                     if chunks:
-                        await self._write_in_order(links, leaders, chunks)
+                        await self._write_in_order(client, chunks)
                     self.problem = None
         finally:
-            links.close()
+            client.close()
 
-    async def _write_in_order(
-        self, links: Links, leaders: Mapping[tuple[str, int], Place], chunks: list[Chunk]
-    ) -> None:
+    async def _write_in_order(self, client: MoveClient, chunks: list[Chunk]) -> None:
         await self._note_losses(chunks)
-        writing = [asyncio.create_task(self._write_one(links, leaders, chunk)) for chunk in chunks]
+        writing = [asyncio.create_task(self._write_one(client, chunk)) for chunk in chunks]
         try:
             await asyncio.gather(*writing)
         finally:
@@ -80,30 +77,30 @@ class KeepingCopier(Copier):
                 )
             )
         progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))
-        await _produce(links, leaders, (PROGRESS_TOPIC, self._slot), progress)
+        await _produce(client, (PROGRESS_TOPIC, self._slot), progress)
         for chunk in chunks:
             self._positions[chunk.place] = chunk.position
             self._noted.add(chunk.place)
             self._counts.left[chunk.place] = chunk.end - chunk.position
 
-    async def _write_one(self, links: Links, leaders: Mapping[tuple[str, int], Place], chunk: Chunk) -> None:
+    async def _write_one(self, client: MoveClient, chunk: Chunk) -> None:
         for batch in chunk.batches:
-            stored = await _produce(links, leaders, chunk.place, batch.data)
+            stored = await _produce(client, chunk.place, batch.data)
             wanted = batch.sources[0][0]
             if stored > wanted:
-                raise LinkError(f"{chunk.place[0]}-{chunk.place[1]} gives records other offsets: it is not a copy yet")
+                raise UnavailableError(
+                    f"{chunk.place[0]}-{chunk.place[1]} gives records other offsets: it is not a copy yet"
+                )
             self._counts.records[chunk.place[0]] += batch.record_count
             self._counts.bytes[chunk.place[0]] += len(batch.data)
 
 
-async def _produce(
-    links: Links, leaders: Mapping[tuple[str, int], Place], place: tuple[str, int], batch: bytes | bytearray
-) -> int:
-    """Write one batch. Returns its first offset. Raises LinkError, MoveError."""
-    result = await produce(links, leaders, place, batch)
-    reason = say(result.error_code, result.error_message)
+async def _produce(client: MoveClient, place: tuple[str, int], batch: bytes | bytearray) -> int:
+    """Write one batch. Returns its first offset. Raises ClientError, MoveError."""
+    result = await produce(client, place, batch)
+    reason = BrokerError(result.error_code, result.error_message)
     if result.error_code in REFUSED:
-        raise PartitionError(place, f"{links.address} refuses records: {reason}")
+        raise PartitionError(place, f"{client.address} refuses records: {reason}")
     if result.error_code:
-        raise LinkError(f"cannot write to {place[0]}-{place[1]}: {reason}")
+        raise UnavailableError(f"cannot write to {place[0]}-{place[1]}: {reason}")
     return result.base_offset

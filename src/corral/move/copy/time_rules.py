@@ -11,6 +11,8 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.topic import notes_of, read_notes, write_notes
 from corral.move.estate import change_settings, read_topics
 from corral.move.topic_settings import NO_TIME_RULES, time_rules
@@ -18,8 +20,8 @@ from corral.move.topic_settings import NO_TIME_RULES, time_rules
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
-    from corral.move.endpoints import Endpoint
-    from corral.move.links import Links
+    from corral.kafka.client.properties import ClientProperties
+    from corral.move.client import MoveClient
     from corral.move.plan import Plan
 
 __all__ = ["TimeRules", "suspended_rules"]
@@ -35,9 +37,9 @@ def suspended_rules(notes: Mapping[tuple[str, ...], Any], move: str) -> dict[str
 
 
 class TimeRules:
-    """``links`` lead to the target. All methods raise LinkError, MoveError, KafkaException."""
+    """``client`` leads to the target. All methods raise ClientError, MoveError."""
 
-    def __init__(self, target: Endpoint, move: str) -> None:
+    def __init__(self, target: ClientProperties, move: str) -> None:
         self.topics: set[str] = set()
         """The topics that must keep the timestamps of copies."""
         self._target = target
@@ -45,13 +47,13 @@ class TimeRules:
         self._forbidden: set[str] = set()
         """Topics whose settings this user may not change."""
 
-    async def claim(self, links: Links, topics: Iterable[str]) -> None:
+    async def claim(self, client: MoveClient, topics: Iterable[str]) -> None:
         """Note that the move is about to create these topics."""
-        await write_notes(links, {(_TIME_RULES, self._move, topic): {} for topic in topics})
+        await write_notes(client, {(_TIME_RULES, self._move, topic): {} for topic in topics})
 
-    async def suspend(self, links: Links, plan: Plan, changed: Mapping[str, Collection[str]]) -> None:
+    async def suspend(self, client: MoveClient, plan: Plan, changed: Mapping[str, Collection[str]]) -> None:
         """Suspend the rules that are in force. ``changed`` has the settings that were copied since the plan."""
-        notes, _ = await read_notes(links)
+        notes, _ = await read_notes(client)
         noted = suspended_rules(notes, self._move)
         ours = (noted.keys() & plan.topics.keys()) - plan.obstacles.keys() - self._forbidden
         outdated = ours & {*plan.new, *changed}
@@ -61,31 +63,29 @@ class TimeRules:
             rules = {key: value for key, value in noted[name].items() if key not in changed.get(name, ())}
             rules |= {key: topics[name].settings.get(key) for key in in_force}
             if rules != noted[name]:
-                await write_notes(links, {(_TIME_RULES, self._move, name): rules})
+                await write_notes(client, {(_TIME_RULES, self._move, name): rules})
             if in_force and not await asyncio.to_thread(self._lift, name, in_force):
                 self._forbidden.add(name)
-                await write_notes(links, {(_TIME_RULES, self._move, name): noted[name]})
+                await write_notes(client, {(_TIME_RULES, self._move, name): noted[name]})
         self.topics.clear()
         self.topics.update(ours - self._forbidden)
 
     def _lift(self, topic: str, rules: Mapping[str, str]) -> bool:
         """False if this user may not. The copy can still succeed: a limit may not concern any record."""
-        from confluent_kafka import KafkaError, KafkaException
-
         try:
             change_settings(self._target, topic, {key: NO_TIME_RULES[key] for key in rules})
-        except KafkaException as error:
-            if error.args[0].code() != KafkaError.TOPIC_AUTHORIZATION_FAILED:
+        except ClientError as error:
+            if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 raise
             log.warning("%s may replace or refuse timestamps: without the ACL AlterConfigs, %s stays", topic, rules)
             return False
         log.info("%s: suspended at the target until this run ends: %s", topic, ", ".join(rules))
         return True
 
-    async def restore(self, links: Links) -> None:
+    async def restore(self, client: MoveClient) -> None:
         """Put the rules in force again."""
-        notes, _ = await read_notes(links)
+        notes, _ = await read_notes(client)
         for name, rules in suspended_rules(notes, self._move).items():
             if rules and name in self.topics:
                 await asyncio.to_thread(change_settings, self._target, name, rules)
-                await write_notes(links, {(_TIME_RULES, self._move, name): {}})
+                await write_notes(client, {(_TIME_RULES, self._move, name): {}})

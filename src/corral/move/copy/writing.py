@@ -6,6 +6,8 @@ import asyncio
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from corral.kafka.client.client import TIMEOUT_S, CoordinatorType
+from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     PartitionProduceData,
@@ -23,20 +25,22 @@ from corral.kafka.protocol.messages.transactions import (
     InitProducerIdRequest,
     InitProducerIdResponse,
 )
+from corral.move.client import MoveClient
 from corral.move.copy.batches import stamp
-from corral.move.endpoints import TIMEOUT_S, MoveError, PartitionError
-from corral.move.links import PASSING, TRANSACTION, LinkError, Links, Place, say
+from corral.move.errors import MoveError, PartitionError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Container, Mapping, Sequence
 
+    from corral.kafka.client.connection import BrokerConnection
+    from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.schema import Message
     from corral.move.checkpoints.ranges import Stretch
     from corral.move.copy.batches import Copied
-    from corral.move.endpoints import Endpoint
 
 __all__ = ["REFUSED", "TakenOverError", "TimeRuleError", "Writer", "produce"]
 
-A = TypeVar("A")
+A = TypeVar("A", bound="Message")
 
 _TRANSACTION_TIMEOUT_MS: Final = 60_000
 _RETRY_S: Final = 0.01
@@ -47,6 +51,11 @@ _REPLACED: Final = {
     ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.PRODUCER_FENCED,
     ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+}
+_NOT_READY: Final = {
+    ErrorCode.CONCURRENT_TRANSACTIONS,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
 }
 REFUSED: Final = {
     ErrorCode.MESSAGE_TOO_LARGE,
@@ -74,19 +83,16 @@ class TimeRuleError(PartitionError):
     """A topic replaces or refuses timestamps although its rules are suspended. A broker may not know that yet."""
 
 
-async def produce(
-    links: Links, leaders: Mapping[tuple[str, int], Place], place: tuple[str, int], batch: bytes | bytearray
-) -> PartitionProduceResponse:
-    """Write one batch without a transaction. The caller checks the result. Raises LinkError, MoveError."""
-    if place not in leaders:
-        raise LinkError(f"{place[0]}-{place[1]} has no leader at {links.address}")
+async def produce(client: MoveClient, place: tuple[str, int], batch: bytes | bytearray) -> PartitionProduceResponse:
+    """Write one batch without a transaction. The caller checks the result. Raises ClientError, MoveError."""
     partition = PartitionProduceData(index=place[1], records=memoryview(batch))
     request = ProduceRequest(
         acks=_ALL_REPLICAS,
         timeout_ms=int(TIMEOUT_S * 1000),
         topic_data=[TopicProduceData(name=place[0], partition_data=[partition])],
     )
-    return (await links.ask(leaders[place], request, ProduceResponse)).responses[0].partition_responses[0]
+    connection = await client.broker(await client.leader_id(place))
+    return (await connection.request(request, ProduceResponse)).responses[0].partition_responses[0]
 
 
 class Writer:
@@ -96,16 +102,14 @@ class Writer:
     again where the last one was committed.
     """
 
-    def __init__(self, target: Endpoint, transactional_id: str, keeps_times: Container[str] = ()) -> None:
+    def __init__(self, target: ClientProperties, transactional_id: str, keeps_times: Container[str] = ()) -> None:
         """``keeps_times`` has the topics that must keep the timestamps of their records."""
         self._keeps_times = keeps_times
-        self._links = Links(target)
-        self._coordination = Links(target)
+        self._client = MoveClient(target)
+        self._coordination = MoveClient(target)
         """Answers of the coordinator must not wait behind large requests."""
-        self._address = target.address
+        self._address = target.bootstrap_servers
         self._id = transactional_id
-        self._coordinator = Place("", 0)
-        self._leaders: Mapping[tuple[str, int], Place] = {}
         self.producer_id = -1
         self._epoch = -1
         self._sequences: defaultdict[tuple[str, int], int] = defaultdict(int)
@@ -113,44 +117,35 @@ class Writer:
         """The partitions of the open transaction."""
         self._sent: list[asyncio.Task[list[tuple[tuple[str, int], Stretch]]]] = []
 
-    async def open(self, topics: Iterable[str]) -> None:
-        """End what an earlier writer with this id has left. Raises LinkError, MoveError."""
-        self._leaders = await self._links.leaders(topics)
-        self._coordinator = await self._coordination.coordinator(TRANSACTION, self._id)
+    async def open(self) -> None:
+        """End what an earlier writer with this id has left. Raises ClientError, MoveError."""
         request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS)
-        answer = await self._until_done(
-            lambda: self._coordination.ask(self._coordinator, request, InitProducerIdResponse),
-            lambda found: found.error_code,
-        )
+        answer = await self._ask_coordinator(request, InitProducerIdResponse, lambda response: response.error_code)
         self.producer_id, self._epoch = answer.producer_id, answer.producer_epoch
 
     def close(self) -> None:
         """End the connections. The broker aborts a transaction that is still open."""
         for task in self._sent:
             task.cancel()
-        self._links.close()
+        self._client.close()
         self._coordination.close()
 
     async def write(self, batches: Mapping[tuple[str, int], Sequence[Copied]]) -> None:
-        """Send batches; :meth:`flush` waits for their acknowledgements. Raises LinkError, MoveError, TakenOverError."""
+        """Send batches; :meth:`flush` waits for the responses. Raises ClientError, MoveError, TakenOverError."""
         await self._add(batches.keys() - self._added)
         # A request takes one batch for each partition.
         for turn in range(max(map(len, batches.values()), default=0)):
-            requests: defaultdict[Place, list[tuple[tuple[str, int], Copied]]] = defaultdict(list)
+            requests: defaultdict[int, list[tuple[tuple[str, int], Copied]]] = defaultdict(list)
             for place, found in batches.items():
                 if turn < len(found):
-                    leader = self._leaders.get(place)
-                    if leader is None:
-                        raise LinkError(f"{place[0]}-{place[1]} has no leader at {self._address}")
-                    requests[leader].append((place, found[turn]))
+                    requests[await self._client.leader_id(place)].append((place, found[turn]))
             for leader, parts in requests.items():
-                # With a connection, the requests of the tasks go out in the order in which the tasks are made.
-                await self._links.connect(leader)
-                self._send(leader, parts)
+                # On one connection, the requests of the tasks go out in the order in which the tasks are made.
+                self._send(await self._client.broker(leader), parts)
         # Let the requests go out in this order.
         await asyncio.sleep(0)
 
-    def _send(self, leader: Place, parts: list[tuple[tuple[str, int], Copied]]) -> None:
+    def _send(self, leader: BrokerConnection, parts: list[tuple[tuple[str, int], Copied]]) -> None:
         """Send batches to a broker, in several requests if they are large."""
         size = 0
         request: list[tuple[tuple[str, int], Copied]] = []
@@ -166,7 +161,7 @@ class Writer:
         self._sent.append(asyncio.create_task(self._produce(leader, request)))
 
     async def _produce(
-        self, leader: Place, parts: list[tuple[tuple[str, int], Copied]]
+        self, leader: BrokerConnection, parts: list[tuple[tuple[str, int], Copied]]
     ) -> list[tuple[tuple[str, int], Stretch]]:
         topics: dict[str, TopicProduceData] = {}
         for (topic, partition), batch in parts:
@@ -178,7 +173,7 @@ class Writer:
             timeout_ms=int(TIMEOUT_S * 1000),
             topic_data=list(topics.values()),
         )
-        answer = await self._links.ask(leader, request, ProduceResponse)
+        answer = await leader.request(request, ProduceResponse)
         found = {(topic.name, each.index): each for topic in answer.responses for each in topic.partition_responses}
         copied: list[tuple[tuple[str, int], Stretch]] = []
         for place, batch in parts:
@@ -187,7 +182,7 @@ class Writer:
             if place[0] in self._keeps_times and (is_replaced or result.error_code == ErrorCode.INVALID_TIMESTAMP):
                 raise TimeRuleError(place, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
             if result.error_code in REFUSED:
-                reason = say(result.error_code, result.error_message)
+                reason = str(BrokerError(result.error_code, result.error_message))
                 if result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
                     reason += "; raise max.message.bytes of the topic there"
                 raise PartitionError(place, f"{self._address} refuses records: {reason}")
@@ -209,13 +204,11 @@ class Writer:
         return copied
 
     async def commit(self) -> None:
-        """Make everything that was written visible. Raises LinkError, MoveError, TakenOverError."""
+        """Make everything that was written visible. Raises ClientError, MoveError, TakenOverError."""
         request = EndTxnRequest(
             transactional_id=self._id, producer_id=self.producer_id, producer_epoch=self._epoch, committed=True
         )
-        await self._until_done(
-            lambda: self._coordination.ask(self._coordinator, request, EndTxnResponse), lambda found: found.error_code
-        )
+        await self._ask_coordinator(request, EndTxnResponse, lambda response: response.error_code)
         self._added.clear()
 
     async def _add(self, places: set[tuple[str, int]]) -> None:
@@ -241,24 +234,26 @@ class Writer:
             # The others are then not attempted.
             return next((code for code in codes if code and code != ErrorCode.OPERATION_NOT_ATTEMPTED), 0)
 
-        await self._until_done(
-            lambda: self._coordination.ask(self._coordinator, request, AddPartitionsToTxnResponse), error_of
-        )
+        await self._ask_coordinator(request, AddPartitionsToTxnResponse, error_of)
         self._added |= places
 
-    async def _until_done(self, ask: Callable[[], Awaitable[A]], error_of: Callable[[A], int]) -> A:
+    async def _ask_coordinator(self, request: Message, response_type: type[A], error_of: Callable[[A], int]) -> A:
         """Ask the coordinator until it is ready: the transaction before may not be complete yet."""
         deadline = asyncio.get_running_loop().time() + TIMEOUT_S
         while True:
-            answer = await ask()
-            code = error_of(answer)
-            if code == ErrorCode.NOT_COORDINATOR:
-                raise LinkError(f"another broker of {self._address} coordinates the transactions now")
-            if code not in PASSING:
+            try:
+                coordinator = await self._coordination.coordinator(self._id, CoordinatorType.TRANSACTION)
+            except BrokerError as error:
+                code = error.code
+            else:
+                response = await coordinator.request(request, response_type)
+                code = error_of(response)
+                if not code:
+                    return response
+            if code not in _NOT_READY:
                 self._check(code)
-                return answer
             if asyncio.get_running_loop().time() > deadline:
-                raise LinkError(f"{self._address} does not complete the transaction before: {say(code)}")
+                raise UnavailableError(f"{self._address} is not ready for a transaction: {BrokerError(code)}")
             await asyncio.sleep(_RETRY_S)
 
     def _check(self, code: int, message: str | None = None) -> None:
@@ -267,5 +262,5 @@ class Writer:
         if code in _REPLACED:
             raise TakenOverError
         if code in _FORBIDDEN:
-            raise MoveError(f"{self._address}: {say(code, message)}")
-        raise LinkError(f"{self._address}: {say(code, message)}")
+            raise MoveError(f"{self._address}: {BrokerError(code, message)}")
+        raise UnavailableError(f"{self._address}: {BrokerError(code, message)}")

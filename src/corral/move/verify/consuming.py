@@ -9,19 +9,28 @@ import time
 from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
-from corral.move.endpoints import TIMEOUT_S, PartitionError, silent_logger
+from corral.kafka.admin.offsets import list_offsets
+from corral.kafka.client.client import TIMEOUT_S
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.librdkafka import make_consumer
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.client import with_client
+from corral.move.errors import PartitionError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from confluent_kafka import Consumer, Message
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
+
 
 __all__ = ["Consumed", "PlainConsumer"]
 
 _POLL_S: Final = 0.02
 _POLL_RECORDS: Final = 2000
+_MAX_TIMESTAMP: Final = -3
+"""In ListOffsets: the record with the largest timestamp (KIP-734)."""
 STALL_S: Final = 120.0
 """A partition that gives nothing for this long although it has more offsets cannot be compared."""
 COMPACTED_STALL_S: Final = 10.0
@@ -30,17 +39,13 @@ _HEADERS: Final = methodcaller("headers")
 """The library's method can return with an exception set. A direct call in a hot loop would raise that later."""
 _SETTINGS: Final = {
     "group.id": "corral-move-verify",
-    "enable.auto.commit": False,
     "enable.auto.offset.store": False,
-    "allow.auto.create.topics": False,
     # Records that retention deletes during the comparison are then absent on that side.
     "auto.offset.reset": "earliest",
     "enable.partition.eof": True,
-    "check.crcs": True,
     "fetch.wait.max.ms": 20,
     "fetch.queue.backoff.ms": 10,
     "queued.max.messages.kbytes": 16_384,
-    "receive.message.max.bytes": (1 << 31) - 1,
 }
 
 
@@ -66,12 +71,11 @@ def _headers_of(message: Message) -> str:
 class PlainConsumer:
     """Reads one partition at a time. Use it with ``with``. Methods raise PartitionError, KafkaException."""
 
-    def __init__(self, endpoint: Endpoint, wait_s: float) -> None:
+    def __init__(self, endpoint: ClientProperties, wait_s: float) -> None:
         """``wait_s`` is how long to wait for open transactions."""
-        from confluent_kafka import Consumer
 
         def connect(isolation: str) -> Consumer:
-            return Consumer(endpoint.settings | _SETTINGS | {"isolation.level": isolation}, logger=silent_logger())
+            return make_consumer(endpoint, required=_SETTINGS | {"isolation.level": isolation})
 
         self._endpoint = endpoint
         self._wait_s = wait_s
@@ -100,21 +104,22 @@ class PlainConsumer:
             time.sleep(_POLL_S)
 
     def _watermarks(self, consumer: Consumer, place: tuple[str, int]) -> tuple[int, int]:
-        from confluent_kafka import TopicPartition
+        import confluent_kafka
 
-        watermarks: Any = consumer.get_watermark_offsets(TopicPartition(*place), TIMEOUT_S)
+        watermarks: Any = consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*place), TIMEOUT_S)
         if watermarks is None or min(watermarks) < 0:
-            raise PartitionError(place, f"{self._endpoint.address} does not tell the offsets")
+            raise PartitionError(place, f"{self._endpoint.bootstrap_servers} does not tell the offsets")
         return watermarks[0], watermarks[1]
 
     def records(self, place: tuple[str, int], offsets: range, *, is_compacted: bool) -> Iterator[Consumed]:
         """The committed records at these offsets. It ends only when the consumer has reached the last offset."""
-        from confluent_kafka import KafkaError, TopicPartition
+        import confluent_kafka
+        from confluent_kafka import KafkaError
 
         position, stop = offsets.start, offsets.stop
         if position >= stop:
             return
-        self._committed.assign([TopicPartition(*place, position)])
+        self._committed.assign([confluent_kafka.TopicPartition(*place, position)])
         moved_s = time.monotonic()
         while position < stop:
             before = position
@@ -133,26 +138,29 @@ class PlainConsumer:
                     # The event counts only for the offset that it names.
                     position = max(position, offset)
                 elif error is not None and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
-                    raise PartitionError(place, f"cannot read from {self._endpoint.address}: {error.str()}")
+                    raise PartitionError(place, f"cannot read from {self._endpoint.bootstrap_servers}: {error.str()}")
             if position > before:
                 moved_s = time.monotonic()
             elif time.monotonic() - moved_s > (COMPACTED_STALL_S if is_compacted else STALL_S):
                 if is_compacted and not self._has_record(place, range(position, stop)):
                     return
-                raise PartitionError(place, f"{self._endpoint.address} does not send offsets {position} to {stop - 1}")
+                raise PartitionError(
+                    place, f"{self._endpoint.bootstrap_servers} does not send offsets {position} to {stop - 1}"
+                )
 
     def _has_record(self, place: tuple[str, int], offsets: range) -> bool:
         """Whether the broker's time index finds the first or the newest record at these offsets."""
-        from confluent_kafka import KafkaException, TopicPartition
-        from confluent_kafka.admin import OffsetSpec
+        partition = TopicPartition(*place)
 
-        def offset_of(spec: Any) -> int:
-            futures = self._endpoint.admin.list_offsets({TopicPartition(*place): spec}, request_timeout=TIMEOUT_S)
-            return int(next(iter(futures.values())).result().offset)
+        def offset_of(timestamp: int) -> int:
+            results = with_client(self._endpoint, lambda client: list_offsets(client, [partition], timestamp))
+            return results.complete()[partition]
 
-        if offset_of(OffsetSpec.for_timestamp(0)) in offsets:
+        if offset_of(0) in offsets:
             return True
         try:
-            return offset_of(OffsetSpec.max_timestamp()) >= offsets.start
-        except KafkaException:  # Brokers before 3.0 cannot search for it.
-            return False
+            return offset_of(_MAX_TIMESTAMP) >= offsets.start
+        except ClientError as error:
+            if error.is_retriable:
+                raise
+            return False  # Brokers before 3.0 cannot search for it.

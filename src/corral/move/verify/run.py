@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.move.endpoints import TIMEOUT_S, PartitionError
-from corral.move.estate import PROGRESS_TOPIC, read_topics
+from corral.move.errors import PartitionError
+from corral.move.estate import PROGRESS_TOPIC, read_cluster, read_topics
 from corral.move.topic_settings import losses
 from corral.move.verify.comparing import compare_keys, compare_logs
 from corral.move.verify.consuming import PlainConsumer
@@ -14,7 +14,7 @@ from corral.move.verify.consuming import PlainConsumer
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.estate import Topic
     from corral.move.verify.comparing import Comparison
 
@@ -29,11 +29,13 @@ class Verdict(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
-def verify_topics(source: Endpoint, target: Endpoint, topics: Mapping[str, Topic], wait_s: float) -> Iterator[Verdict]:
+def verify_topics(
+    source: ClientProperties, target: ClientProperties, topics: Mapping[str, Topic], wait_s: float
+) -> Iterator[Verdict]:
     """Compare each partition of these topics of the source. Raises MoveError, KafkaException."""
     copies = read_topics(target, topics)
     # A cluster with this topic is the target of a move, too. Then each cluster has its own order of the records.
-    needs_order = PROGRESS_TOPIC not in source.admin.list_topics(timeout=TIMEOUT_S).topics
+    needs_order = PROGRESS_TOPIC not in read_cluster(source).topics
     with PlainConsumer(source, wait_s) as ours, PlainConsumer(target, wait_s) as theirs:
         for name, topic in topics.items():
             copy = copies.get(name)

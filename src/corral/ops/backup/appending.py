@@ -7,23 +7,23 @@ from bisect import bisect_left
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
+from corral.kafka.protocol.partitions import EARLIEST, LATEST
 from corral.kafka.records.batch import read_records
-from corral.move.bounds import fetch_ends, fetch_firsts
+from corral.move.client import MoveClient
 from corral.move.copy.batches import stamp
 from corral.move.copy.fetching import walk
 from corral.move.copy.writing import REFUSED, produce
-from corral.move.links import PASSING, LinkError, Links, patiently, say
 from corral.ops.backup.archive import BackupError
 from corral.ops.backup.records import load_batches, prepare_batches
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.batches import Copied
-    from corral.move.endpoints import Endpoint
-    from corral.move.links import Place
     from corral.ops.backup.archive import Archive, RecordObject
 
 _IN_FLIGHT: Final = 5
@@ -37,12 +37,11 @@ class Appender:
     So the partition's end offset tells how many records an interrupted restore has written.
     """
 
-    def __init__(self, target: Endpoint, place: tuple[str, int], max_bytes: int) -> None:
-        self._links = Links(target)
+    def __init__(self, target: ClientProperties, place: tuple[str, int], max_bytes: int) -> None:
+        self._client = MoveClient(target)
         self._place = place
-        self._name = f"{place[0]}-{place[1]} at {target.address}"
+        self._name = f"{place[0]}-{place[1]} at {target.bootstrap_servers}"
         self._max_bytes = max_bytes
-        self._leaders: dict[tuple[str, int], Place] = {}
         self._producer: InitProducerIdResponse | None = None
         self._sequence = 0
         self._end = 0
@@ -53,13 +52,13 @@ class Appender:
     ) -> dict[int, int]:
         """Write what the partition lacks. Returns the new offset for each old one in ``wanted``.
 
-        Raises BackupError, LinkError, MoveError, StoreError.
+        Raises BackupError, ClientError, MoveError, StoreError.
         """
         translated: dict[int, int] = {}
         count = 0
         last: Copied | None = None
         try:
-            self._end = present = (await patiently(lambda: fetch_ends(self._links, [self._place])))[self._place]
+            self._end = present = await self._client.retry(lambda: self._client.offset(self._place, LATEST))
             for stored in objects:
                 data = await asyncio.to_thread(load_batches, archive, stored)
                 batches = prepare_batches(stored, data, self._max_bytes)
@@ -80,15 +79,15 @@ class Appender:
                 advance(len(stored.offsets))
             await self._check_last(last, count - 1)
         finally:
-            self._links.close()
+            self._client.close()
         return {old: translated.get(old, count) for old in wanted}
 
     async def _check_last(self, batch: Copied | None, offset: int) -> None:
         """Raise BackupError if the record at an offset is not the first of a batch, as an earlier restore wrote it."""
-        if batch is None or offset < (await fetch_firsts(self._links, [self._place]))[self._place]:
+        if batch is None or offset < await self._client.offset(self._place, EARLIEST):
             return
         expected = next(read_records(bytes(batch.data)))
-        async for _, record in walk(self._links, *self._place, offset, offset + 1):
+        async for _, record in walk(self._client, *self._place, offset, offset + 1):
             if (record.key, record.value) != (expected.key, expected.value):
                 raise BackupError(
                     f"{self._name} has other records than the backup: delete the topic, and restore again"
@@ -100,40 +99,30 @@ class Appender:
             # A broker accepts any sequence from a new producer, so the first batch goes alone: none may overtake it.
             window = batches[start : start + (1 if self._producer is None else _IN_FLIGHT)]
             if self._producer is None:
-                self._producer = await patiently(self._init_producer)
+                request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=-1)
+                self._producer = await self._client.request_controller(request, InitProducerIdResponse)
             producer = self._producer
             for batch in window:
                 stamp(batch.data, producer.producer_id, producer.producer_epoch, self._sequence, transactional=False)
                 self._sequence = (self._sequence + batch.record_count) % _SEQUENCE_END
-            await patiently(partial(self._send, window))
+            await self._client.retry(partial(self._send, window))
             self._end += sum(batch.record_count for batch in window)
             start += len(window)
 
-    async def _init_producer(self) -> InitProducerIdResponse:
-        request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=-1)
-        response = await self._links.ask_controller(request, InitProducerIdResponse)
-        if response.error_code:
-            error = LinkError if response.error_code in PASSING else BackupError
-            raise error(f"cannot write to {self._name}: {say(response.error_code)}")
-        return response
-
     async def _send(self, window: Sequence[Copied]) -> None:
-        """Send batches at once. After a LinkError all are sent again, and the broker drops those that it has."""
-        leaders, self._leaders = self._leaders or await self._links.leaders([self._place[0]]), {}
-        if self._place in leaders:
-            # With a connection, the requests go out in the order of the batches.
-            await self._links.connect(leaders[self._place])
-        sending = [produce(self._links, leaders, self._place, batch.data) for batch in window]
+        """Send batches at once. After a retriable error all are sent again, and the broker drops those that it has."""
+        # With a connection, the requests go out in the order of the batches.
+        await self._client.broker(await self._client.leader_id(self._place))
+        sending = [produce(self._client, self._place, batch.data) for batch in window]
         offset = self._end
         for batch, result in zip(window, await asyncio.gather(*sending, return_exceptions=True), strict=True):
             if isinstance(result, BaseException):
                 raise result
             if result.error_code not in (0, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
-                error = BackupError if result.error_code in REFUSED else LinkError
-                raise error(f"cannot write to {self._name}: {say(result.error_code, result.error_message)}")
+                error = BackupError if result.error_code in REFUSED else UnavailableError
+                raise error(f"cannot write to {self._name}: {BrokerError(result.error_code, result.error_message)}")
             if not result.error_code and result.base_offset != offset:
                 raise BackupError(
                     f"another client writes to {self._name}: stop it, delete the topic, and restore again"
                 )
             offset += batch.record_count
-        self._leaders = leaders

@@ -6,16 +6,18 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.kafka.admin.groups import GroupType
+from corral.move.client import with_client
 from corral.move.estate import read_settled_ends, read_topics
-from corral.move.group_offsets import CLASSIC, Group, read_groups
+from corral.move.group_offsets import Group, read_groups
 from corral.move.identity import Identity, fetch_identities
-from corral.move.links import with_links
 from corral.ops.backup.archive import PLAN, BackupError
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
+
 
 _FORMAT: Final = 2
 """Format 1 has no identities, inherited settings or hidden offsets, and only the offsets of groups."""
@@ -87,7 +89,7 @@ def _decode_topic(stored: dict[str, Any]) -> Topic:
 
 def _decode_group(name: str, stored: Any, version: int) -> Group:
     if version == 1:
-        return Group(name, CLASSIC, {(topic, partition): offset for topic, partition, offset in stored})
+        return Group(name, GroupType.CLASSIC, {(topic, partition): offset for topic, partition, offset in stored})
     rows = stored["offsets"]
     return Group(
         name,
@@ -98,17 +100,17 @@ def _decode_group(name: str, stored: Any, version: int) -> Group:
     )
 
 
-def make_plan(source: Endpoint, names: Collection[str], made: str, wait_s: float, *, has_znodes: bool) -> Plan:
+def make_plan(source: ClientProperties, names: Collection[str], made: str, wait_s: float, *, has_znodes: bool) -> Plan:
     """What a backup of a cluster saves. Without ``names``, all topics but those of the brokers themselves.
 
     Committed offsets are read before the ends of partitions, so no group is ahead of the saved records. Raises
-    BackupError, LinkError, MoveError, KafkaException.
+    BackupError, ClientError, MoveError.
     """
     topics = read_topics(source, names or ["*"])
     missing = sorted(set(names) - topics.keys())
     if missing:
-        raise BackupError(f"there is no topic {', '.join(missing)} at {source.address} that can be saved")
-    identities = with_links(source, lambda links: fetch_identities(links, topics))
+        raise BackupError(f"there is no topic {', '.join(missing)} at {source.bootstrap_servers} that can be saved")
+    identities = with_client(source, lambda client: fetch_identities(client, topics))
     groups = read_groups(source, topics)
     ends, hidden = read_settled_ends(source, topics.values(), wait_s)
     planned = [

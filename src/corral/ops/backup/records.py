@@ -8,21 +8,22 @@ from typing import TYPE_CHECKING, Final
 
 import cramjam
 
+from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
+from corral.move.client import MoveClient
 from corral.move.copy.batches import select, whole_batches
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.estate import describe_open
-from corral.move.links import LinkError, patiently
 from corral.move.topic_settings import batch_limit
 from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.batches import Copied
-    from corral.move.endpoints import Endpoint
     from corral.ops.backup.archive import Archive
     from corral.ops.backup.plan import Topic
 
@@ -35,7 +36,7 @@ class PartitionSaver:
     """Saves the planned offsets of one partition from an offset on."""
 
     def __init__(
-        self, source: Endpoint, archive: Archive, topic: Topic, partition: int, advance: Callable[[int], None]
+        self, source: ClientProperties, archive: Archive, topic: Topic, partition: int, advance: Callable[[int], None]
     ) -> None:
         self._source = source
         self._archive = archive
@@ -50,12 +51,12 @@ class PartitionSaver:
         self._waiting_bytes = 0
 
     async def save(self, saved: Sequence[RecordObject]) -> None:
-        """Continue after the objects of an earlier attempt. Raises BackupError, LinkError, MoveError, StoreError."""
+        """Continue after the objects of an earlier attempt. Raises BackupError, ClientError, MoveError, StoreError."""
         if saved:
             self._advance(saved[-1].offsets.stop - self._start)
             self._start = self._position = saved[-1].offsets.stop
         while self._position < self._end:
-            await patiently(self._read)
+            await MoveClient(self._source).retry(self._read)
         await self._store(BATCHES)
 
     async def _read(self) -> None:
@@ -74,8 +75,8 @@ class PartitionSaver:
                         self._position = chunk.position
                         if chunk.deleted or self._waiting_bytes >= _OBJECT_BYTES:
                             await self._store(DELETED if chunk.deleted else BATCHES)
-        except LinkError:
-            if self._position == before:
+        except ClientError as error:
+            if self._position == before or not error.is_retriable:
                 raise
 
     async def _store(self, suffix: str) -> None:

@@ -8,8 +8,10 @@ from collections import defaultdict
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from corral.move.endpoints import TIMEOUT_S, MoveError
-from corral.move.estate import NewTopic, change_settings, create_topics, read_topics
+from corral.kafka.admin.topics import NewTopic
+from corral.kafka.client.errors import ClientError
+from corral.move.errors import MoveError
+from corral.move.estate import change_settings, create_topics, read_cluster, read_topics
 from corral.move.group_offsets import commit
 from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules
 from corral.ops.backup.appending import Appender
@@ -19,7 +21,7 @@ from corral.ops.backup.records import inspect_topic
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.move.group_offsets import Group
     from corral.ops.backup.archive import Archive
     from corral.ops.backup.plan import Topic
@@ -70,13 +72,13 @@ class RestoredTopic:
 class TopicRestore:
     """Reads and checks the backup when it is made; :meth:`write` changes the cluster.
 
-    All methods raise BackupError, LinkError, MoveError, StoreError, KafkaException.
+    All methods raise BackupError, ClientError, MoveError, StoreError.
     """
 
     def __init__(
         self,
         archive: Archive,
-        target: Endpoint,
+        target: ClientProperties,
         topics: Sequence[Topic],
         groups: Sequence[Group],
         overrides: Mapping[str, str],
@@ -92,7 +94,7 @@ class TopicRestore:
         self.existing = read_topics(target, names)
         if self.existing and not resume:
             raise BackupError(
-                f"these topics exist at {target.address}: {', '.join(self.existing)};"
+                f"these topics exist at {target.bootstrap_servers}: {', '.join(self.existing)};"
                 " delete them, or choose others with --topic"
             )
         places = {(topic.name, partition) for topic in topics for partition in range(len(topic.partitions))}
@@ -103,10 +105,10 @@ class TopicRestore:
         ]
         self.topics: list[RestoredTopic] = []
         self.warnings: list[str] = []
-        brokers = len(target.admin.list_topics(timeout=TIMEOUT_S).brokers)
+        brokers = len(read_cluster(target).brokers)
         defaults = TargetDefaults(target, topics[0].name, min(topics[0].replication_factor, brokers))
         if unknown := sorted(overrides.keys() - defaults.values.keys() if defaults.values else ()):
-            raise BackupError(f"--config: topics at {target.address} have no setting {', '.join(unknown)}")
+            raise BackupError(f"--config: topics at {target.bootstrap_servers} have no setting {', '.join(unknown)}")
         for topic in topics:
             there, partitions = self.existing.get(topic.name), len(topic.partitions)
             if there is not None and there.partitions != partitions:
@@ -124,7 +126,7 @@ class TopicRestore:
     def write(self, advance: Callable[[int], None]) -> list[str]:
         """Write the records, then the offsets of groups. Returns a message for each group that the cluster refuses."""
         new = {
-            topic.saved.name: topic.new._replace(settings={**topic.new.settings, **topic.interim})
+            topic.saved.name: topic.new._replace(configs={**topic.new.configs, **topic.interim})
             for topic in self.topics
             if topic.saved.name not in self.existing
         }
@@ -138,13 +140,15 @@ class TopicRestore:
         for topic in self.topics:
             if topic.interim:
                 change_settings(
-                    self._target, topic.saved.name, {key: topic.new.settings.get(key) for key in topic.interim}
+                    self._target, topic.saved.name, {key: topic.new.configs.get(key) for key in topic.interim}
                 )
         refused = []
         for group in self.groups:
             try:
                 commit(self._target, group, {place: translated[place][old] for place, old in group.offsets.items()})
-            except MoveError as error:
+            except (ClientError, MoveError) as error:
+                if isinstance(error, ClientError) and error.is_retriable:
+                    raise
                 refused.append(str(error))
         return refused
 

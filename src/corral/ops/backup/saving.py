@@ -6,8 +6,8 @@ import asyncio
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.move.client import with_client
 from corral.move.identity import fetch_identities
-from corral.move.links import with_links
 from corral.ops.backup.archive import COMPLETE, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, make_plan
 from corral.ops.backup.records import PartitionSaver, inspect_topic
@@ -16,7 +16,7 @@ from corral.ops.backup.znodes import SavedZnodes, save_znodes
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from corral.move.endpoints import Endpoint
+    from corral.kafka.client.properties import ClientProperties
     from corral.ops.backup.znodes import Service
 
 
@@ -31,11 +31,16 @@ class Checked(NamedTuple):
 class Backup:
     """Call :meth:`save_records`, then :meth:`finish`.
 
-    All methods raise BackupError, LinkError, MoveError, StoreError, KafkaException.
+    All methods raise BackupError, ClientError, MoveError, StoreError.
     """
 
     def __init__(
-        self, location: str, source: Endpoint | None, service: Service | None, topics: Collection[str], wait_s: float
+        self,
+        location: str,
+        source: ClientProperties | None,
+        service: Service | None,
+        topics: Collection[str],
+        wait_s: float,
     ) -> None:
         """Write the plan and the znodes, unless an earlier attempt has. ``wait_s`` is for open transactions."""
         self._source = source
@@ -74,13 +79,13 @@ class Backup:
         if source is None:
             return
         objects = record_objects(self._archive.names())
-        identities = with_links(source, lambda links: fetch_identities(links, (topic.name for topic in plan.topics)))
+        identities = with_client(source, lambda client: fetch_identities(client, (topic.name for topic in plan.topics)))
         for topic in plan.topics:
             is_saved = all(
                 sum(len(stored.offsets) for stored in objects[topic.name, partition]) == end - first
                 for partition, (first, end) in enumerate(topic.partitions)
             )
-            conflict = topic.identity.conflict(identities.get(topic.name), source.address)
+            conflict = topic.identity.conflict(identities.get(topic.name), source.bootstrap_servers)
             if conflict and not is_saved:
                 raise BackupError(f"{begun} with {topic.name}, but {conflict}; begin a backup in another place")
 
@@ -93,7 +98,7 @@ class Backup:
         """Save the records that no object has yet."""
         saved = record_objects(self._archive.names())
 
-        async def save(source: Endpoint) -> None:
+        async def save(source: ClientProperties) -> None:
             for topic in self.plan.topics:
                 for partition in range(len(topic.partitions)):
                     saver = PartitionSaver(source, self._archive, topic, partition, advance)

@@ -1,0 +1,62 @@
+"""The client of moves and backups."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from corral.kafka.admin.offsets import list_offsets
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import TIMEOUT_S, KafkaClient
+from corral.kafka.client.errors import UnavailableError
+from corral.kafka.protocol.partitions import TopicPartition
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+
+    from corral.kafka.client.properties import ClientProperties
+
+T = TypeVar("T")
+
+CLIENT_ID: Final = "corral-move"
+
+
+class MoveClient(KafkaClient):
+    """For a move, a missing partition is as retriable as a missing leader: the next plan finds out which it is."""
+
+    def __init__(self, properties: ClientProperties) -> None:
+        super().__init__(properties, retry_s=TIMEOUT_S)
+        # The user cannot change it, because topics that keep offsets accept only this client id.
+        self.client_id = CLIENT_ID
+        self.address = properties.bootstrap_servers
+
+    async def leader_id(self, partition: tuple[str, int]) -> int:
+        """The leader of a partition in the cached metadata."""
+        (leader,) = (await self.leaders([TopicPartition(*partition)])).values()
+        if not isinstance(leader, int):
+            raise UnavailableError(f"{partition[0]}-{partition[1]} has no leader at {self.address}")
+        return leader
+
+    async def current_leaders(self, partitions: Iterable[tuple[str, int]]) -> dict[tuple[str, int], int]:
+        """The leaders in new metadata. A partition without one is left out."""
+        self.invalidate()
+        leaders = await self.leaders([TopicPartition(*partition) for partition in partitions])
+        return {partition: leader for partition, leader in leaders.items() if isinstance(leader, int)}
+
+    async def offsets(self, partitions: Iterable[tuple[str, int]], timestamp: int) -> dict[tuple[str, int], int]:
+        """The offsets at ``EARLIEST``, ``LATEST`` or a time, in one attempt; -1 if no record matches."""
+        self.invalidate()
+        wanted = [TopicPartition(*partition) for partition in partitions]
+        offsets, errors = (await list_offsets(self, wanted, timestamp, retry_s=0)).split()
+        for partition, error in errors.items():
+            raise UnavailableError(f"{partition} at {self.address}: {error}")
+        return dict(offsets.items())
+
+    async def offset(self, partition: tuple[str, int], timestamp: int) -> int:
+        """As :meth:`offsets`, for one partition."""
+        return (await self.offsets([partition], timestamp))[partition]
+
+
+def with_client(properties: ClientProperties, work: Callable[[MoveClient], Awaitable[T]]) -> T:
+    """Run idempotent work from blocking code, with retries while brokers are away. Raises ClientError."""
+    client = MoveClient(properties)
+    return run_blocking(client, lambda _: work(client))

@@ -1,0 +1,16 @@
+"""Errors of a move. Those of brokers and connections are ClientError."""
+
+from __future__ import annotations
+
+
+class MoveError(Exception):
+    """The move cannot go on until a person changes something."""
+
+
+class PartitionError(MoveError):
+    """As MoveError, but only for one partition."""
+
+    def __init__(self, place: tuple[str, int], reason: str) -> None:
+        super().__init__(f"{place[0]}-{place[1]}: {reason}")
+        self.place = place
+        self.reason = reason

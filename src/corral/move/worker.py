@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from collections.abc import Container, Sequence
 
     from corral.client import Client
+    from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
-    from corral.move.identity import Identity
     from corral.move.plan import Plan
     from corral.move.sharing import Sharing
 

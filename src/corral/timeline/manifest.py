@@ -6,17 +6,19 @@ The offsets in it say which records are in the segments it names. So a crash nei
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from pathlib import Path
-from typing import Any, Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
-from corral.move.identity import Identity
+from corral.kafka.admin.identity import Identity
 from corral.system.disk.filesystem import REAL, FileSystem, replace_file
 from corral.system.errors import StorageError
 from corral.system.settings.redaction import redact_tree
 from corral.timeline.columns import Column, ColumnType, Merge
 from corral.timeline.expressions.periods import Interval
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from pathlib import Path
 
 FILE: Final = "manifest.json"
 FORMAT: Final = 1

@@ -11,7 +11,6 @@ import sys
 import threading
 import time
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -21,6 +20,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.cli.timeline.command import timeline
+from corral.kafka.client.properties import parse_client_properties
 from corral.testing import Broker
 from corral.timeline.catalog import Catalog, UnknownDataSetError
 from corral.timeline.engine import connect
@@ -34,6 +34,7 @@ from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
 LIMIT_S: Final = 120
 EXAMPLE: Final = REPOSITORY / "examples" / "timeline.py"
@@ -212,7 +213,13 @@ def test_a_broker_that_is_away_does_not_end_the_task(tmp_path: Path) -> None:
         create(broker, "clicks")
         write(broker, "clicks", [{}] * 5)
         settings = {"bootstrap.servers": str(broker.address), "reconnect.backoff.max.ms": 500}
-        task = Task(read_short(given, tmp_path), settings, tmp_path, stopped, limits=Limits(commit_s=0.1))
+        task = Task(
+            read_short(given, tmp_path),
+            parse_client_properties(settings, ""),
+            tmp_path,
+            stopped,
+            limits=Limits(commit_s=0.1),
+        )
         thread = threading.Thread(target=task.run)
         thread.start()
         try:
@@ -283,7 +290,7 @@ def test_a_topic_that_is_created_again_while_it_is_read(broker: Broker, tmp_path
     write(broker, "again", [{}] * 3)
     given = read_short({"topic": "again"}, tmp_path)
     settings = {"bootstrap.servers": str(broker.address), "topic.metadata.refresh.interval.ms": 200}
-    reader = Reader(given, settings, Manifest("again", ()), threading.Event())
+    reader = Reader(given, parse_client_properties(settings, ""), Manifest("again", ()), threading.Event())
 
     def has_records() -> bool:
         return bool(reader.gather(records=100, size=1 << 20, seconds=0.2).messages)

@@ -5,20 +5,24 @@ from __future__ import annotations
 import functools
 import re
 import signal
-import threading
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from corral.cli.files.options import report_storage_errors
-from corral.cli.messaging.client_properties import translate_client_properties
+from corral.cli.messaging.cluster import load_properties
+from corral.kafka.client.librdkafka import check_tuning
+from corral.kafka.client.properties import PLAINTEXT, ClientProperties, parse_client_properties
 from corral.system.extras import install_hint
+from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_url
 from corral.timeline import DEFAULT_FOLDER
 
 if TYPE_CHECKING:
+    import threading
     from collections.abc import Callable, Iterator
 
     from corral.timeline.specification.model import Specification
@@ -79,13 +83,33 @@ def task_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return with_limits
 
 
-def client_settings(given: Specification, path: Path) -> dict[str, str]:
-    """How librdkafka reaches the cluster. ``path`` stands for the specification in messages."""
+command_config_option = click.option(
+    "--command-config",
+    "shared",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    callback=lambda _context, _parameter, path: path and load_properties(path),
+    help="Client properties, as Kafka's tools take them, for tasks without TLS or SASL settings of their own.",
+)
+
+
+def client_properties(given: Specification, path: Path, shared: ClientProperties | None) -> ClientProperties:
+    """How a task reaches its cluster. ``path`` stands for the specification in messages."""
     from corral.timeline.specification.druid import is_druid
 
-    settings, others = translate_client_properties(given.client, path)
-    # Druid's files have settings for Java's client, which mean nothing here.
-    return settings if is_druid(given.given) else settings | others
+    try:
+        # Druid's files have settings for Java's client, which mean nothing here.
+        own = parse_client_properties(given.client, str(path), has_tuning=not is_druid(given.given))
+        check_tuning(own)
+    except ConfigError as error:
+        raise click.ClickException(str(error)) from error
+    if shared is None or own.security_protocol != PLAINTEXT:
+        return own
+    return replace(
+        own,
+        security_protocol=shared.security_protocol,
+        tls_settings=shared.tls_settings,
+        sasl_settings=shared.sasl_settings,
+    )
 
 
 @contextmanager

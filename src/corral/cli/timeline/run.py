@@ -6,21 +6,24 @@ import sys
 import threading
 import time
 from contextlib import ExitStack
-from pathlib import Path
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from corral.cli.files.options import existing_files, print_error, print_json
-from corral.cli.messaging.cluster import check_reachable, explain
+from corral.cli.messaging.cluster import Cluster, explain
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.servers.foreground import log_to_stderr
-from corral.cli.timeline.options import client_settings, stopping, task_options, with_data
+from corral.cli.timeline.options import client_properties, command_config_option, stopping, task_options, with_data
 from corral.cli.timeline.serve import Place, server_options, serving
+from corral.kafka.client.errors import ClientError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from pathlib import Path
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.timeline.specification.model import Specification
     from corral.timeline.tasks.task import Limits, Task
 
@@ -77,6 +80,7 @@ def check(files: Sequence[Path], as_json: bool) -> None:
 @json_option
 @with_data
 @task_options
+@command_config_option
 def run(
     home: Path,
     place: Place,
@@ -85,6 +89,7 @@ def run(
     once: bool,
     rebind: str | None,
     limits: Limits,
+    shared: ClientProperties | None,
     as_json: bool,
 ) -> None:
     """Keep a data set for each file, until SIGTERM or SIGINT.
@@ -99,12 +104,13 @@ def run(
     tasks = []
     for path in files:
         given = _read(path)
-        settings = client_settings(given, path)
-        check_reachable(settings["bootstrap.servers"])
+        properties = client_properties(given, path, shared)
+        with Cluster(replace(properties, tuning={})) as cluster:
+            cluster.check_access()
         tasks.append(
             Task(
                 given,
-                settings,
+                properties,
                 home,
                 stopped,
                 follows=not once,
@@ -163,6 +169,8 @@ def _run_all(tasks: Sequence[Task], stopped: threading.Event) -> list[Exception]
             task.run()
         except KafkaException as error:
             failures.append(click.ClickException(f"{task.specification.name}: {explain(error)}"))
+        except ClientError as error:
+            failures.append(click.ClickException(f"{task.specification.name}: {error}"))
         except Exception as error:
             failures.append(error)
         else:

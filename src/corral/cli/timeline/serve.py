@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from corral.cli.servers.foreground import log_to_stderr
-from corral.cli.timeline.options import client_settings, stopping, task_options, with_data
+from corral.cli.timeline.options import client_properties, command_config_option, stopping, task_options, with_data
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.timeline.specification.model import Specification
     from corral.timeline.tasks.supervisors import Supervisors
     from corral.timeline.tasks.task import Limits, Task
@@ -96,7 +97,8 @@ def serving(
 @server_options
 @with_data
 @task_options
-def serve(home: Path, place: Place, port: int, limits: Limits) -> None:
+@command_config_option
+def serve(home: Path, place: Place, port: int, limits: Limits, shared: ClientProperties | None) -> None:
     """Answer queries as Apache Druid does, until SIGTERM or SIGINT.
 
     It also takes Druid's specifications for Kafka, and runs their tasks. Other processes may write other data sets at
@@ -108,17 +110,20 @@ def serve(home: Path, place: Place, port: int, limits: Limits) -> None:
     stopped = threading.Event()
     with (
         stopping(stopped),
-        Supervisors(home, _submitted_settings, limits) as supervisors,
+        Supervisors(home, lambda given: _submitted_properties(given, shared), limits) as supervisors,
         serving(home, place._replace(port=port), supervisors=supervisors),
     ):
         stopped.wait()
 
 
-def _submitted_settings(given: Specification) -> dict[str, str]:
+def _submitted_properties(given: Specification, shared: ClientProperties | None) -> ClientProperties:
     from corral.timeline.errors import SpecificationError
 
     place = Path("consumerProperties")
+    # A submitted specification must not send this process's credentials to a host of its choice.
+    if shared is not None and given.client.get("bootstrap.servers") != shared.bootstrap_servers:
+        shared = None
     try:
-        return client_settings(given, place)
+        return client_properties(given, place, shared)
     except click.ClickException as error:
         raise SpecificationError(str(place), error.message.removeprefix(f"{place}: ")) from error

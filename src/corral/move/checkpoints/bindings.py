@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.kafka.protocol.partitions import EARLIEST, LATEST
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, notes_of, read_notes, write_notes
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
 from corral.move.copy.loop_prevention import keeping_moves_from
-from corral.move.identity import Identity, fetch_identities
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping

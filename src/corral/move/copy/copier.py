@@ -28,11 +28,11 @@ from corral.system.backoff import Backoff
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
 
+    from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.loop_prevention import Returning
     from corral.move.copy.pace import Pace
     from corral.move.copy.reading import Chunk, Reader
-    from corral.move.identity import Identity
 
 __all__ = ["Copier", "Counts", "Journey"]
 

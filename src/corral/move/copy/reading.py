@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
@@ -32,15 +33,14 @@ from corral.move.copy.fetching import (
 from corral.move.copy.legacy import upgrade
 from corral.move.copy.pace import Pace
 from corral.move.errors import PartitionError
-from corral.move.identity import fetch_identities
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping, Sequence
 
+    from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.batches import Copied
     from corral.move.copy.loop_prevention import Returning
-    from corral.move.identity import Identity
 
 __all__ = ["Chunk", "ReadOptions", "Reader", "reading"]
 

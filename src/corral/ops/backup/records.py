@@ -171,8 +171,10 @@ def _inspect_batch(contents: Contents, stored: RecordObject, batch: Copied, *, p
     header = BatchHeader.at(batch.data)
     contents.records += batch.record_count
     contents.largest_batch = max(contents.largest_batch, header.size)
-    if header.max_timestamp >= 0 and (contents.oldest_ms is None or header.max_timestamp < contents.oldest_ms):
-        contents.oldest_ms = header.max_timestamp
+    # Sarama writes -1 as the largest timestamp, and earlier versions stored that.
+    newest_ms = header.max_timestamp if header.max_timestamp >= 0 else header.base_timestamp
+    if newest_ms >= 0 and (contents.oldest_ms is None or newest_ms < contents.oldest_ms):
+        contents.oldest_ms = newest_ms
     if parses:
         try:
             records = scan_records(decompress(header.codec, bytes(batch.data[HEADER_BYTES:])), header.record_count)

@@ -6,8 +6,8 @@ import asyncio
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.kafka.admin.identity import fetch_identities
 from corral.move.client import with_client
-from corral.move.identity import fetch_identities
 from corral.ops.backup.archive import COMPLETE, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, make_plan
 from corral.ops.backup.records import PartitionSaver, inspect_topic

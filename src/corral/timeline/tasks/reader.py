@@ -7,19 +7,25 @@ import logging
 import re
 import time
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
+from corral.kafka.admin.cluster import describe_cluster, describe_topics
+from corral.kafka.admin.identity import fetch_identities
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.librdkafka import make_consumer
+from corral.kafka.protocol.errors import ErrorCode
 from corral.timeline.errors import TimelineError
-from corral.timeline.tasks.identities import fetch_identities
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
+    from collections.abc import Awaitable, Callable, Collection, Mapping
     from threading import Event
 
-    from confluent_kafka import Consumer, Message
-    from confluent_kafka.admin import TopicMetadata
+    from confluent_kafka import Message
 
-    from corral.move.identity import Identity
+    from corral.kafka.admin.identity import Identity
+    from corral.kafka.client.properties import ClientProperties
     from corral.timeline.manifest import Manifest
     from corral.timeline.specification.model import Specification
 
@@ -59,34 +65,24 @@ class Gathered(NamedTuple):
 
 
 class Reader:
-    """Positions and records of all topics of a task. Raises TimelineError and KafkaException."""
+    """Positions and records of all topics of a task. Raises TimelineError, ClientError and KafkaException."""
 
     def __init__(
         self,
         specification: Specification,
-        settings: Mapping[str, Any],
+        properties: ClientProperties,
         stored: Manifest,
         stopped: Event,
         rebind: Rebind | None = None,
     ) -> None:
-        """``settings`` are those of librdkafka. ``stored`` has the offsets and identities of topics that were read."""
-        from confluent_kafka import Consumer
-        from confluent_kafka.admin import AdminClient
-
-        silent = logging.getLogger("corral.timeline.library")
-        silent.addHandler(logging.NullHandler())
-        silent.propagate = False
+        """``stored`` has the offsets and identities of topics that were read."""
         self._given = specification
         self._stopped = stopped
-        self._address = str(settings.get("bootstrap.servers", ""))
-        own = {
-            "group.id": f"corral-timeline-{specification.name}",
-            "isolation.level": "read_committed",
-            "queued.max.messages.kbytes": 32 << 10,
-        }
+        self._address = properties.bootstrap_servers
+        own = {"group.id": f"corral-timeline-{specification.name}", "queued.max.messages.kbytes": 32 << 10}
         needed = {"enable.auto.commit": False, "enable.partition.eof": True, "auto.offset.reset": "error"}
-        self._consumer: Consumer = Consumer(own | dict(settings) | needed, logger=silent)
-        self._admin = AdminClient(dict(settings) | {"allow.auto.create.topics": False}, logger=silent)
+        self._consumer = make_consumer(properties, own, needed)
+        self._client = KafkaClient(properties, "corral-timeline", timeout_s=_STOP_S, retry_s=0)
         self.identities = dict(stored.identities)
         self._rebind = rebind
         self._missed = 0
@@ -159,16 +155,14 @@ class Reader:
 
     def _verify(self, topics: Collection[str]) -> bool:
         """Check that records came from the bound logs. False if the task is stopped before a broker confirms it."""
-        from confluent_kafka import KafkaException
-
         limit_s = time.monotonic() + TIMEOUT_S
         while True:
             try:
                 current = self._fetch_identities(topics)
-            except KafkaException as error:
-                if not _is_away(error):
+            except ClientError as error:
+                if not error.is_retriable:
                     raise
-                log.warning("%s: %s", self._address, error.args[0].str())
+                log.warning("%s: %s", self._address, error)
             else:
                 # A broker that has just started may not know the topic yet.
                 if len(current) == len(topics) or time.monotonic() >= limit_s:
@@ -182,7 +176,7 @@ class Reader:
         return True
 
     def _fetch_identities(self, topics: Collection[str]) -> dict[str, Identity]:
-        return self._retry(lambda: fetch_identities(self._admin, topics, _STOP_S)) if topics else {}
+        return self._request(lambda client: fetch_identities(client, topics)) if topics else {}
 
     def _another_log(self, topic: str, conflict: str) -> TimelineError:
         return TimelineError(
@@ -201,30 +195,26 @@ class Reader:
     def _find_places(self) -> list[Place]:
         given = self._given
         if given.pattern is None:
-            found = {name: self._list_topics(name)[name] for name in given.topics}
-            for name, topic in found.items():
-                if topic.error is not None or not topic.partitions:
+            topics, errors = self._request(lambda client: describe_topics(client, given.topics)).split()
+            for name in given.topics:
+                if name in errors and errors[name].code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                    raise TimelineError(f"cannot read {name} from {self._address}: {errors[name]}")
+                if name in errors or not topics[name].partitions:
                     raise TimelineError(f"{self._address} has no topic {name}")
         else:
             pattern = re.compile(given.pattern)
-            found = {name: topic for name, topic in self._list_topics().items() if pattern.fullmatch(name)}
-        return [(name, number) for name, topic in sorted(found.items()) for number in sorted(topic.partitions)]
+            described = self._request(describe_cluster).topics
+            topics = {name: topic for name, topic in described.items() if pattern.fullmatch(name)}
+        return [partition for _, topic in sorted(topics.items()) for partition in topic.topic_partitions]
 
-    def _list_topics(self, name: str | None = None) -> dict[str, TopicMetadata]:
-        """What the cluster says about a topic, or about all."""
-        topics: dict[str, TopicMetadata] = self._retry(lambda: self._consumer.list_topics(name, _STOP_S).topics)
-        return topics
-
-    def _retry(self, request: Callable[[], T]) -> T:
+    def _request(self, work: Callable[[KafkaClient], Awaitable[T]]) -> T:
         """Repeat a request while no broker responds. The task can be stopped meanwhile."""
-        from confluent_kafka import KafkaException
-
         limit_s = time.monotonic() + TIMEOUT_S
         while True:
             try:
-                return request()
-            except KafkaException as error:
-                if not _is_away(error) or self._stopped.wait(_WAIT_S) or time.monotonic() >= limit_s:
+                return run_blocking(self._client, work)
+            except ClientError as error:
+                if not error.is_retriable or self._stopped.wait(_WAIT_S) or time.monotonic() >= limit_s:
                     raise
 
     def gather(self, *, records: int, size: int, seconds: float, until_end: bool = False) -> Gathered:
@@ -237,8 +227,8 @@ class Reader:
         if time.monotonic() - self._looked_s > _LOOK_S:
             try:
                 self._look()
-            except KafkaException as error:
-                log.warning("%s cannot say whether there are new partitions: %s", self._address, error.args[0].str())
+            except (ClientError, KafkaException) as error:
+                log.warning("%s cannot say whether there are new partitions: %s", self._address, error)
         messages: list[Message] = []
         before, self._missed = dict(self.positions), 0
         limit_s = time.monotonic() + seconds
@@ -340,11 +330,3 @@ class Reader:
             self._consumer.commit(offsets=places, asynchronous=True)
         except KafkaException as error:
             log.debug("the progress is not visible in Kafka: %s", error)
-
-
-def _is_away(error: Exception) -> bool:
-    """Whether a KafkaException says that a broker is not available for now."""
-    from confluent_kafka import KafkaError
-
-    codes = (KafkaError._TRANSPORT, KafkaError._TIMED_OUT, KafkaError._TIMED_OUT_QUEUE, KafkaError.LEADER_NOT_AVAILABLE)
-    return error.args[0].code() in codes or bool(error.args[0].retriable())

@@ -7,6 +7,7 @@ import threading
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from corral.kafka.client.errors import ClientError
 from corral.system.errors import StorageError
 from corral.timeline.errors import TimelineError
 
@@ -117,12 +118,12 @@ class Supervisor:
 
         if isinstance(error, KafkaException):
             reason = str(error.args[0].str())
-        elif isinstance(error, (TimelineError, StorageError)):
+        elif isinstance(error, (ClientError, TimelineError, StorageError)):
             reason = str(error)
         else:
             reason = repr(error)
         if not self.failures or self.failures[-1].reason != reason:
-            is_expected = isinstance(error, (KafkaException, TimelineError, StorageError))
+            is_expected = isinstance(error, (ClientError, KafkaException, TimelineError, StorageError))
             log.warning("%s: %s", self.name, reason, exc_info=None if is_expected else error)
         self._has_failed = True
         self.failures.append(TaskFailure(self._clock.wall_ms(), type(error).__name__, reason))

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
     from pathlib import Path
 
+    from corral.kafka.client.properties import ClientProperties
     from corral.timeline.specification.model import Specification
     from corral.timeline.storage import Offsets
 
@@ -45,11 +46,11 @@ class Supervisors:
     def __init__(
         self,
         home: Path,
-        settings: Callable[[Specification], Mapping[str, Any]],
+        settings: Callable[[Specification], ClientProperties],
         limits: Limits | None = None,
         clock: Clock | None = None,
     ) -> None:
-        """``settings`` gives those of librdkafka for a specification. It may raise SpecificationError."""
+        """``settings`` gives those of a client for a specification. It may raise SpecificationError."""
         self._home = home
         self._settings = settings
         self._limits = limits or Limits()

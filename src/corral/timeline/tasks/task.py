@@ -11,14 +11,13 @@ import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import duckdb
 
 from corral.system.clock import Clock
 from corral.timeline import manifest as manifests
 from corral.timeline import problems
-from corral.timeline.columns import Column
 from corral.timeline.engine import connect
 from corral.timeline.errors import SpecificationError, TimelineError
 from corral.timeline.rollup.missing import describe
@@ -37,7 +36,9 @@ if TYPE_CHECKING:
 
     from confluent_kafka import Message
 
-    from corral.move.identity import Identity
+    from corral.kafka.admin.identity import Identity
+    from corral.kafka.client.properties import ClientProperties
+    from corral.timeline.columns import Column
     from corral.timeline.rollup.batch import Problem
     from corral.timeline.specification.model import Specification
 
@@ -74,7 +75,7 @@ class Task:
     def __init__(
         self,
         specification: Specification,
-        settings: Mapping[str, Any],
+        properties: ClientProperties,
         home: Path,
         stopped: Event,
         *,
@@ -83,7 +84,7 @@ class Task:
         clock: Clock | None = None,
         rebind: Rebind | None = None,
     ) -> None:
-        """``settings`` are those of librdkafka. Without ``follows`` it ends when everything is stored."""
+        """Without ``follows`` it ends when everything is stored."""
         self.specification = specification
         self.counts = Counts()
         """Of this run, with what is not stored yet."""
@@ -95,7 +96,7 @@ class Task:
         """Offsets that the topics deleted before this run read them."""
         self.warnings: list[str] = []
         """What the records say about mistakes in the specification."""
-        self._settings = settings
+        self._properties = properties
         self._rebind = rebind
         self._identities: Mapping[str, Identity] = {}
         self._missed_stored = 0
@@ -174,7 +175,7 @@ class Task:
                 if roller.row_state is not None:
                     roller.row_state.load(data_set.directory, stored.state_files)
                 self._begun = stored.offsets
-                reader = Reader(self.specification, self._settings, stored, self._stopped, self._rebind)
+                reader = Reader(self.specification, self._properties, stored, self._stopped, self._rebind)
                 try:
                     self._work(data_set, connection, roller, reader)
                 finally:

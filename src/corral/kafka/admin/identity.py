@@ -10,7 +10,7 @@ from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequ
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from corral.move.client import MoveClient
+    from corral.kafka.client.client import KafkaClient
 
 
 __all__ = ["Identity", "fetch_identities"]
@@ -33,15 +33,17 @@ class Identity(NamedTuple):
         return None
 
 
-async def fetch_identities(client: MoveClient, topics: Iterable[str], broker: int | None = None) -> dict[str, Identity]:
-    """The identity of each of these topics that exists, as one broker knows it. Raises ClientError, MoveError."""
+async def fetch_identities(
+    client: KafkaClient, topics: Iterable[str], broker: int | None = None
+) -> dict[str, Identity]:
+    """The identity of each of these topics that exists, as one broker knows it. Raises ClientError."""
     named = [MetadataRequestTopic(name=name) for name in sorted(set(topics))]
     connection = await (client.any_broker() if broker is None else client.broker(broker))
     metadata = await connection.request(
         MetadataRequest(topics=named, allow_auto_topic_creation=False), MetadataResponse
     )
     return {
-        topic.name or "": Identity(metadata.cluster_id, topic.topic_id.hex() if any(topic.topic_id) else None)
+        topic.name or "": Identity(metadata.cluster_id or None, topic.topic_id.hex() if any(topic.topic_id) else None)
         for topic in metadata.topics
         if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     }

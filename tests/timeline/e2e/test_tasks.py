@@ -212,7 +212,7 @@ def test_a_broker_that_is_away_does_not_end_the_task(tmp_path: Path) -> None:
     with Broker() as broker:
         create(broker, "clicks")
         write(broker, "clicks", [{}] * 5)
-        settings = {"bootstrap.servers": str(broker.address), "reconnect.backoff.max.ms": 500}
+        settings = {"bootstrap.servers": str(broker.address), "reconnect.backoff.max.ms": "500"}
         task = Task(
             read_short(given, tmp_path),
             parse_client_properties(settings, ""),

@@ -33,6 +33,8 @@ _INCOMPLETE: Final = 3
 
 _COORDINATION: Final = click.option(
     "--coordination",
+    "--zookeeper",
+    "coordination",
     metavar="HOST:PORT,…[/PATH]",
     help="The coordination service, or the part of it below a znode.",
 )

@@ -27,10 +27,15 @@ _COLORS: Final = {Level.ERROR: "red", Level.WARNING: "yellow", Level.ADVICE: "cy
     "--command-config",
     "properties",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="For HOST:PORT with TLS or logins: the settings of a client, as the tools of Kafka and ZooKeeper take them.",
+    help="For the HOST:PORT of a broker: client properties, as Kafka's tools take them.",
+)
+@click.option(
+    "--client-configuration",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="For the HOST:PORT of a coordination server: TLS and authentication, as zkCli takes them.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def doctor(target: str | None, properties: Path | None, as_json: bool) -> None:
+def doctor(target: str | None, properties: Path | None, client_configuration: Path | None, as_json: bool) -> None:
     """Say what is wrong with a server, what will go wrong, and how to fix it.
 
     With the configuration file of a server on this machine, its settings, files, disks, ports, certificates and limits
@@ -39,8 +44,10 @@ def doctor(target: str | None, properties: Path | None, as_json: bool) -> None:
 
     The exit status is 0 if nothing is wrong, 1 if something will go wrong, and 2 if something does not work.
     """
+    if properties is not None and client_configuration is not None:
+        raise click.UsageError("an address is a broker or a coordination server: give only one client file")
     name = target or os.environ.get("CORRAL_BOOTSTRAP") or _DEFAULT
-    found = worst_first(examine(name, properties))
+    found = worst_first(examine(name, properties, client_configuration))
     worst = max((each.level for each in found), default=Level.ADVICE)
     if as_json:
         report = {"target": name, "status": int(worst), "findings": [each.to_json() for each in found]}

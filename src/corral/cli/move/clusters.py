@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from corral.cli.messaging.cluster import load_properties
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import explain
-from corral.kafka.client.properties import ClientProperties
 from corral.move.client import CLIENT_ID
 from corral.move.errors import MoveError
 from corral.move.estate import OPEN_WAIT_S
@@ -20,6 +20,8 @@ from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from corral.kafka.client.properties import ClientProperties
 
 __all__ = ["ALL_TOPICS", "MOVE", "two_clusters", "wait_option"]
 
@@ -56,16 +58,21 @@ def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:
         help="The new cluster; also from $CORRAL_MOVE_TO.",
     )
     @click.option(
+        "--command-config",
+        type=click.Path(path_type=Path, dir_okay=False, exists=True),
+        help="Client properties for both clusters, as Kafka's tools take them.",
+    )
+    @click.option(
         "--from-config",
         type=click.Path(path_type=Path, dir_okay=False, exists=True),
         envvar="CORRAL_MOVE_FROM_CONFIG",
-        help="Client properties for it.",
+        help="Client properties for --from only.",
     )
     @click.option(
         "--to-config",
         type=click.Path(path_type=Path, dir_okay=False, exists=True),
         envvar="CORRAL_MOVE_TO_CONFIG",
-        help="Client properties for it.",
+        help="Client properties for --to only.",
     )
     @click.option(
         "--topic", "patterns", multiple=True, help="A topic, or a pattern such as 'orders-*'.  [default: all]"
@@ -75,6 +82,7 @@ def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:
     def with_clusters(
         source: str,
         target: str,
+        command_config: Path | None,
         from_config: Path | None,
         to_config: Path | None,
         patterns: tuple[str, ...],
@@ -85,8 +93,12 @@ def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:
         try:
             # What is forced may not need both clusters.
             is_needed = not more.get("force")
-            ends = [_connect(*end, is_needed=is_needed) for end in ((source, from_config), (target, to_config))]
-            command(source=ends[0], target=ends[1], patterns=patterns or ALL_TOPICS, **more)
+            command(
+                source=_connect(source, from_config or command_config, is_needed=is_needed),
+                target=_connect(target, to_config or command_config, is_needed=is_needed),
+                patterns=patterns or ALL_TOPICS,
+                **more,
+            )
         except (MoveError, ClientError, ConfigError) as error:
             raise click.ClickException(str(error)) from error
         except KafkaException as error:

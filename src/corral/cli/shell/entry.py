@@ -39,7 +39,13 @@ _BEFORE_PROMPT_S: Final = 1.0
     epilog="Without a COMMAND, commands are read from the terminal, or one per line from standard input.",
 )
 @click.option(
-    "--server", "-server", "hosts", default="localhost:2181", metavar="HOST:PORT,...[/CHROOT]", show_default=True
+    "--server",
+    "--zookeeper",
+    "-server",
+    "hosts",
+    default="localhost:2181",
+    metavar="HOST:PORT,...[/CHROOT]",
+    show_default=True,
 )
 @click.option(
     "--timeout",
@@ -59,6 +65,7 @@ _BEFORE_PROMPT_S: Final = 1.0
     help="Wait for a server for the whole timeout.",
 )
 @click.option(
+    "--client-configuration",
     "-client-configuration",
     "client_configuration",
     metavar="FILE",

@@ -63,8 +63,8 @@ async def find_conflicts(
     reasons: dict[str, str | None] = {}
     for topic in begun:
         before = bindings.get(topic, unknown)
-        reasons[topic] = before[0].conflict(ours.get(topic), source.bootstrap_servers) or before[1].conflict(
-            theirs.get(topic), target.bootstrap_servers
+        reasons[topic] = before[0].conflict(ours.get(topic), source.address) or before[1].conflict(
+            theirs.get(topic), target.address
         )
     for place, copied in maps.items():
         topic = place[0]

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _BROKER_PORTS: Final = range(9092, 9100)
 
 
-def examine(target: str, properties: Path | None = None) -> Iterable[Finding]:
+def examine(target: str, properties: Path | None = None, client_configuration: Path | None = None) -> Iterable[Finding]:
     """All findings about a configuration file or an address. Raises OpsError if it is neither."""
     path = Path(target)
     if path.is_file():
@@ -33,6 +33,8 @@ def examine(target: str, properties: Path | None = None) -> Iterable[Finding]:
         host, port = "", 0
     if not host or "/" in target:
         raise OpsError(f"{target} is neither a file nor HOST:PORT")
+    if client_configuration is not None:
+        return _examine_coordination(target, client_configuration)
     if properties is not None:
         return _examine_as_client(target, properties)
     return _examine_address(host, port)
@@ -64,10 +66,15 @@ def _refused(problem: ConfigError, path: Path, kind: str) -> Finding:
     return error(str(problem), f"the {kind} cannot start", remedy)
 
 
+def _examine_coordination(address: str, client_configuration: Path) -> Iterable[Finding]:
+    problem = asyncio.run(try_session(address, client_configuration)).problem
+    return [error(problem, "clients with these settings fail, too", "see its log")] if problem else []
+
+
 def _examine_as_client(address: str, properties: Path) -> Iterable[Finding]:
+    # --command-config also takes the file of a ZooKeeper client.
     if "client.secure" in properties.read_text("latin-1") or "java.security.auth" in properties.read_text("latin-1"):
-        problem = asyncio.run(try_session(address, properties)).problem
-        return [error(problem, "clients with these settings fail, too", "see its log")] if problem else []
+        return _examine_coordination(address, properties)
     from corral.kafka.client.properties import read_client_properties
     from corral.ops.doctor.brokers import check_cluster
 

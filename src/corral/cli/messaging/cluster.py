@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import socket
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +14,7 @@ from click.core import ParameterSource
 
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.client import librdkafka
-from corral.kafka.client.client import CONNECT_TIMEOUT_S, KafkaClient
+from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import BrokerError, ClientError, NoBrokerError, UnavailableError
 from corral.kafka.client.properties import read_client_properties
 from corral.kafka.protocol.errors import ErrorCode
@@ -63,12 +62,6 @@ class Cluster:
     def address(self) -> str:
         """The bootstrap servers, as the user wrote them."""
         return self.properties.bootstrap_servers
-
-    @property
-    def settings(self) -> dict[str, Any]:
-        """The connection settings in librdkafka's names."""
-        settings = librdkafka.librdkafka_settings(self.properties, "producer").items()
-        return {key: value for key, value in settings if key.startswith(("bootstrap.", "security.", "ssl.", "sasl."))}
 
     def check_access(self) -> KafkaClient:
         """Connect. Raises click.ClickException if no broker runs, or all refuse this client."""
@@ -124,23 +117,6 @@ async def _reach_advertised_broker(client: KafkaClient) -> None:
         else:
             return
     raise errors[0]
-
-
-def check_reachable(servers: str) -> None:
-    """Raise click.ClickException if no server accepts connections: the library would try again for half a minute."""
-    reasons = []
-    for place in servers.split(","):
-        host, _, port = place.strip().rpartition("://")[2].rpartition(":")
-        if not host or not port.isdecimal():
-            # Without a port. The library knows what is meant.
-            return
-        try:
-            socket.create_connection((host.strip("[]"), int(port)), CONNECT_TIMEOUT_S).close()
-        except OSError as error:
-            reasons.append(f"{place.strip()}: {error.strerror or error}")
-        else:
-            return
-    raise click.ClickException(f"no broker answers; see --bootstrap-server ({'; '.join(reasons)})")
 
 
 @contextmanager

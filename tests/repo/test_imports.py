@@ -26,6 +26,7 @@ def test_every_room_is_in_the_contract() -> None:
     named = {
         layer.split(".")[1]
         for contract in contracts
+        if "containers" not in contract
         for layers in contract.get("layers", ())
         for layer in layers.split(" : ")
     }

@@ -13,14 +13,14 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from corral.cli import timeline_serve
 from corral.cli.main import corral
 from corral.cli.replicator.tasks_file import read_tasks
+from corral.cli.timeline import serve as timeline_serve
 from corral.kafka.client.properties import read_client_properties
 from corral.kafka.tiers.contents import StoredTopic
 from corral.mysql.binlog.positions import Position
-from corral.mysql.pipeline.to_records import RecordProgress
 from corral.mysql.settings import read_task
+from corral.mysql.sinks.base import Checkpoint, SinkContext
 from corral.mysql.sinks.topic_clients import check_topics
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.system import program
@@ -95,7 +95,7 @@ ZOOKEEPER_COMMANDS = [
         (f"replicator task {words} {ZOOKEEPER}", "Error: .*absent")
         for words in (
             *("start absent", "pause absent", "stop absent", "move absent", "verify absent"),
-            *("skip absent --yes", "rewind absent binlog.000001:4 --yes"),
+            *("snapshot absent shop.orders --yes", "skip absent --yes", "rewind absent binlog.000001:4 --yes"),
         )
     ),
     (f"replicator task set-acl world:anyone:cdrwa {ZOOKEEPER}", "is set"),
@@ -295,17 +295,20 @@ def test_the_replicator_reaches_brokers(services, way, tmp_path):
         f'[tasks.t]\nsource = {{}}\n[tasks.t.topics]\nprefix = "{way}"\n'
         f'brokers = "{services.addresses["source"][way]}"\ncommand_config = "{services.home / way}"'
     )
-    topics = read_task("t", read_tasks(tmp_path / "tasks.toml")["t"]).topics
+    task = read_task(way, read_tasks(tmp_path / "tasks.toml")["t"])
+    topics = task.topics
     assert str(services.home) not in str(topics.properties), "workers on other machines lack these files"
     assert not list(check_topics(topics, []))
     position = Position("binlog.000001", 4, "")
-    sink = TopicSink(way, topics)
-    sink.reach(RecordProgress(position), None)
+    sink = TopicSink(SinkContext(task, None, None))
+    sink.open()
+    sink.reach(Checkpoint(position), None)
     sink.commit()
     sink.close()
-    sink = TopicSink(way, topics)
+    sink = TopicSink(SinkContext(task, None, None))
+    sink.open()
     sink.close()
-    assert sink.progress.position == position
+    assert sink.checkpoint.position == position
 
 
 @pytest.mark.parametrize("way", ["x509", "sasl"])

@@ -279,8 +279,13 @@ async def test_a_throttled_client_gets_its_answer_and_then_waits() -> None:
         assert await client.receive(3) == OTHER + b"b"
 
 
+def resident_bytes() -> int:
+    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
+
+
 @on_each_loop
 async def test_ten_thousand_halves_of_a_frame_take_little_memory() -> None:
+    before = resident_bytes()
     buffers = ReceiveBuffers()
     service = Service()
     service.buffers = buffers
@@ -290,5 +295,4 @@ async def test_ten_thousand_halves_of_a_frame_take_little_memory() -> None:
         connection.get_buffer(-1)[:12] = (100 << 20).to_bytes(4) + b"half a f"
         connection.buffer_updated(12)
         assert len(connection.get_buffer(-1)) > 90 << 20
-    resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
-    assert resident_pages * os.sysconf("SC_PAGESIZE") < 500 << 20
+    assert resident_bytes() - before < 200 << 20

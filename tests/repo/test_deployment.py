@@ -20,7 +20,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from corral.ops.processes.broker_arguments import broker_options
+from corral.cli.servers.broker_options import broker_options
 from corral.zookeeper.server.config import read
 from tests.support.interop.peers import free_port
 from tests.support.paths import REPOSITORY

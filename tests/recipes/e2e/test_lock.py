@@ -753,7 +753,7 @@ def test_attempts_that_timed_out_leave_nothing_in_memory(zookeeper_shared: Addre
             await queued(zk, 1)
             # The last one of each lock stays. Others may still be about to end.
             async with asyncio.timeout(60):
-                while sum(isinstance(each, Acquisition) for each in gc.get_objects()) > 2:
+                while sum(isinstance(each, Acquisition) and each.client is zk for each in gc.get_objects()) > 2:
                     await asyncio.sleep(0.01)
                     gc.collect()
 

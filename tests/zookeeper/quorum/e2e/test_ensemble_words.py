@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 import corral
-from corral.ops.processes.server_status import parse_status
-from corral.system.net.address import Address
+from corral.ops.processes.server_status import ask_status
+from corral.system.net.address import parse_address
 from corral.system.net.four_letter_words import send_word
 from corral.testing import Ensemble
 
@@ -39,8 +39,7 @@ def ensemble() -> Iterator[Ensemble]:
 
 
 def told(ensemble: Ensemble, sid: int, word: str) -> str:
-    host, _, port = ensemble.addresses[sid].partition(":")
-    return asyncio.run(send_word(Address(host, int(port)), word, 30))
+    return asyncio.run(send_word(parse_address(ensemble.addresses[sid]), word, 30))
 
 
 def role_told(ensemble: Ensemble, sid: int) -> str:
@@ -149,7 +148,7 @@ def test_leader_that_serves_no_clients() -> None:
         (leader,) = silent
         assert told(ensemble, leader, "stat") == NOT_SERVING
         # That is enough for `corral status` and `corral ensemble`.
-        assert parse_status(answer, "").serves
+        assert ask_status(parse_address(ensemble.addresses[leader]), 30).serves
         others = [told(ensemble, sid, "srvr") for sid in ensemble.voters if sid != leader]
         assert all("\nMode: follower\n" in answer for answer in others)
 

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.connection import Connection as ClientConnection
     from corral.zookeeper.server.server import Server
 
-__all__ = ["Services"]
-
 log = logging.getLogger(__name__)
 
 

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.quorum.peer import Peer
     from corral.zookeeper.server.server import Server
 
-__all__ = ["WithConsole"]
-
 log = logging.getLogger(__name__)
 
 _PLAINTEXT = "PLAINTEXT"

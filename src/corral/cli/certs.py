@@ -8,8 +8,6 @@ import click
 
 from corral.system.tls.certificate_authority import write_stores
 
-__all__ = ["certs"]
-
 _PASSWORD: Final = "corral-test"
 
 _HINTS: Final = """\

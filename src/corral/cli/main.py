@@ -15,8 +15,6 @@ import click
 from corral.ops.errors import OpsError, UsageError
 from corral.version import __version__
 
-__all__ = ["corral", "main"]
-
 
 class Subcommand(NamedTuple):
     """Where a command is, and its line in the list of commands. The list is shown without importing the command."""

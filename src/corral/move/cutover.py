@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.group_offsets import Group
 
-__all__ = ["NotYetError", "Step", "Turnover"]
-
 
 class NotYetError(Exception):
     """The group cannot move at this moment. Waiting may help."""

@@ -26,20 +26,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = [
-    "OPEN_WAIT_S",
-    "PROGRESS_TOPIC",
-    "Topic",
-    "add_partitions",
-    "change_settings",
-    "create_topics",
-    "describe_open",
-    "read_cluster",
-    "read_ends",
-    "read_settled_ends",
-    "read_topics",
-]
-
 PROGRESS_TOPIC: Final = "__corral_move"
 _INTERNAL: Final = frozenset(
     {

@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = ["Estimate", "make_estimate"]
-
 _TRIAL_S: Final = 1.0
 _WAIT_S: Final = 3.0
 """For the first answer."""

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.plan import Plan
 
-__all__ = ["Following", "changes"]
-
 log = logging.getLogger("corral.move")
 
 

@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = ["Group", "commit", "read_groups"]
-
 log = logging.getLogger("corral.move")
 
 

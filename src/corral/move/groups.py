@@ -9,8 +9,6 @@ if TYPE_CHECKING:
 
     from corral.move.checkpoints.ranges import OffsetMap
 
-__all__ = ["NotCopiedError", "resume"]
-
 
 class NotCopiedError(Exception):
     """A group has read more than was copied."""

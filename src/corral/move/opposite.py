@@ -12,8 +12,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.checkpoints.ranges import OffsetMap
 
-__all__ = ["fetch_copied_ends", "read_opposite"]
-
 
 async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[tuple[str, int], int]:
     """Where the records of this cluster begin that are not copies, in topics that were copied with their offsets.

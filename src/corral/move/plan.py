@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.estate import Topic
 
-__all__ = ["Plan", "make_plan", "prepare_target"]
-
 _DAY_MS: Final = 86_400_000
 
 

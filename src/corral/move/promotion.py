@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = ["promote_topics"]
-
 _HELD_BACK: Final = f"{CLIENT_ID}-promotion"
 """The only client that may write while the ends are compared. No client has this name, so nothing is written."""
 _KNOWN_S: Final = 1.0

@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from corral.move.client import MoveClient
 
 
-__all__ = ["apply_quotas", "fetch_quotas"]
-
 _NOT_FOR_US: Final = {ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.UNSUPPORTED_VERSION}
 
 

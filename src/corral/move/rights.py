@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from corral.kafka.admin.acls import AclBinding
     from corral.kafka.client.properties import ClientProperties
 
-__all__ = ["copy_rights", "read_rights"]
-
 
 def read_rights(
     source: ClientProperties, topics: Collection[str], groups: Callable[[], Collection[str]]

@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
     from corral.client import Client
 
-__all__ = ["Alone", "Shared", "Sharing", "worker_name"]
-
 _ROOT: Final = "/corral_move"
 
 

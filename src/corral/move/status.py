@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.checkpoints.ranges import OffsetMap
 
-__all__ = ["Status", "TopicStatus"]
-
 _COUNTED_OFFSETS: Final = 100_000
 """A larger lag is not counted, because counting reads the batches from the source."""
 _COUNTING_S: Final = 5.0

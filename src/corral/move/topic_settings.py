@@ -16,17 +16,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = [
-    "COPIED_BY",
-    "NOT_COPIED",
-    "NO_TIME_RULES",
-    "TargetDefaults",
-    "batch_limit",
-    "is_inherited",
-    "losses",
-    "time_rules",
-]
-
 COPIED_BY: Final = "corral.copied.by"
 """A setting of Corral's broker: the only client that can write to a topic. See ``move/copy/same_offsets.py``."""
 NOT_COPIED: Final = frozenset(

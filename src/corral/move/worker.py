@@ -38,8 +38,6 @@ if TYPE_CHECKING:
     from corral.move.plan import Plan
     from corral.move.sharing import Sharing
 
-__all__ = ["Worker"]
-
 _AGAIN_S: Final = 1.0
 _RETRY_LOOKS: Final = 6
 """Partitions that cannot be copied are tried again at every sixth look."""

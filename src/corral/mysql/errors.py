@@ -1,18 +1,5 @@
 """Why a task stops or retries."""
 
-__all__ = [
-    "BinlogError",
-    "ConflictError",
-    "CorruptEventError",
-    "HopelessError",
-    "PurgedError",
-    "ReplacedError",
-    "ReplicationError",
-    "UnreachableError",
-    "UnsupportedEventError",
-    "check_version",
-]
-
 
 class HopelessError(Exception):
     """No other attempt, here or elsewhere, can succeed until somebody changes something. The message says what."""

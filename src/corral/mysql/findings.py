@@ -9,8 +9,6 @@ from corral.mysql.errors import ReplicationError, UnreachableError
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-__all__ = ["Finding", "raise_for_errors", "some"]
-
 
 class Finding(NamedTuple):
     """A problem."""

@@ -18,8 +18,6 @@ from corral.mysql.pymysql_internals import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = ["read_rows"]
-
 _CHUNK_BYTES: Final = 256 * 1024
 _LARGEST_PACKET: Final = 0xFFFFFF
 _NULL: Final = 251

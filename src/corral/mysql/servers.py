@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 
     from pymysql.connections import Connection
 
-__all__ = ["Address", "Server", "connect", "disconnect", "identify", "query", "quoted", "text_literal"]
-
 CONNECT_TIMEOUT_S: Final = 10
 _TCP_OPTIONS: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4, "TCP_USER_TIMEOUT": 30_000}
 """Seconds, a number, and milliseconds."""

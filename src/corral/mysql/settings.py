@@ -18,8 +18,6 @@ from corral.mysql.servers import Address
 from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
 
-__all__ = ["ConflictRule", "TaskSettings", "Topics", "Webhook", "read_task"]
-
 
 class ConflictRule(Enum):
     """Which side is right."""

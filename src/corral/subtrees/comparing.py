@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
     from corral.client import Client
 
-__all__ = ["Change", "Difference", "compare", "data_difference", "entries_of_file", "entries_of_subtree"]
-
 _LINES_MAX: Final = 12
 """The number of lines that are shown of a difference between texts."""
 

@@ -21,19 +21,6 @@ if TYPE_CHECKING:
 
     from corral.client import Acl, Client, Stat
 
-__all__ = [
-    "HIDDEN",
-    "REFUSE",
-    "Place",
-    "Policy",
-    "copy",
-    "delete_extra",
-    "hides_passwords",
-    "ignore",
-    "move",
-    "prepare_target",
-]
-
 
 class Place(NamedTuple):
     """A path in an ensemble, which ``client`` is connected to."""

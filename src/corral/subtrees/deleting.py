@@ -15,8 +15,6 @@ if TYPE_CHECKING:
 
     from corral.client import Client, Stat
 
-__all__ = ["Deleter", "Doomed"]
-
 
 class Doomed(NamedTuple):
     """A znode to delete, if it has not changed."""

@@ -14,8 +14,6 @@ if TYPE_CHECKING:
 
     from corral.subtrees.reading import Node
 
-__all__ = ["Drawing"]
-
 
 @dataclass(slots=True)
 class Drawing:

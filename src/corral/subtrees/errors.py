@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["SubtreeError"]
-
 
 class SubtreeError(Exception):
     """The work is not possible, or cannot be finished. The message says what is wrong, and where."""

@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
     from corral.client import Client
 
-__all__ = ["export_file", "export_subtree"]
-
 
 async def export_file(
     client: Client,

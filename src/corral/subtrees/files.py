@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import BinaryIO
 
-__all__ = ["STANDARD", "opened", "replacing"]
-
 STANDARD: Final = "-"
 """The name that stands for standard input and output."""
 

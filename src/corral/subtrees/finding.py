@@ -16,9 +16,6 @@ if TYPE_CHECKING:
 
     from corral.subtrees.reading import Node
 
-__all__ = ["Bound", "Conditions", "parse_age", "parse_bytes_pattern", "parse_kind", "parse_owner", "parse_pattern"]
-__all__ += ["parse_glob", "parse_size"]
-
 _AMOUNT: Final = re.compile(r"([+-]?)(\d+(?:\.\d+)?)([a-zA-Z]*)", re.ASCII)
 _COMPARISONS: Final[dict[str, Callable[[float, float], bool]]] = {"+": operator.gt, "-": operator.lt, "": operator.eq}
 _BYTES: Final = {"": 1, "b": 1, "k": 1024, "m": 1024**2}

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.subtrees.copying import Policy
 
-__all__ = ["import_file"]
-
 _HEADER_BYTES: Final = 8
 
 

@@ -38,18 +38,6 @@ if TYPE_CHECKING:
 
     from corral.subtrees.reading import Node
 
-__all__ = [
-    "FORMAT",
-    "TURN",
-    "Header",
-    "encode",
-    "ended_line",
-    "header_line",
-    "node_line",
-    "read_entries",
-    "read_header",
-]
-
 FORMAT: Final = 1
 TURN: Final = 1000
 """After this many lines a reader lets other tasks of the event loop run."""

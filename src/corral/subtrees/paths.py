@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["is_within", "join", "order", "parent_of", "relative_to"]
-
 
 def join(root: str, relative: str) -> str:
     """Join a root and a relative path."""

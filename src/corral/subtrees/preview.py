@@ -7,8 +7,6 @@ from typing import Final
 
 from corral.client import NULL
 
-__all__ = ["preview"]
-
 _CHARACTERS_MAX: Final = 60
 
 

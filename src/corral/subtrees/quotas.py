@@ -13,18 +13,6 @@ from corral.subtrees.errors import SubtreeError
 if TYPE_CHECKING:
     from corral.client import Client
 
-__all__ = [
-    "LIMITS",
-    "QUOTA",
-    "Track",
-    "check_place",
-    "delete_quota",
-    "limits_path",
-    "read_quota",
-    "usage_path",
-    "write_limits",
-]
-
 QUOTA: Final = "/zookeeper/quota"
 _LIMITS: Final = "zookeeper_limits"
 _USAGE: Final = "zookeeper_stats"

@@ -20,18 +20,6 @@ if TYPE_CHECKING:
 
     from corral.client import AccessList, Acl, Client, Listing, Stat, Znode
 
-__all__ = [
-    "HELD_BYTES_MAX",
-    "WINDOW",
-    "Entry",
-    "Node",
-    "discard",
-    "outliving",
-    "read_subtree",
-    "reserved_below",
-    "stat_of",
-]
-
 _T = TypeVar("_T")
 
 WINDOW: Final = 500

@@ -11,8 +11,6 @@ from corral.subtrees.paths import join, relative_to
 if TYPE_CHECKING:
     from corral.subtrees.reading import Node
 
-__all__ = ["Sizes", "Usage", "human"]
-
 
 @dataclass(slots=True)
 class Usage:

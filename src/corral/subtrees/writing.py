@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
     from corral.client import Acl, Client
 
-__all__ = ["Existing", "Outcome", "Tally", "Writer", "all_of", "batches", "is_same_acl", "is_same_data"]
-
 _T = TypeVar("_T")
 
 ROUNDS_MAX: Final = 10

@@ -18,8 +18,6 @@ from corral.system.memory import save_address_space
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-__all__ = ["Program", "allow_open_files", "run", "run_on_fast_loop"]
-
 log = logging.getLogger(__name__)
 
 MACOS_OPEN_MAX: Final = 10_240

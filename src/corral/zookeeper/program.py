@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.quorum.peer import Peer
     from corral.zookeeper.server.config import ServerConfig
 
-__all__ = ["make_peer", "make_program", "run", "send_metrics"]
-
 
 def run(config: ServerConfig, ready: Callable[[int], None] | None = None) -> int:
     """Run the server or member in the foreground; see :func:`corral.system.program.run`.

@@ -24,8 +24,6 @@ from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_listen_errors
 from corral.system.net.address import bracketed
 
-__all__ = ["ensemble"]
-
 
 @click.group()
 def ensemble() -> None:

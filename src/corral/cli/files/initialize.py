@@ -9,8 +9,6 @@ from corral.cli.reporter import TERMINAL
 from corral.ops.datadir.initialize import initialize_directories
 from corral.ops.processes.server_arguments import ServerArguments
 
-__all__ = ["initialize"]
-
 
 @click.command()
 @click.argument("configuration", required=False, metavar="[ZOO_CFG]")

@@ -26,8 +26,6 @@ from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs, list_lo
 from corral.zookeeper.storage.txnlog import Damage, EndKind, GoodRecord, decode_entry, read_from, scan_log
 from corral.zookeeper.storage.txnlog.format import HEADER, MAGIC
 
-__all__ = ["log"]
-
 
 @click.group()
 def log() -> None:

@@ -13,8 +13,6 @@ import click
 
 from corral.system.errors import DiskError, StorageError
 
-__all__ = ["existing_files", "parse_zxid", "print_error", "print_json", "report_storage_errors", "write_line"]
-
 existing_files: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 

@@ -14,8 +14,6 @@ from corral.zookeeper.storage.purge import purge as carry_out
 from corral.zookeeper.storage.snapshot import SnapshotError, SnapshotReader
 from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes
 
-__all__ = ["purge"]
-
 _directory = click.Path(exists=True, file_okay=False, path_type=Path)
 
 

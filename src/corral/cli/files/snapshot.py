@@ -29,8 +29,6 @@ from corral.system.errors import StorageError
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["snapshot"]
-
 
 @click.group()
 def snapshot() -> None:

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.properties import ClientProperties
 
-__all__ = ["ALL_TOPICS", "MOVE", "two_clusters", "wait_option"]
-
 ALL_TOPICS: Final = ("*",)
 """The patterns if none are given."""
 MOVE: Final = "move"

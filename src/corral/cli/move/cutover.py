@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from corral.move.cutover import Step
     from corral.move.group_offsets import Group
 
-__all__ = ["cutover"]
-
 _AGAIN_S: Final = 0.2
 
 

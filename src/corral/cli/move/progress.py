@@ -12,8 +12,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-__all__ = ["Speed", "copying_bar"]
-
 _SPEED_OVER_S: Final = 10.0
 
 

@@ -13,8 +13,6 @@ from corral.move.promotion import promote_topics
 if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
-__all__ = ["promote"]
-
 
 @click.command()
 @click.option(

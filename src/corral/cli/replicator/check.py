@@ -11,8 +11,6 @@ from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.checks.task import check_task
 from corral.mysql.settings import read_task
 
-__all__ = ["check"]
-
 
 @click.command()
 @click.argument("tasks", type=click.Path(path_type=Path, dir_okay=False))

@@ -6,8 +6,6 @@ import click
 
 from corral.cli.main import Subcommand, Subcommands
 
-__all__ = ["replicator"]
-
 SECTIONS: Final = {
     "On one machine": {
         "check": Subcommand(

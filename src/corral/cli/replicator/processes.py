@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
     from corral import client
 
-__all__ = ["core", "monitor", "server", "service_options"]
-
 _SESSION_S: Final = 10.0
 """So long after the end of a process, another one takes its tasks over."""
 

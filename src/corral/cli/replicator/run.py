@@ -27,8 +27,6 @@ from corral.zookeeper.server.server import Server
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-__all__ = ["run"]
-
 
 class Replicator:
     """Runs the tasks of a file. The coordination service runs beside them if there is no other."""

@@ -17,8 +17,6 @@ from corral.system.settings.errors import ConfigError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-__all__ = ["Service", "client_configuration_option", "explained", "zookeeper_options"]
-
 
 class Service(NamedTuple):
     """A coordination service, and the file with the settings for TLS and the login."""

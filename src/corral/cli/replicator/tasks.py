@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.tasks.registry import Task
 
-__all__ = ["task"]
-
 _PATIENCE_S = 10.0
 _LOOK_S = 0.2
 _name_argument = click.argument("name")

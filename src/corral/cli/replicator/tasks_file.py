@@ -16,8 +16,6 @@ from corral.system.settings.text_files import text_of
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["read_tasks"]
-
 
 def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
     """The table of each task. Raises click.ClickException if a setting is wrong."""

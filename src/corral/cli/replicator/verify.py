@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from corral.mysql.settings import TaskSettings
     from corral.mysql.verify.comparison import TableResult
 
-__all__ = ["comparison_options", "verify", "verify_task"]
-
 _LISTED = 10
 
 

@@ -18,8 +18,6 @@ from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.programs import pid_file_of, program_of
 from corral.ops.processes.server_arguments import ServerArguments
 
-__all__ = ["restart", "start", "status", "stop"]
-
 
 def program_options(command: Callable[..., None]) -> Callable[..., None]:
     """What `corral server` takes, and the port of the coordination service beside a broker."""

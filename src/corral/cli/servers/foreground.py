@@ -6,8 +6,6 @@ import sys
 from pathlib import Path
 from typing import Final
 
-__all__ = ["LEVELS", "OneLineFormatter", "announce_console", "log_to_stderr", "own_command"]
-
 LEVELS: Final = ("debug", "info", "warning", "error")
 
 

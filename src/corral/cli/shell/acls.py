@@ -5,8 +5,6 @@ from __future__ import annotations
 from corral.cli.shell.errors import CommandError
 from corral.client import Acl
 
-__all__ = ["parse_acl"]
-
 
 def parse_acl(text: str) -> list[Acl]:
     """The entries of ``scheme:id:permissions,...``. The id may contain colons.

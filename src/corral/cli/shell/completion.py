@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.command import Command
     from corral.cli.shell.shell import Shell
 
-__all__ = ["ShellCompleter"]
-
 _PATIENCE_S: Final = 2.0
 """The time limit for the server, so that a silent one does not block the line."""
 _CURRENT: Final = re.compile(r"""(?:^|\s)(?:(?P<quote>["'])(?P<quoted>[^"']*)|(?P<plain>\S*))$""")

@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.arguments import Arguments
     from corral.cli.shell.shell import Shell
 
-__all__ = ["COMMANDS", "client_addresses"]
-
 _MEMBERS: Final = re.compile(r"server\.-?[0-9]+|group\.[0-9]+|weight\.[0-9]+")
 
 

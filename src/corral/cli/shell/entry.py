@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 
     from corral.client.security import KerberosLogin, Login
 
-__all__ = ["shell"]
-
 _AT_ONCE_S: Final = 5.0
 """The time limit for the first connection without ``--wait-for-connection``. A server may just be starting."""
 _BEFORE_PROMPT_S: Final = 1.0

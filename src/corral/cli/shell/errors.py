@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["CommandError", "UsageError"]
-
 
 class CommandError(Exception):
     """A command failed. The message goes to standard error, and then the hint, which says what to do about it.

@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.output import Output
     from corral.client import WatchEvent
 
-__all__ = ["EventPrinter"]
-
 _TYPES: Final = {
     EventKind.CREATED: "NodeCreated",
     EventKind.DELETED: "NodeDeleted",

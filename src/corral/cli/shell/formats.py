@@ -13,8 +13,6 @@ if TYPE_CHECKING:
 
     from corral.client import Acl, Stat
 
-__all__ = ["acl_lines", "bracketed", "data_object", "hex_dump", "raw_bytes", "shown_data", "stat_lines", "stat_object"]
-
 _MASK_64: Final = (1 << 64) - 1
 _ROW: Final = 16
 _RULE: Final = f"+--------+{'-' * 49}+----------------+"

@@ -19,8 +19,6 @@ from corral.client import State
 if TYPE_CHECKING:
     from corral.cli.shell.shell import Shell
 
-__all__ = ["history_file", "interact", "open_history", "prompt"]
-
 _STATES: Final = {State.CONNECTED: "CONNECTED", State.CONNECTED_READ_ONLY: "CONNECTEDREADONLY", State.CLOSED: "CLOSED"}
 
 

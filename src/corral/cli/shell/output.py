@@ -6,8 +6,6 @@ import json
 import sys
 from typing import Any, TextIO
 
-__all__ = ["Output"]
-
 
 class Output:
     """The two streams of a shell. By default, those that the process has when something is printed."""

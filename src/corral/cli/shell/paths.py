@@ -7,8 +7,6 @@ from typing import Final
 
 from corral.cli.shell.errors import CommandError
 
-__all__ = ["check_path"]
-
 _FORBIDDEN: Final = re.compile("[\u0001-\u001f\u007f-\u009f\ud800-\uf8ff\ufff0-\U0010ffff]")
 _FAULTS: Final = (
     (re.compile("\0"), 0, "null character not allowed"),

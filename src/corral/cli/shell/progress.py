@@ -11,8 +11,6 @@ if TYPE_CHECKING:
 
     from corral.cli.shell.output import Output
 
-__all__ = ["progress"]
-
 
 @contextmanager
 def progress(output: Output, doing: str, total: int | None = None) -> Iterator[Callable[[int], None]]:

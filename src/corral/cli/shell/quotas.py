@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.arguments import Arguments
     from corral.cli.shell.shell import Shell
 
-__all__ = ["COMMANDS"]
-
 _KEYS: Final = {"n": "count", "b": "bytes", "N": "countHardLimit", "B": "byteHardLimit"}
 """The name in the data for each option."""
 

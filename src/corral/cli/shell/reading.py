@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.shell import Shell
     from corral.client import Stat, WatchEvent
 
-__all__ = ["COMMANDS"]
-
 
 def _operand(arguments: Arguments) -> str:
     return check_path(arguments.operand(0))

@@ -12,8 +12,6 @@ if TYPE_CHECKING:
 
     from corral.cli.shell.command import Command
 
-__all__ = ["COMMANDS"]
-
 _ALL: Final[tuple[Command, ...]] = (
     *reading.COMMANDS,
     *writing.COMMANDS,

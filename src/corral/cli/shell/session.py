@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.arguments import Arguments
     from corral.cli.shell.shell import Shell
 
-__all__ = ["COMMANDS"]
-
 _SHOWN: Final = 11
 """The number of lines that ``history`` prints."""
 

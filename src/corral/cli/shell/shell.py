@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.output import Output
     from corral.client import Client
 
-__all__ = ["HISTORY_MAX", "NOT_FOUND", "Connecting", "Shell"]
-
 NOT_FOUND: Final = 127
 """The exit status for an unknown command, as in a Unix shell."""
 

@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.system.net.address import Address
 
-__all__ = ["COMMANDS", "Connection", "Sample", "parse_connections", "parse_figures", "rate", "take_sample"]
-
 _TIMEOUT_S: Final = 2.0
 """A server that does not answer in this time counts as down."""
 _INTERVAL_S: Final = 2.0

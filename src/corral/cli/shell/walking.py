@@ -15,8 +15,6 @@ if TYPE_CHECKING:
 
     from corral.client import Client, WatchEvent
 
-__all__ = ["walk"]
-
 _AHEAD: Final = 200
 """The number of siblings whose children are requested at once."""
 

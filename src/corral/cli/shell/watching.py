@@ -12,8 +12,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.arguments import Arguments
     from corral.cli.shell.shell import Shell
 
-__all__ = ["COMMANDS"]
-
 _RECURSIVE: Final = {"PERSISTENT": False, "PERSISTENT_RECURSIVE": True}
 _KINDS: Final = {
     "c": WatcherType.CHILDREN,

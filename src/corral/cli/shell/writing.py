@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.shell import Shell
     from corral.client import Client, Stat
 
-__all__ = ["COMMANDS"]
-
 _BATCH: Final = 1000
 _BATCH_BYTES: Final = 256 * 1024
 """The largest total size of the paths in one transaction. Servers accept much more."""

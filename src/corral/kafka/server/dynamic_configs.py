@@ -38,8 +38,6 @@ if TYPE_CHECKING:
     from corral.kafka.server.network.listener_security import ListenerSecurity
     from corral.kafka.tiers.settings import TierSettings
 
-__all__ = ["RECONFIGURABLE", "DynamicConfigs", "Reconfiguration"]
-
 log: Final = logging.getLogger(__name__)
 
 _ADVERTISED: Final = "advertised.listeners"

@@ -355,13 +355,3 @@ class Bucket:
                         client.abort_multipart_upload(Bucket=self._bucket, Key=each["Key"], UploadId=each["UploadId"])
 
         self._ask(f"remove unfinished uploads to {self._place}{prefix}", abort)
-
-
-__all__ = [
-    "MissingObjectError",
-    "Store",
-    "StoreError",
-    "StoredObject",
-    "check_location",
-    "open_store",
-]

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.checkpoints.ranges import OffsetMap
 
-__all__ = ["bind", "find_conflicts", "read_conflicts"]
-
 _BINDING: Final = "identity"
 
 

@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = ["read_departures", "write_departures"]
-
 _GROUP: Final = "group"
 
 

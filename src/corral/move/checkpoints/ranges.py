@@ -12,8 +12,6 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-__all__ = ["OffsetMap", "Stretch", "join"]
-
 
 class Stretch(NamedTuple):
     """Records that follow each other directly on both sides."""

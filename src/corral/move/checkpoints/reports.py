@@ -13,18 +13,6 @@ if TYPE_CHECKING:
     from corral.move.client import MoveClient
 
 
-__all__ = [
-    "REPORT_S",
-    "Loss",
-    "Report",
-    "losses_in",
-    "patterns_in",
-    "reports_in",
-    "write_losses",
-    "write_patterns",
-    "write_report",
-]
-
 REPORT_S: Final = 5.0
 """How often a worker reports."""
 _SILENT_S: Final = 4 * REPORT_S

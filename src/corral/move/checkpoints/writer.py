@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 
     from corral.move.checkpoints.ranges import Stretch
 
-__all__ = ["Ledger"]
-
 _NOTE_STRETCHES: Final = 100
 
 

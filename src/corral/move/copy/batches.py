@@ -34,8 +34,6 @@ from corral.move.checkpoints.ranges import Stretch
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
 
-__all__ = ["NO_LIMIT", "Copied", "Selection", "select", "stamp", "transactional_producers", "whole_batches"]
-
 NO_LIMIT: Final = (1 << 31) - 1
 """The largest size and the largest offset delta that a batch can have."""
 _SMALL_BYTES: Final = 4096

@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from corral.move.copy.pace import Pace
     from corral.move.copy.reading import Chunk, Reader
 
-__all__ = ["Copier", "Counts", "Journey"]
-
 _TRANSACTION_BYTES: Final = 64 << 20
 _TRANSACTION_S: Final = 1.0
 _QUIET_S: Final = 0.05

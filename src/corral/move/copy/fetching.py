@@ -35,19 +35,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = [
-    "COMMITTED",
-    "FETCH_BYTES",
-    "PAUSE_S",
-    "Silence",
-    "aborted_of",
-    "decode_fetch",
-    "find_other",
-    "is_compacted_away",
-    "stable_end",
-    "walk",
-]
-
 COMMITTED: Final = 1
 """The isolation level read_committed."""
 FETCH_BYTES: Final = 4 << 20

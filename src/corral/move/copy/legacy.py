@@ -20,8 +20,6 @@ from corral.kafka.records.compression import Codec, decompress
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = ["upgrade"]
-
 _PREFIX: Final = struct.Struct(">qiIb")
 _MAGIC_AT: Final = 16
 _NO_TIMESTAMP: Final = -1

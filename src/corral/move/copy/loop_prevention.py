@@ -15,8 +15,6 @@ from corral.move.checkpoints.topic import read_notes, write_notes
 if TYPE_CHECKING:
     from corral.move.client import MoveClient
 
-__all__ = ["Returning", "keeping_moves_from", "moves_from", "note_copies", "note_producer"]
-
 _PRODUCER: Final = "producer"
 
 

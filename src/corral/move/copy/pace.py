@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-__all__ = ["Pace"]
-
 _SAVED_S: Final = 1.0
 """After a pause, at most the bytes of this time may come at once."""
 

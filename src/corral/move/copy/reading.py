@@ -42,8 +42,6 @@ if TYPE_CHECKING:
     from corral.move.copy.batches import Copied
     from corral.move.copy.loop_prevention import Returning
 
-__all__ = ["Chunk", "ReadOptions", "Reader", "reading"]
-
 _WAIT_MS: Final = 500
 _PARTITION_BYTES: Final = 2 << 20
 _ANSWERS_AHEAD: Final = 2

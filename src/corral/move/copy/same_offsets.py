@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
     from corral.move.copy.reading import Chunk
 
-__all__ = ["KeepingCopier"]
-
 _AGAIN_S: Final = 0.5
 
 

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from corral.move.client import MoveClient
     from corral.move.plan import Plan
 
-__all__ = ["TimeRules", "suspended_rules"]
-
 _TIME_RULES: Final = "time-rules"
 
 log = logging.getLogger("corral.move")

@@ -38,8 +38,6 @@ if TYPE_CHECKING:
     from corral.move.checkpoints.ranges import Stretch
     from corral.move.copy.batches import Copied
 
-__all__ = ["REFUSED", "TakenOverError", "TimeRuleError", "Writer", "produce"]
-
 A = TypeVar("A", bound="Message")
 
 _TRANSACTION_TIMEOUT_MS: Final = 60_000

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
     Read = Callable[[], Iterator[Consumed]]
 
-__all__ = ["Comparison", "compare_keys", "compare_logs"]
-
 _EXTRAS_MAX: Final = 1_000_000
 """At most this many different records that only the target has are searched for duplicates."""
 _RANGES_SHOWN: Final = 5

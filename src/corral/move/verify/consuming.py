@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = ["Consumed", "PlainConsumer"]
-
 _POLL_S: Final = 0.02
 _POLL_RECORDS: Final = 2000
 _MAX_TIMESTAMP: Final = -3

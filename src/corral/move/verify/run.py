@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from corral.move.estate import Topic
     from corral.move.verify.comparing import Comparison
 
-__all__ = ["Verdict", "verify_topics"]
-
 
 class Verdict(NamedTuple):
     """The result for one partition."""

@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-__all__ = ["decimal_reader"]
-
 _BYTES: Final = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
 """The size of a group of 0 to 9 digits."""
 

@@ -33,8 +33,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.tables import Table
 
-__all__ = ["FILE_MAGIC", "Decoder"]
-
 FILE_MAGIC: Final = b"\xfebin"
 """The first bytes of a file. Events follow."""
 

@@ -10,21 +10,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Table
 
-__all__ = [
-    "Change",
-    "Commit",
-    "Event",
-    "Format",
-    "Header",
-    "Heartbeat",
-    "Query",
-    "Rotation",
-    "Rows",
-    "Session",
-    "TransactionStart",
-    "XaPrepare",
-]
-
 
 class Header(NamedTuple):
     """What all events begin with."""

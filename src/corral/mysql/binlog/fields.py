@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from corral.mysql.errors import CorruptEventError
 
-__all__ = ["Fields"]
-
 
 class Fields:
     """A cursor over bytes. Raises CorruptEventError when they end too early."""

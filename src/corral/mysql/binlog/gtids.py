@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import uuid
 
-__all__ = ["GtidPosition", "GtidSet", "MariadbPosition", "parse_position"]
-
 
 class GtidSet:
     """The transactions that have been seen on a MySQL source: for each server and tag, ranges of numbers."""

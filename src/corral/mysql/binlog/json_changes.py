@@ -10,8 +10,6 @@ from corral.mysql.binlog.fields import Fields
 from corral.mysql.binlog.json_values import json_text
 from corral.mysql.errors import CorruptEventError
 
-__all__ = ["changed_json"]
-
 _REPLACE, _INSERT, _REMOVE = 0, 1, 2
 _STEP: Final = re.compile(r'\.("(?:[^"\\]|\\.)*"|[^.\[]+)|\[(\d+)\]')
 

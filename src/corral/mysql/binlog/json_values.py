@@ -14,8 +14,6 @@ from corral.mysql.binlog.decimals import decimal_reader
 from corral.mysql.binlog.temporal import packed_datetime, packed_time
 from corral.mysql.errors import CorruptEventError
 
-__all__ = ["json_text"]
-
 _LITERALS: Final = {0: "null", 1: "true", 2: "false"}
 _INTEGERS: Final = {5: (2, True), 6: (2, False), 7: (4, True), 8: (4, False), 9: (8, True), 10: (8, False)}
 """The size of each type of integers, and whether it has a sign."""

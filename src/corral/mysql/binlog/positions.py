@@ -6,8 +6,6 @@ import json
 from dataclasses import asdict, dataclass
 from typing import Final
 
-__all__ = ["SKIP", "Position"]
-
 SKIP: Final = "skip"
 """What a person asks for in place of a position: to leave out the next transaction."""
 

@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     Row: TypeAlias = "tuple[Any, ...]"
     Reader: TypeAlias = "Callable[[bytes, int, int], list[Any]]"
 
-__all__ = ["ABSENT", "Absent", "Row", "rows_reader"]
-
 
 class Absent(Enum):
     """The value of a column that the log does not contain (``binlog_row_image`` is not FULL). It is not NULL."""

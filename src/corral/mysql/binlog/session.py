@@ -7,8 +7,6 @@ from typing import Final
 from corral.mysql.binlog.events import Session
 from corral.mysql.binlog.fields import Fields
 
-__all__ = ["read_session"]
-
 _FIXED: Final = {8: 2, 9: 8, 10: 4, 17: 8, 19: 1, 20: 1, 129: 8}
 """The sizes of variables that do not matter here; those from 128 on are MariaDB's."""
 _START_ALTER, _COMMIT_ALTER, _ROLLBACK_ALTER = 2, 4, 8

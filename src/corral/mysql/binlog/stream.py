@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.tables import Table
     from corral.mysql.servers import Address
 
-__all__ = ["Stream"]
-
 HEARTBEAT_S: Final = 1
 _SILENCE_S: Final = 30
 """The source is lost if it sends neither an event nor a heartbeat for this time."""

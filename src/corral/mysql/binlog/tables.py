@@ -12,8 +12,6 @@ from corral.mysql.errors import CorruptEventError, UnsupportedEventError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-__all__ = ["BINARY", "Column", "Kind", "Table", "parse_table"]
-
 BINARY: Final = 63
 """The id of the collation of bytes that are not text."""
 

@@ -6,8 +6,6 @@ from typing import Final, NamedTuple
 
 from corral.mysql.errors import CorruptEventError
 
-__all__ = ["TaggedGtid", "read_tagged_gtid"]
-
 _UUID_BYTES: Final = 16
 _FLAGS, _UUID, _NUMBER, _TAG, _COMMITTED_AT = 0, 1, 2, 3, 6
 

@@ -12,8 +12,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event
     from corral.mysql.servers import Server
 
-__all__ = ["Tracker"]
-
 _BEGINNINGS: Final = (b"BEGIN", b"XA START", b"XA BEGIN")
 _ENDS: Final = (b"COMMIT", b"ROLLBACK")
 

@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import Source
 
-__all__ = ["check_binlog", "check_replica"]
-
 _GTID_STEPS: Final = (
     "run one after the other: SET GLOBAL enforce_gtid_consistency=ON; SET GLOBAL gtid_mode=OFF_PERMISSIVE;"
     " SET GLOBAL gtid_mode=ON_PERMISSIVE; SET GLOBAL gtid_mode=ON; and set both in its my.cnf"

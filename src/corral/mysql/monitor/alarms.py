@@ -11,8 +11,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.monitor.problems import Problem
 
-__all__ = ["Alarms", "Notice", "Occasion"]
-
 
 class Occasion(Enum):
     """Why people are told."""

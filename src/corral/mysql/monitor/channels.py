@@ -21,8 +21,6 @@ from corral.system.tls.contexts import client_context
 if TYPE_CHECKING:
     from corral.mysql.monitor.alarms import Notice
 
-__all__ = ["Channel", "Command", "Log", "Mail", "Webhook", "sentence"]
-
 _PATIENCE_S: Final = 10.0
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 _MAIL_SCHEMES: Final = ("smtp", "smtps")

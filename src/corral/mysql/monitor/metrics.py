@@ -16,8 +16,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.tasks.registry import Registry, Task
 
-__all__ = ["serve_metrics", "task_metrics"]
-
 _FIGURES: Final = (
     ("lag_seconds", GAUGE, "lag_s", "How old the last change was when it was applied."),
     ("rows_per_second", GAUGE, "rows_per_s", "Rows that are written."),

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from corral.mysql.tasks.registry import Registry
     from corral.recipes.execution import Execution
 
-__all__ = ["Monitor"]
-
 INTERVAL_S: Final = 2.0
 
 log = logging.getLogger("corral.replicator")

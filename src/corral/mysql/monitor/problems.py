@@ -12,8 +12,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.tasks.registry import Task
 
-__all__ = ["Limits", "Problem", "find_problems"]
-
 _LISTED: Final = 5
 _WORKING: Final = (State.STARTING, State.COPYING, State.RUNNING)
 

@@ -11,8 +11,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.servers import Address
 
-__all__ = ["find_delay"]
-
 _LONG_S: Final = 5
 _SHOWN: Final = 200
 

@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from corral.mysql.pipeline.run import Status
     from corral.mysql.sinks.base import Notes
 
-__all__ = ["make_run"]
-
 
 def make_run(
     name: str,

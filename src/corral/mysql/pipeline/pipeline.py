@@ -29,8 +29,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.base import Sink, SinkContext
     from corral.mysql.source.snapshot import SnapshotStep
 
-__all__ = ["Pipeline"]
-
 log = logging.getLogger("corral.replicator")
 
 

@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event
     from corral.mysql.binlog.positions import Position
 
-__all__ = ["Reporter", "Status"]
-
 _REPORT_S: Final = 1.0
 _STALLED_S: Final = 2.0
 """An idle source sends a heartbeat each second. A run that has seen none for this long is falling behind."""

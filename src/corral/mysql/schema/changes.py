@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.schema.statement_tokens import Token
 
-__all__ = ["Action", "Statement", "parse_statement"]
-
 
 class Action(Enum):
     """What a statement does."""

@@ -12,8 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-__all__ = ["UTF8", "Charsets"]
-
 UTF8: Final = ("utf8", "utf8mb3", "utf8mb4", "binary")
 """Names in a session with the character set binary are UTF-8."""
 _UNICODE: Final = {

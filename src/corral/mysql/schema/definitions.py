@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.statement_tokens import Token
     from corral.mysql.schema.tables import TableColumn, TableSchema
 
-__all__ = ["column_tokens", "exact_definition", "read_members", "show_create_table"]
-
 _MEMBER: Final = re.compile(r"(x?)'((?:[^'\\]|\\.|'')*)'", re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\.|''", re.DOTALL)
 _ESCAPES: Final = {"\\n": "\n", "\\r": "\r", "\\0": "\0", "\\Z": "\x1a"}

@@ -10,8 +10,6 @@ from corral.mysql.schema.statement_tokens import conditional_comments, read_toke
 if TYPE_CHECKING:
     from corral.mysql.servers import Server
 
-__all__ = ["translated", "with_portable_comments"]
-
 _COLLATION: Final = re.compile(
     r"\b(?:utf8mb4_0900_(?P<mysql>ai_ci|as_ci|as_cs|bin)"
     r"|(?:(?P<charset>utf8mb[34])_)?uca1400_(?:nopad_)?(?P<mariadb>a[is]_c[is])"

@@ -12,8 +12,6 @@ from corral.mysql.servers import quoted, text_literal
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-__all__ = ["ForeignKey", "ForeignKeys", "parents_first", "read_foreign_keys"]
-
 _ACTION: Final = re.compile(r" ON (DELETE|UPDATE) (CASCADE|SET NULL|SET DEFAULT)(?=[A-Z ]*,?$)")
 
 

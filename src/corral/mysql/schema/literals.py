@@ -11,8 +11,6 @@ from corral.mysql.binlog.tables import Kind
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-__all__ = ["escaped", "json_expression", "literal_writer"]
-
 _MAY_BE_INEXACT: Final = re.compile(r"\.\d+0\b|[\d.]{16}")
 """Digits in JSON that a DOUBLE may not keep: zeros at the end, or more than 15."""
 

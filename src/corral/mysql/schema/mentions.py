@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.selection import TableName
     from corral.mysql.schema.statement_tokens import Token
 
-__all__ = ["Mention", "column_mentions"]
-
 
 class Mention(NamedTuple):
     """A table's name in the text of a statement."""

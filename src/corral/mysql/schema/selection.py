@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-__all__ = ["OWN_DATABASE", "Selection", "TableName"]
-
 OWN_DATABASE: Final = "corral_replicator"
 """The database of the target in which the positions of tasks are."""
 _OF_THE_SERVER: Final = frozenset({"information_schema", "mysql", "performance_schema", "sys", OWN_DATABASE})

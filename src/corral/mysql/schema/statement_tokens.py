@@ -11,8 +11,6 @@ from corral.mysql.servers import quoted
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-__all__ = ["Token", "conditional_comments", "read_tokens", "replaced", "with_other_names"]
-
 ANSI_QUOTES: Final = 1 << 2
 """The bit of sql_mode with which "a" is a name."""
 NO_BACKSLASH_ESCAPES: Final = 1 << 20

@@ -18,16 +18,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.tables import Table
 
-__all__ = [
-    "TableColumn",
-    "TableSchema",
-    "add_names",
-    "is_hash_column",
-    "read_collations",
-    "read_schema",
-    "read_variable",
-]
-
 _KINDS: Final = {
     **dict.fromkeys(("tinyint", "smallint", "mediumint", "int", "bigint"), Kind.INTEGER),
     **dict.fromkeys(("char", "varchar", "tinytext", "text", "mediumtext", "longtext"), Kind.STRING),

@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from corral.mysql.source.database import Source
     from corral.mysql.source.snapshot import Snapshot, TableState
 
-__all__ = ["Checkpoint", "Notes", "Sink", "SinkContext"]
-
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:

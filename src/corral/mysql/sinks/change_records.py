@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column, Table
 
-__all__ = ["Record", "change_records", "column_labels"]
-
 Decode: TypeAlias = "Callable[[bytes, int | None], str]"
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - values without a time zone are compared with it

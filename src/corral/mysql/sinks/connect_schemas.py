@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.tables import Column, Table
 
-__all__ = ["ConnectSchemas", "heartbeat_record"]
-
 _INTEGERS: Final = {1: ("int16", "int16"), 2: ("int16", "int32"), 9: ("int32", "int32"), 3: ("int32", "int64")}
 """Signed and unsigned, by the type's number in the protocol."""
 _PLAIN: Final = {Kind.FLOAT: "float", Kind.DOUBLE: "double", Kind.DECIMAL: "string"}

@@ -11,8 +11,6 @@ if TYPE_CHECKING:
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import Sink
 
-__all__ = ["sink_class"]
-
 
 def sink_class(settings: TaskSettings) -> type[Sink]:
     """The sink of a task."""

@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.sinks.change_records import Record
 
-__all__ = ["RecordSink", "tables_from_json", "tables_to_json"]
-
 log = logging.getLogger("corral.replicator")
 
 

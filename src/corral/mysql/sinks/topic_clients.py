@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import Topics
 
-__all__ = ["CLIENT_ID", "check_topics", "client_properties", "portable_properties", "topic_name"]
-
 CLIENT_ID: Final = "corral-replicator"
 _CONNECTION_KEY: Final = re.compile(r"(enable\.)?(ssl|sasl)\..+|security\.protocol|client\.id|request\.timeout\.ms")
 _STORE_KEY: Final = re.compile(r"ssl\.(truststore|keystore|ca|certificate|key)\..+")

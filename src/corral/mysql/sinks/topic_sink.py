@@ -39,8 +39,6 @@ if TYPE_CHECKING:
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import SinkContext
 
-__all__ = ["TopicSink"]
-
 _LIMIT_S: Final = 30.0
 _ABORT_S: Final = 5.0
 _FULL_S: Final = 1.0

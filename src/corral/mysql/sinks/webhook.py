@@ -13,8 +13,6 @@ from corral.system.settings.redaction import redact_url
 if TYPE_CHECKING:
     from corral.mysql.settings import Webhook
 
-__all__ = ["WebhookClient"]
-
 _TIMEOUT_S: Final = 60.0
 _PAUSES_S: Final = (0.0, 0.5, 1.0, 2.0)
 """Between attempts. The first one comes at once, because a server may have closed an idle connection."""

@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
 
-__all__ = ["WebhookSink"]
-
 _VERSION: Final = 1
 """Of the notes. It is beside the position, where older workers ignore it."""
 _BYTES: Final = 1024 * 1024

@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableColumn, TableSchema
     from corral.mysql.servers import Address
 
-__all__ = ["Source", "TableReader"]
-
 
 def _decoded(value: bytes) -> str:
     return value.decode()

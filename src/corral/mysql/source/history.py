@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.rows import Row
 
-__all__ = ["without_history"]
-
 _NEVER: Final = frozenset({"2038-01-19 03:14:07.999999", "2106-02-07 06:28:15.999999", 2**64 - 1})
 """The end of a row that is valid now. It depends on the version, and on whether times or transactions are stored."""
 

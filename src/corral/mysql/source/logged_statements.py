@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.source.database import Source
 
-__all__ = ["LoggedStatements"]
-
 _OF_TRANSACTIONS: Final = re.compile(rb"BEGIN$|COMMIT$|ROLLBACK\b|SAVEPOINT |XA ")
 _INTRODUCED: Final = re.compile(rb"(?<![\w'\"`])(_(?:binary|utf8\w*|latin\d)\s*'(?:[^'\\]|\\.|'')*')", re.IGNORECASE)
 """A literal whose bytes are in a character set of its own."""

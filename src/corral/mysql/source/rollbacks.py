@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event
     from corral.mysql.binlog.tables import Table
 
-__all__ = ["Rollbacks"]
-
 _MEMORY_BYTES: Final = 2 * 1024 * 1024
 """Events beyond this size of a transaction wait in a temporary file. Decoded rows take about ten times as much."""
 

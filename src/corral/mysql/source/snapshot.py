@@ -29,8 +29,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.source.database import Source, TableReader
 
-__all__ = ["RENAMING_S", "Phase", "Snapshot", "SnapshotStep", "TableState"]
-
 RENAMING_S: Final = 0.1
 """A table that is being renamed can be missing for a moment, and the binlog shows the rename only afterwards."""
 _MISSING_S: Final = 10 * RENAMING_S

@@ -16,8 +16,6 @@ from corral.mysql.servers import text_literal
 if TYPE_CHECKING:
     from corral.mysql.source.database import Source
 
-__all__ = ["read_position", "resolve_position"]
-
 _FILE_AND_OFFSET: Final = re.compile(r"([^:,]+\.\d+):(\d+)")
 _BETWEEN_TRANSACTIONS: Final = frozenset(
     {b"Gtid", b"Gtid_tagged", b"Rotate", b"Stop", b"Format_desc", b"Previous_gtids", b"Gtid_list", b"Binlog_checkpoint"}

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.events import Event
 
-__all__ = ["KeptRows", "PreparedTransactions"]
-
 _STATEMENT: Final = re.compile(rb"XA (START|BEGIN|COMMIT|ROLLBACK) (\S+)", re.IGNORECASE)
 
 

@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 
     from corral.client import Acl, Client
 
-__all__ = ["InheritedAcl", "set_acl"]
-
 _REFRESH_S: Final = 5.0
 """No watch tells of a new ACL."""
 

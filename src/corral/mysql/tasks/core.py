@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from corral.mysql.tasks.runner import MakeRun
     from corral.mysql.tasks.secrets import Vault
 
-__all__ = ["Core"]
-
 _REST_S: Final = 5.0
 """A worker that has given a task up does not take it again at once."""
 _LOOK_AGAIN_S: Final = 10.0

@@ -6,18 +6,6 @@ from typing import Final
 
 from corral.system.settings.errors import ConfigError
 
-__all__ = [
-    "ROOT",
-    "check_name",
-    "comparison_path",
-    "control_path",
-    "failures_path",
-    "group_path",
-    "report_path",
-    "task_path",
-    "workers_path",
-]
-
 ROOT: Final = "/mysql_replicator"
 """
     tasks/NAME                 the settings of a task; hot standby

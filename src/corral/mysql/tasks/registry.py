@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from corral.client import Client, Znode
     from corral.mysql.tasks.secrets import Vault
 
-__all__ = ["Registry", "Task", "UnknownTaskError"]
-
 
 _SILENT_S: Final = 5.0
 """A worker reports each second, and its clock may differ a little from the reader's."""

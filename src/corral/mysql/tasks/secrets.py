@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-__all__ = ["HIDDEN", "Vault", "hide", "keep_secrets"]
-
 HIDDEN: Final = "********"
 _URL: Final = "url"
 _SECRET_NAMES: Final = frozenset({"password", "ssl_key", _URL})

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
     from corral.client import Client
 
-__all__ = ["Share", "fair_share"]
-
 _LOOK_AGAIN_S: Final = 30.0
 """A watch may be lost with a session."""
 

@@ -11,8 +11,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Self
 
-__all__ = ["Comparison", "Control", "Failures", "Report", "State", "Wanted"]
-
 
 class Wanted(Enum):
     """What people want of a task."""

@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.settings import TaskSettings
 
-__all__ = ["TableResult", "compare"]
-
 _ROWS: Final = 5000
 """Rows that are compared at once by their checksum."""
 _SHOWN: Final = 1000

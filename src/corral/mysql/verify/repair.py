@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from corral.mysql.source.database import TableReader
     from corral.mysql.verify.comparison import TableResult
 
-__all__ = ["Repair"]
-
 _ATTEMPTS: Final = 5
 _LOOK_S: Final = 0.2
 _DEADLOCK, _LOCK_WAIT = 1213, 1205

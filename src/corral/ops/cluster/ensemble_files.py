@@ -11,16 +11,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
-__all__ = [
-    "CONFIGURATION",
-    "PORTS_PER_MEMBER",
-    "Ports",
-    "member_configurations",
-    "numbered_files",
-    "ports_of_members",
-    "write_files",
-]
-
 CONFIGURATION: Final = "zoo.cfg"
 PORTS_PER_MEMBER: Final = 3
 

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
-__all__ = ["Health", "Member", "Outcome", "Remote", "members_of"]
-
 COMMAND_LIMIT_S: Final = 180.0
 """How long a command on one host may take. The start of a server may take a minute."""
 SSH_OPTIONS: Final = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")

@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from corral.ops.processes.broker_arguments import BrokerArguments
     from corral.system.tls.contexts import TlsSettings
 
-__all__ = ["broker_program"]
-
 API_VERSIONS: Final = bytes.fromhex("0000000a 0012 0000 00000001 ffff")
 """An ApiVersions request of version 0 with correlation id 1 and without a client id. Every broker responds."""
 METADATA: Final = bytes.fromhex("0000000e 0003 0001 00000002 ffff 00000000")

@@ -15,8 +15,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-__all__ = ["PidFile"]
-
 APACHE_CLASSES: Final = ("org.apache.zookeeper.server.quorum.QuorumPeerMain", "ZooKeeperServerMain")
 """By these the command line of Apache's server is known."""
 

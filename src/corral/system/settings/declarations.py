@@ -21,8 +21,6 @@ from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_value
 from corral.system.settings.values import Secret, Value
 
-__all__ = ["Declaration", "admit", "declarations", "setting"]
-
 T = TypeVar("T")
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["comment_hint", "doubt_about_path"]
-
 
 def doubt_about_path(text: str) -> str | None:
     """Why a path is probably not the one that the user means; None if it looks right.

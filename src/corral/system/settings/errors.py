@@ -1,7 +1,5 @@
 """The error for a wrong configuration."""
 
-__all__ = ["ConfigError"]
-
 
 class ConfigError(ValueError):
     """A setting has a wrong value, or two settings contradict each other.

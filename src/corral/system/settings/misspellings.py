@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-__all__ = ["CLEARLY_MEANT", "closest_key", "printable_key"]
-
 CLEARLY_MEANT: Final = 0.9
 """The similarity of keys that differ in about one letter of ten."""
 

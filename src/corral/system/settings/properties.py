@@ -15,8 +15,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = ["InvalidEscapeError", "LogicalLine", "parse", "settings"]
-
 _SPACES: Final = " \t\f"
 _LINE: Final = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
 _ESCAPE: Final = re.compile(r"\\(u.{0,4}|.)")

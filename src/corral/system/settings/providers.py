@@ -23,8 +23,6 @@ from corral.system.settings.sources import Entry, entries_of_file, entries_of_fl
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-__all__ = ["ALLOWED_CLASSES", "Providers", "has_reference", "is_provider_key", "read_resolved", "refuse_placeholder"]
-
 ALLOWED_CLASSES: Final = "org.apache.kafka.automatic.config.providers"
 """The system property that lists the provider classes that may be used."""
 

@@ -14,18 +14,6 @@ from corral.system.settings.properties import InvalidEscapeError, parse
 from corral.system.settings.redaction import redact_value
 from corral.system.settings.text_files import text_bytes
 
-__all__ = [
-    "FLAG_VARIABLES",
-    "PREFIX",
-    "PROPERTY_MARK",
-    "Entry",
-    "Layer",
-    "entries_of_file",
-    "entries_of_flags",
-    "system_properties",
-    "wrong_value",
-]
-
 PREFIX: Final = "zookeeper."
 """Apache's server adds this prefix to a key of ``zoo.cfg`` to get the name of the system property."""
 

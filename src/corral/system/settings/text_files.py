@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["ASK_FOR_UTF_8", "file_state", "text_bytes", "text_of"]
-
 ASK_FOR_UTF_8: Final = "it is in UTF-16 or not a text file; save it as UTF-8"
 
 

@@ -11,25 +11,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Generic, TypeVar
 
-__all__ = [
-    "LONG_MAX",
-    "Algorithm",
-    "Directory",
-    "File",
-    "Fraction",
-    "Host",
-    "Interval",
-    "Items",
-    "Names",
-    "OneOf",
-    "Secret",
-    "Switch",
-    "Text",
-    "Value",
-    "Whole",
-    "check_host",
-]
-
 T = TypeVar("T")
 
 INT_MAX: Final = 2**31 - 1

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.shell import Shell
     from corral.subtrees.copying import Place
 
-__all__ = ["COMMANDS"]
-
 _COMPLAINTS_MAX: Final = 20
 _VERBS: Final = {
     Outcome.CREATED: "create",

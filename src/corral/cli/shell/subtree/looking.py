@@ -42,8 +42,6 @@ if TYPE_CHECKING:
     from corral.subtrees.comparing import Difference
     from corral.subtrees.reading import Entry
 
-__all__ = ["COMMANDS"]
-
 _DEPTH: Final = Option("d", "levels below the path", value="levels", long="depth")
 
 

@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from corral.cli.shell.shell import Shell
     from corral.client import Client
 
-__all__ = ["AUTH", "command_errors", "counted", "opened_place", "shown", "typed_place"]
-
 AUTH: Final = Option("auth", "authenticate at another service", value="scheme:credential", long="auth")
 
 

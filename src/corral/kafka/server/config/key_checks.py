@@ -19,16 +19,6 @@ from corral.system.settings.redaction import redact_value
 if TYPE_CHECKING:
     from corral.kafka.server.config.model import BrokerConfig, NetworkSettings
 
-__all__ = [
-    "EFFECTIVE",
-    "TOPIC_DEFAULTS",
-    "ListenerKey",
-    "check_dependent_key",
-    "check_key",
-    "check_listener_key",
-    "split_listener_key",
-]
-
 TOPIC_DEFAULTS: Final = frozenset(key.name for keys in BROKER_KEYS.values() for key in keys)
 EFFECTIVE: Final = frozenset({*PLACES, *TOPIC_DEFAULTS, *SHARED_KEYS})
 """The keys without a listener prefix that take effect."""

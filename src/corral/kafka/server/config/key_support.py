@@ -9,8 +9,6 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-__all__ = ["GUARDED_PREFIXES", "IGNORED", "KRAFT", "NO_EFFECT", "RESTRICTED", "Restriction", "is_guarded"]
-
 
 def _keys(text: str) -> frozenset[str]:
     return frozenset(text.split())

@@ -14,8 +14,6 @@ from corral.system.settings.errors import ConfigError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-__all__ = ["without_kraft"]
-
 _ROLES: Final = "process.roles"
 
 

@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from corral.kafka.server.config.model import QuotaSettings
     from corral.system.clock import Clock
 
-__all__ = ["ConnectionRates"]
-
 _HOSTS_MAX: Final = 100_000
 """The most client addresses whose rates are remembered. They take about 80 MB."""
 

@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
 
-__all__ = ["AddedTables"]
-
 
 class AddedTables:
     """Looks for them once after the start of a run, and whenever the log has rows of one."""

@@ -13,8 +13,6 @@ from corral.mysql.sinks.database.row_statements import COLLISION, RowStatement
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-__all__ = ["BEGIN", "COMMIT", "run_alone", "run_batch"]
-
 BEGIN: Final = (b"BEGIN", b"SET SESSION wait_timeout = 40")
 """A process that stands still would hold its locks for hours. So the server ends the connection."""
 COMMIT: Final = (b"COMMIT", b"SET SESSION wait_timeout = 86400")

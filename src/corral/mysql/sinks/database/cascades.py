@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
 
-__all__ = ["Cascades"]
-
 
 class Cascades:
     """Decides when the target checks foreign keys, and finds the tables that miss a cascade."""

@@ -17,8 +17,6 @@ from corral.mysql.source.snapshot import Phase, TableState
 if TYPE_CHECKING:
     from pymysql.connections import Connection
 
-__all__ = ["CheckpointStore", "PendingChange"]
-
 _VERSION: Final = 1
 """Of these tables. It is in their comment, because older workers refuse a position with another field."""
 _COMMENT: Final = "corral format "

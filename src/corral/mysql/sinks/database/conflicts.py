@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
     from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter
 
-__all__ = ["Conflicts"]
-
 log = logging.getLogger("corral.replicator")
 
 

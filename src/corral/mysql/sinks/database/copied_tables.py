@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from corral.mysql.source.database import Source
     from corral.mysql.source.snapshot import Snapshot
 
-__all__ = ["CopiedTables", "Treatment"]
-
 log = logging.getLogger("corral.replicator")
 
 

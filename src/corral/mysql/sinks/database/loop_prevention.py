@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event
     from corral.mysql.schema.selection import Selection
 
-__all__ = ["LoopPrevention"]
-
 _POSITION, _PENDING = 2, 3
 """Columns of ``corral_replicator.tasks``."""
 _REWRITTEN: Final = (Action.DROP_TABLE, Action.DROP_DATABASE)

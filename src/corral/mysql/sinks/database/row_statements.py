@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.tables import Column, Table
     from corral.mysql.schema.tables import TableColumn, TableSchema
 
-__all__ = ["COLLISION", "RowChange", "RowStatement", "RowWriter", "merged"]
-
 COLLISION: Final = 1242
 """The error of an INSERT that keeps existing rows, if a new row collides with a different one."""
 _RAISE_COLLISION: Final = b"(SELECT 1 UNION ALL SELECT 2)"

@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
 
-__all__ = ["SchemaApplier"]
-
 _COPIED_ROWS: Final = re.compile(r"\s+START\s+TRANSACTION\s*$", re.IGNORECASE)
 """What MySQL adds to the log of CREATE TABLE ... SELECT. The rows follow."""
 _AUTO_INCREMENT: Final = re.compile(rb" AUTO_INCREMENT=\d+")

@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
 
-__all__ = ["SessionSettings", "session_settings"]
-
 _MODES: Final = {
     0: "REAL_AS_FLOAT",
     1: "PIPES_AS_CONCAT",

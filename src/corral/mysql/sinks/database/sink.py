@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.base import Checkpoint, SinkContext
     from corral.mysql.source.snapshot import TableState
 
-__all__ = ["DatabaseSink"]
-
 
 class DatabaseSink(Sink):
     """Applies rows and DDL. The checkpoint is in the target's database ``corral_replicator``."""

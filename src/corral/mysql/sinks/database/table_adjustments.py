@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.sinks.database.target import Target
 
-__all__ = ["TableAdjustments"]
-
 _WITHOUT_TRANSACTIONS: Final = "MyISAM|Aria|MEMORY|CSV|ARCHIVE"
 _ENGINE: Final = re.compile(rf"^\) .*?\bENGINE=({_WITHOUT_TRANSACTIONS})\b", re.MULTILINE)
 

@@ -37,8 +37,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.base import Checkpoint
     from corral.mysql.source.snapshot import TableState
 
-__all__ = ["Target"]
-
 _STATEMENT_BYTES: Final = 512 * 1024
 """Rows are gathered in one statement up to this size."""
 _BATCH_BYTES: Final = 1024 * 1024

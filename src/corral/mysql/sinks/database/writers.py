@@ -27,8 +27,6 @@ if TYPE_CHECKING:
 
     from corral.mysql.sinks.database.row_statements import RowStatement
 
-__all__ = ["Unit", "Writers"]
-
 _LOCKED: Final = (1205, 1213)
 """Another transaction has a lock that is needed."""
 _LOCK_WAIT_S: Final = 1

@@ -49,8 +49,6 @@ from corral.zookeeper.server.config.sasl import (
     read_sasl,
 )
 
-__all__ = ["PLACES", "Notice", "Reading", "assemble"]
-
 logger = logging.getLogger(__package__)
 
 PREFIXLESS_PROPERTIES: Final = frozenset({"fsync.warningthresholdms"})

@@ -16,16 +16,6 @@ if TYPE_CHECKING:
     from corral.system.settings.sources import Entry
     from corral.zookeeper.server.config.model import ServerConfig
 
-__all__ = [
-    "GUARDS",
-    "doubts_about_protection",
-    "is_guarded",
-    "is_strict",
-    "refuse_misspelt",
-    "refuse_unread_flags",
-    "refuse_unsupported",
-]
-
 _GUARDED: Final = re.compile(
     r"^(ssl|secureClientPort|audit\.|console\.|dataLogDir|clientPortAddress|skipACL)|auth|sasl|superuser"
     r"|^admin\.(forceHttps|enableServer|serverAddress|hosts|snapshot|restore)",

@@ -15,18 +15,6 @@ from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import Entry
 from corral.system.settings.values import check_host
 
-__all__ = [
-    "ClientAddress",
-    "Member",
-    "Membership",
-    "PeerAddress",
-    "check_addresses",
-    "check_members",
-    "is_ensemble",
-    "parse_member",
-    "read_membership",
-]
-
 T = TypeVar("T")
 
 PORT: Final = r"[0-9]{1,5}"

@@ -8,8 +8,6 @@ import enum
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-__all__ = ["JVM_KEYS", "OTHER_KEYS", "OtherKey", "Support", "find_other_key"]
-
 
 class Support(enum.Enum):
     """Why a key has no effect of its own. The value is the text for users."""

@@ -22,8 +22,6 @@ from corral.zookeeper.server.config.assembly import Reading, assemble
 from corral.zookeeper.server.config.guarded_keys import refuse_unread_flags
 from corral.zookeeper.server.config.model import ServerConfig
 
-__all__ = ["STANDALONE_DEFAULTS", "from_properties", "load", "read"]
-
 STANDALONE_DEFAULTS: Final = tuple(
     Entry(key, text, "the default without a file", Layer.DEFAULT)
     for key, text in (("dataDir", "corral-data"), ("clientPort", "2181"), ("clientPortAddress", "127.0.0.1"))

@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 
     from corral.zookeeper.server.config.membership import ClientAddress
 
-__all__ = ["MEMBER_KEYS", "backup_file", "dynamic_file", "escaped", "has_member_lines", "pointed_at", "proposed_file"]
-
 MEMBER_KEYS: Final = ("server.", "group.", "weight.")
 """The beginnings of all keys about members of the ensemble."""
 

@@ -8,7 +8,7 @@ from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import TIMEOUT_S, KafkaClient
 from corral.kafka.client.errors import UnavailableError
-from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -29,20 +29,20 @@ class MoveClient(KafkaClient):
         self.client_id = CLIENT_ID
         self.address = properties.bootstrap_servers
 
-    async def leader_id(self, partition: tuple[str, int]) -> int:
+    async def leader_id(self, partition: PartitionKey) -> int:
         """The leader of a partition in the cached metadata."""
         (leader,) = (await self.leaders([TopicPartition(*partition)])).values()
         if not isinstance(leader, int):
             raise UnavailableError(f"{partition[0]}-{partition[1]} has no leader at {self.address}")
         return leader
 
-    async def current_leaders(self, partitions: Iterable[tuple[str, int]]) -> dict[tuple[str, int], int]:
+    async def current_leaders(self, partitions: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
         """The leaders in new metadata. A partition without one is left out."""
         self.invalidate()
         leaders = await self.leaders([TopicPartition(*partition) for partition in partitions])
         return {partition: leader for partition, leader in leaders.items() if isinstance(leader, int)}
 
-    async def offsets(self, partitions: Iterable[tuple[str, int]], timestamp: int) -> dict[tuple[str, int], int]:
+    async def offsets(self, partitions: Iterable[PartitionKey], timestamp: int) -> dict[PartitionKey, int]:
         """The offsets at ``EARLIEST``, ``LATEST`` or a time, in one attempt; -1 if no record matches."""
         self.invalidate()
         wanted = [TopicPartition(*partition) for partition in partitions]
@@ -51,7 +51,7 @@ class MoveClient(KafkaClient):
             raise UnavailableError(f"{partition} at {self.address}: {error}")
         return dict(offsets.items())
 
-    async def offset(self, partition: tuple[str, int], timestamp: int) -> int:
+    async def offset(self, partition: PartitionKey, timestamp: int) -> int:
         """As :meth:`offsets`, for one partition."""
         return (await self.offsets([partition], timestamp))[partition]
 

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.group_offsets import Group
 
 
@@ -29,7 +30,7 @@ class NotYetError(Exception):
 class Step(NamedTuple):
     """Where a group goes on in one partition."""
 
-    place: tuple[str, int]
+    place: PartitionKey
     before: int
     """Its offset in the cluster that it leaves."""
     after: int
@@ -103,7 +104,7 @@ class Turnover:
     def _step(
         self,
         group: str,
-        place: tuple[str, int],
+        place: PartitionKey,
         offset: int,
         ends: tuple[int, int],
         forth: OffsetMap | None,
@@ -125,7 +126,7 @@ class Turnover:
         return Step(place, offset, min(max(found, first), max(end, first)), max(0, first - found))
 
     def _find_own(
-        self, endpoint: ClientProperties, place: tuple[str, int], start: int, stop: int, copies: OffsetMap | None
+        self, endpoint: ClientProperties, place: PartitionKey, start: int, stop: int, copies: OffsetMap | None
     ) -> int | None:
         """The first record of a range that is not a copy."""
         copies = copies or OffsetMap()
@@ -134,9 +135,9 @@ class Turnover:
     def _check_left_behind(
         self,
         group: Group,
-        ends: Mapping[tuple[str, int], tuple[int, int]],
-        forth: Mapping[tuple[str, int], OffsetMap],
-        back: Mapping[tuple[str, int], OffsetMap],
+        ends: Mapping[PartitionKey, tuple[int, int]],
+        forth: Mapping[PartitionKey, OffsetMap],
+        back: Mapping[PartitionKey, OffsetMap],
     ) -> None:
         """Raise NotYetError if the group has not read records that were only written to the new cluster."""
         for place, offset in group.offsets.items():

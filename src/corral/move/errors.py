@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.partitions import PartitionKey
+
 
 class MoveError(Exception):
     """The move cannot go on until a person changes something."""
@@ -10,7 +12,7 @@ class MoveError(Exception):
 class PartitionError(MoveError):
     """As MoveError, but only for one partition."""
 
-    def __init__(self, place: tuple[str, int], reason: str) -> None:
+    def __init__(self, place: PartitionKey, reason: str) -> None:
         super().__init__(f"{place[0]}-{place[1]}: {reason}")
         self.place = place
         self.reason = reason

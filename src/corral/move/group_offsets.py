@@ -12,7 +12,7 @@ from corral.kafka.admin.groups import Group as ListedGroup
 from corral.kafka.admin.groups import GroupType, describe_group, list_groups
 from corral.kafka.client.errors import UnsupportedError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
 from corral.move.client import MoveClient, with_client
 from corral.move.errors import MoveError
 
@@ -32,9 +32,9 @@ class Group:
     name: str
     kind: str
     """classic, consumer, streams or share."""
-    offsets: Mapping[tuple[str, int], int]
+    offsets: Mapping[PartitionKey, int]
     """Committed offsets; the start offsets of a share group."""
-    metadata: Mapping[tuple[str, int], str] = field(default_factory=dict)
+    metadata: Mapping[PartitionKey, str] = field(default_factory=dict)
     """What consumers have committed together with an offset."""
     settings: Mapping[str, str] = field(default_factory=dict)
     has_members: bool = False
@@ -87,7 +87,7 @@ async def _read_settings(client: MoveClient, name: str) -> dict[str, str]:
     return {key: entry.value or "" for entries in values.values() for key, entry in entries.items() if entry.is_own}
 
 
-def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[tuple[str, int], int]) -> None:
+def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[PartitionKey, int]) -> None:
     """Store offsets for a group without members, with their metadata and the group's settings.
 
     A consumer or streams group gets its kind when its first member joins. Raises ClientError, MoveError.

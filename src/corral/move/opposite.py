@@ -10,10 +10,11 @@ from corral.move.copy.loop_prevention import keeping_moves_from, moves_from
 
 if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.checkpoints.ranges import OffsetMap
 
 
-async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[tuple[str, int], int]:
+async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[PartitionKey, int]:
     """Where the records of this cluster begin that are not copies, in topics that were copied with their offsets.
 
     Raises ClientError, MoveError.
@@ -27,16 +28,16 @@ async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[tu
 
 def read_opposite(
     source: ClientProperties, target: ClientProperties, *, settled: bool = False
-) -> dict[tuple[str, int], OffsetMap]:
+) -> dict[PartitionKey, OffsetMap]:
     """What was copied from the target to the source. For ``settled`` see :func:`fetch_progress`.
 
     Raises ClientError, MoveError.
     """
 
-    async def read(here: MoveClient) -> dict[tuple[str, int], OffsetMap]:
+    async def read(here: MoveClient) -> dict[PartitionKey, OffsetMap]:
         async with MoveClient(target) as there:
             other_id = (await there.metadata()).cluster_id
-        maps: dict[tuple[str, int], OffsetMap] = {}
+        maps: dict[PartitionKey, OffsetMap] = {}
         for name in sorted(await moves_from(here, other_id)):
             maps |= await fetch_progress(here, name, range(SLOTS), settled=settled)
         return maps

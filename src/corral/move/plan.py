@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.estate import Topic
 
 _DAY_MS: Final = 86_400_000
@@ -24,7 +25,7 @@ class Plan:
     """Topics of the source, and what is to be said about them."""
 
     topics: dict[str, Topic]
-    ends: Mapping[tuple[str, int], tuple[int, int]]
+    ends: Mapping[PartitionKey, tuple[int, int]]
     existing: dict[str, Topic]
     """Those of the topics that the target has, as it has them."""
     new: dict[str, NewTopic] = field(default_factory=dict)

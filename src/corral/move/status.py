@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.checkpoints.ranges import OffsetMap
 
 _COUNTED_OFFSETS: Final = 100_000
@@ -73,7 +74,7 @@ class Status:
                 self.topics = ours
 
     @cached_property
-    def _maps(self) -> dict[tuple[str, int], OffsetMap]:
+    def _maps(self) -> dict[PartitionKey, OffsetMap]:
         return read_progress(self._target, self._name)
 
     def history(self) -> list[str]:
@@ -116,10 +117,10 @@ class Status:
         return rows, sorted(problems)
 
     async def _count(
-        self, offsets: Mapping[tuple[str, int], range]
-    ) -> tuple[Counter[tuple[str, int]], dict[tuple[str, int], range]]:
+        self, offsets: Mapping[PartitionKey, range]
+    ) -> tuple[Counter[PartitionKey], dict[PartitionKey, range]]:
         """The records that a run would copy from these offsets, and the offsets that there was no time for."""
-        records: Counter[tuple[str, int]] = Counter()
+        records: Counter[PartitionKey] = Counter()
         rest = dict(offsets)
         source, target = MoveClient(self._source), MoveClient(self._target)
         try:

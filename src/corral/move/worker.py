@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.plan import Plan
     from corral.move.sharing import Sharing
 
@@ -95,18 +96,18 @@ class Worker:
         """Why a topic cannot continue from its checkpoints."""
         self._obstacles: dict[str, str] = {}
         """Why a topic is not copied now."""
-        self._failures: dict[tuple[str, int], str] = {}
+        self._failures: dict[PartitionKey, str] = {}
         """Why a partition is not complete."""
         self._unread: list[str] = []
         """Messages about offsets that this run cannot read."""
         self._is_complete = False
-        self._copied_ends: dict[tuple[str, int], int] = {}
+        self._copied_ends: dict[PartitionKey, int] = {}
         """Records of the source that begin here are not copies from the target."""
         self._following = Following(source, target, name, rights=rights, quotas=quotas)
         self._sharing: Sharing = Alone()
-        self._places: dict[int, dict[tuple[str, int], int]] = {slot: {} for slot in range(SLOTS)}
+        self._places: dict[int, dict[PartitionKey, int]] = {slot: {} for slot in range(SLOTS)}
         """The first offset of each partition, by slot."""
-        self._until: dict[tuple[str, int], int] | None = None
+        self._until: dict[PartitionKey, int] | None = None
         self._finished: set[int] = set()
         """Slots with nothing left to copy."""
         self._copier: type[Copier] = Copier
@@ -336,7 +337,7 @@ class Worker:
             raise
 
     def _place(self, plan: Plan) -> None:
-        places: dict[int, dict[tuple[str, int], int]] = {slot: {} for slot in range(SLOTS)}
+        places: dict[int, dict[PartitionKey, int]] = {slot: {} for slot in range(SLOTS)}
         for place, (first, _) in plan.ends.items():
             if place[0] not in plan.obstacles:
                 slot = slot_of(*place)

@@ -7,13 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from corral.kafka.log.checkpoints import TopicPartition, read_identities
+from corral.kafka.log.checkpoints import read_identities
 from corral.kafka.log.cleaner.cleaner import Cleaner
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.retention import retain
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.clock import Clock
 from corral.system.errors import StorageError
 from corral.system.host import Machine
@@ -215,7 +216,7 @@ def test_a_disk_may_fail_when_its_last_log_has_just_moved_away(tmp_path: Path) -
                 raise input_output_error()
             super().rename(source, target)
 
-    failures: list[tuple[Path, list[TopicPartition]]] = []
+    failures: list[tuple[Path, list[PartitionKey]]] = []
 
     async def run() -> None:
         manager = opened(

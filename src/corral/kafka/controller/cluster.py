@@ -19,10 +19,9 @@ from corral.kafka.metadata.znodes import PartitionAssignment, PartitionState, To
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
 from corral.kafka.protocol.messages.brokers import LeaderAndIsrRequest, LeaderAndIsrResponse, StopReplicaResponse
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.schema import Message
 from corral.system.turns import Steps
-
-TopicPartition = tuple[str, int]
 
 _NO_END: Final = LogEnd(-1, -1)
 _ANNOUNCEMENT_US: Final = 5
@@ -126,8 +125,8 @@ class Cluster:
         """How often a partition got another leader, and how often that was one that may lack acknowledged records."""
         self._allows_unclean = allows_unclean
         self._new_topic_id = new_topic_id
-        self._to_examine: dict[TopicPartition, None] = {}
-        self._proposed: dict[TopicPartition, PartitionState] = {}
+        self._to_examine: dict[PartitionKey, None] = {}
+        self._proposed: dict[PartitionKey, PartitionState] = {}
         self._topics_to_examine: dict[str, None] = {}
         self._unannounced: deque[Topic] = deque()
         self._messages = Announcements(controller_id, controller_epoch, inter_broker_listener, self.is_online)
@@ -194,7 +193,7 @@ class Cluster:
             if broker in replicas and len(replicas) > 1:
                 self._to_examine[topic.name, index] = None
 
-    def only_led_by(self, broker: int) -> list[TopicPartition]:
+    def only_led_by(self, broker: int) -> list[PartitionKey]:
         """Partitions that a broker leads, and that another running broker may take over soon, but not yet."""
         return [
             (topic.name, index)

@@ -18,9 +18,9 @@ from corral.kafka.protocol.messages.data import (
 
 if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.protocol.schema import Message
 
-TopicPartition = tuple[str, int]
 
 DEBUGGER: Final = -2
 """The id of a replica that does not exist. Followers answer it, too."""
@@ -44,8 +44,8 @@ LogEnds = Mapping[int, LogEnd]
 async def find_log_ends(
     metadata: MetadataCache,
     ask: Callable[[int, Message], Awaitable[Message | None]],
-    wanted: Collection[TopicPartition] | None,
-) -> dict[TopicPartition, dict[int, LogEnd]]:
+    wanted: Collection[PartitionKey] | None,
+) -> dict[PartitionKey, dict[int, LogEnd]]:
     """Ask the brokers that run. ``wanted`` limits the partitions."""
     by_broker: dict[int, dict[str, list[int]]] = {}
     for name, topic in metadata.topics.items():
@@ -53,7 +53,7 @@ async def find_log_ends(
             if state.leader < 0 and (wanted is None or (name, index) in wanted):
                 for broker in filter(metadata.is_alive, state.replicas):
                     by_broker.setdefault(broker, {}).setdefault(name, []).append(index)
-    ends: dict[TopicPartition, dict[int, LogEnd]] = {}
+    ends: dict[PartitionKey, dict[int, LogEnd]] = {}
 
     async def ask_one(broker: int, topics: Mapping[str, Collection[int]]) -> None:
         request = ListOffsetsRequest(

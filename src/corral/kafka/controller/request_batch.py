@@ -28,6 +28,7 @@ from corral.system.turns import slices
 
 if TYPE_CHECKING:
     from corral.kafka.controller.cluster import Partition, Topic
+    from corral.kafka.protocol.partitions import PartitionKey
 
 SECURITY_PROTOCOLS: Final = {"PLAINTEXT": 0, "SSL": 1, "SASL_PLAINTEXT": 2, "SASL_SSL": 3}
 _ROLES_MAX: Final = 32
@@ -35,8 +36,6 @@ _ROLES_MAX: Final = 32
 _LOGS_MAX: Final = 8
 """Partitions in a message that makes a broker create or delete their logs."""
 _NO_STATE: Final = PartitionState(NO_LEADER, 0, (), 0)
-
-TopicPartition = tuple[str, int]
 
 
 class LiveBroker(NamedTuple):
@@ -74,12 +73,12 @@ class Announcements:
         self._are_brokers_new = False
         self._newcomers: set[int] = set()
         """Brokers that get the news of all partitions."""
-        self._roles: dict[int, dict[TopicPartition, LeaderAndIsrPartitionState]] = {}
-        self._metadata: dict[TopicPartition, UpdateMetadataPartitionState] = {}
+        self._roles: dict[int, dict[PartitionKey, LeaderAndIsrPartitionState]] = {}
+        self._metadata: dict[PartitionKey, UpdateMetadataPartitionState] = {}
         """News for all brokers."""
-        self._metadata_of: dict[int, dict[TopicPartition, UpdateMetadataPartitionState]] = {}
+        self._metadata_of: dict[int, dict[PartitionKey, UpdateMetadataPartitionState]] = {}
         """News for one broker."""
-        self._stops: dict[int, dict[TopicPartition, StopReplicaPartitionState]] = {}
+        self._stops: dict[int, dict[PartitionKey, StopReplicaPartitionState]] = {}
 
     def replace_brokers(self, brokers: Mapping[int, LiveBroker]) -> None:
         """Tell every broker which brokers run now."""
@@ -196,7 +195,7 @@ class Announcements:
             yield Delivery(broker, self._stop_replica(live.epoch, dict(stops)))
 
     def _leader_and_isr(
-        self, broker_epoch: int, roles: Mapping[TopicPartition, LeaderAndIsrPartitionState]
+        self, broker_epoch: int, roles: Mapping[PartitionKey, LeaderAndIsrPartitionState]
     ) -> LeaderAndIsrRequest:
         topics: dict[str, LeaderAndIsrTopicState] = {}
         for (name, _), state in roles.items():
@@ -218,7 +217,7 @@ class Announcements:
         return LeaderAndIsrLiveLeader(broker_id=broker, host_name=endpoint.host, port=endpoint.port)
 
     def _topic_states(
-        self, news: Mapping[TopicPartition, UpdateMetadataPartitionState]
+        self, news: Mapping[PartitionKey, UpdateMetadataPartitionState]
     ) -> list[UpdateMetadataTopicState]:
         topics: dict[str, UpdateMetadataTopicState] = {}
         for (name, _), state in news.items():
@@ -237,7 +236,7 @@ class Announcements:
         )
 
     def _stop_replica(
-        self, broker_epoch: int, stops: Mapping[TopicPartition, StopReplicaPartitionState]
+        self, broker_epoch: int, stops: Mapping[PartitionKey, StopReplicaPartitionState]
     ) -> StopReplicaRequest:
         topics: dict[str, StopReplicaTopicState] = {}
         for (name, _), state in stops.items():

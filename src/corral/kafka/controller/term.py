@@ -15,7 +15,7 @@ from itertools import repeat
 from typing import Any, Final, TypeVar
 
 from corral.client import Client, ConnectionLoss, NodeExistsError, NoNodeError, Znode
-from corral.kafka.controller.cluster import Cluster, TopicPartition
+from corral.kafka.controller.cluster import Cluster
 from corral.kafka.controller.reachability import Reachability
 from corral.kafka.controller.request_batch import LiveBroker
 from corral.kafka.controller.store import Store
@@ -40,6 +40,7 @@ from corral.kafka.metadata.znodes import (
     state_path,
     topic_path,
 )
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.schema import Message
 from corral.system.turns import Turn, in_turns, slices
 
@@ -269,7 +270,7 @@ class Term:
         """Read the znodes of topics, and for new topics the states of their partitions."""
         watches = [self._later(partial(self._read_assignments, [name])) for name in names]
         znodes = await asyncio.gather(*map(self._get, map(topic_path, names), watches))
-        new: list[TopicPartition] = []
+        new: list[PartitionKey] = []
         turn = Turn()
         for name, found in zip(names, znodes, strict=True):
             if found is None:
@@ -287,7 +288,7 @@ class Term:
         for some in slices(new, _READS_AT_ONCE):
             await self._read_states(some)
 
-    async def _read_states(self, partitions: Sequence[TopicPartition]) -> None:
+    async def _read_states(self, partitions: Sequence[PartitionKey]) -> None:
         """Load the states of those partitions that have one."""
         paths = [state_path(*each) for each in partitions]
         # There may be hundreds of thousands in all: without a task for each.
@@ -358,7 +359,7 @@ class Term:
                 await self._reload_states(decode_partitions(ISR_CHANGES, found.data))
         await self._delete_children(ISR_CHANGES, names)
 
-    async def _reload_states(self, partitions: list[TopicPartition]) -> None:
+    async def _reload_states(self, partitions: list[PartitionKey]) -> None:
         for topic, partition in partitions:
             path = state_path(topic, partition)
             if topic in self.cluster.topics and (found := await self._get(path)):

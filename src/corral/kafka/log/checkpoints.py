@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.errors import DiskError, StorageError
 from corral.system.settings.properties import InvalidEscapeError, settings
 
@@ -20,8 +21,6 @@ META_PROPERTIES: Final = "meta.properties"
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
 PARTITION_METADATA: Final = "partition.metadata"
 
-TopicPartition = tuple[str, int]
-
 
 def encode_offsets(offsets: Iterable[tuple[str, int, int]]) -> bytes:
     """A checkpoint file of topics, partitions and offsets."""
@@ -29,7 +28,7 @@ def encode_offsets(offsets: Iterable[tuple[str, int, int]]) -> bytes:
     return f"0\n{len(lines)}\n{''.join(lines)}".encode()
 
 
-def read_offsets(path: Path) -> dict[TopicPartition, int]:
+def read_offsets(path: Path) -> dict[PartitionKey, int]:
     """The offsets of a checkpoint file; none if it does not exist. Raises StorageError if it is damaged."""
     lines = _read(path).splitlines()
     if not lines:

@@ -13,6 +13,7 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataPartitionState,
     UpdateMetadataRequest,
 )
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.primitives import NO_UUID
 
 LEADER_DURING_DELETE: Final = -2
@@ -69,7 +70,7 @@ class MetadataCache:
         self._by_metric_name: dict[str, list[str]] = {}
         self._listeners: list[Callable[[], object]] = []
 
-    def update(self, request: UpdateMetadataRequest) -> list[tuple[str, int]]:
+    def update(self, request: UpdateMetadataRequest) -> list[PartitionKey]:
         """Replace the live brokers and merge the partitions. Returns the partitions that are gone."""
         self.controller_id = request.controller_id
         self.controller_epoch = request.controller_epoch
@@ -94,7 +95,7 @@ class MetadataCache:
             listener()
         return deleted
 
-    def _forget_others(self, request: UpdateMetadataRequest) -> list[tuple[str, int]]:
+    def _forget_others(self, request: UpdateMetadataRequest) -> list[PartitionKey]:
         """Forget topics that were deleted while this broker was cut off."""
         existing = {topic.topic_name for topic in request.topic_states}
         gone = [

@@ -17,6 +17,8 @@ from corral.system.net.address import bracketed
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from corral.kafka.protocol.partitions import PartitionKey
+
 NO_LEADER: Final = -1
 
 CLUSTER_ID: Final = "/cluster/id"
@@ -303,14 +305,14 @@ def state_path(topic: str, partition: int) -> str:
     return f"{TOPICS}/{topic}/partitions/{partition}/state"
 
 
-def decode_partition_replicas(data: bytes) -> dict[tuple[str, int], tuple[int, ...]]:
+def decode_partition_replicas(data: bytes) -> dict[PartitionKey, tuple[int, ...]]:
     """What a tool has put into ``/admin/reassign_partitions``: the new replicas of partitions."""
     with _expected(REASSIGNMENTS, "a list of partitions and their replicas"):
         partitions = _load(REASSIGNMENTS, data).get("partitions") or ()
         return {(each["topic"], int(each["partition"])): tuple(map(int, each["replicas"])) for each in partitions}
 
 
-def decode_partitions(path: str, data: bytes) -> list[tuple[str, int]]:
+def decode_partitions(path: str, data: bytes) -> list[PartitionKey]:
     """Partitions that a tool or an older broker has listed in a znode."""
     with _expected(path, "a list of partitions"):
         return [(each["topic"], int(each["partition"])) for each in _load(path, data).get("partitions") or ()]

@@ -16,6 +16,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.metrics.exposition import GAUGE, LazySamples, Metric, Sample
 from corral.system.turns import Turn, in_turns
 
@@ -35,7 +36,7 @@ _ANSWER_S: Final = 2.0
 _GROUP_US: Final = 2
 _PARTITION_US: Final = 2
 
-_Ends = dict[tuple[str, int], int]
+_Ends = dict[PartitionKey, int]
 _OfOffset: TypeAlias = "Callable[[str, int, int], int | None]"
 """A value for a topic, a partition and the committed offset; None if it is unknown."""
 
@@ -57,7 +58,7 @@ async def cluster_metrics(broker: Broker) -> list[Metric]:
     """All of them. May ask other brokers for the ends of partitions."""
     groups = list(broker.groups.all_groups())
     turn = Turn()
-    wanted: set[tuple[str, int]] = set()
+    wanted: set[PartitionKey] = set()
     for group in groups:
         committed = [(topic, index) for topic, index, _ in group.offsets]
         wanted.update(committed)
@@ -137,7 +138,7 @@ def _by_topic(groups: Iterable[Group], value_of: _OfOffset) -> Iterator[Sample]:
             yield Sample(total, {"consumergroup": group.group_id, "topic": topic})
 
 
-async def _find_ends(broker: Broker, wanted: Iterable[tuple[str, int]]) -> _Ends:
+async def _find_ends(broker: Broker, wanted: Iterable[PartitionKey]) -> _Ends:
     """The high watermarks of partitions. Those that other brokers lead are asked of them."""
     ends: _Ends = {}
     elsewhere: dict[int, dict[str, list[int]]] = {}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -11,6 +11,13 @@ LATEST: Final = -1
 """The timestamp in ListOffsets that stands for the offset of the next record."""
 EARLIEST: Final = -2
 """The timestamp in ListOffsets that stands for the log start offset."""
+
+PartitionKey: TypeAlias = tuple[str, int]
+"""A topic partition that may be a plain pair. A :class:`TopicPartition` is one, too, and has the same hash.
+
+The broker, the mover and the C extension build such a key for each partition of a request. Building a named tuple calls
+Python code and takes several times as long, so they use plain pairs. Results for callers have :class:`TopicPartition`.
+"""
 
 
 class TopicPartition(NamedTuple):

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.links import Link, Links
     from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.fetch_messages import FetchAnswer, FetchedRecords
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.quotas import ReplicationQuota
@@ -46,8 +47,6 @@ _HOLD_MAX_MS: Final = 1_000
 """How long a partition is held back at a time. The quota may have changed afterwards."""
 _INTERRUPTION_S: Final = 0.1
 """Time between two interruptions, because each one begins another session with all partitions."""
-
-_Key = tuple[str, int]
 
 
 class Fetcher:
@@ -81,17 +80,17 @@ class Fetcher:
         self._loop = loop
         self._quota = quota
         self._link: Link = links.new(leader)
-        self._partitions: dict[_Key, Partition] = {}
+        self._partitions: dict[PartitionKey, Partition] = {}
         """What is fetched now."""
-        self._paused: dict[_Key, tuple[Partition, asyncio.TimerHandle]] = {}
+        self._paused: dict[PartitionKey, tuple[Partition, asyncio.TimerHandle]] = {}
         self._complaints = Complaints(clock)
-        self._pauses_ms: dict[_Key, int] = {}
+        self._pauses_ms: dict[PartitionKey, int] = {}
         """The last pause of partitions with errors."""
-        self.lags: dict[_Key, int] = {}
+        self.lags: dict[PartitionKey, int] = {}
         """How many records of its leader each partition lacked after the last answer."""
-        self._changed: dict[_Key, None] = {}
+        self._changed: dict[PartitionKey, None] = {}
         """Partitions whose positions the leader does not know yet."""
-        self._forgotten: dict[_Key, bytes] = {}
+        self._forgotten: dict[PartitionKey, bytes] = {}
         """Partitions that the session still has, with the ids of their topics."""
         self._names: dict[bytes, str] = {}
         self._session_id = 0
@@ -153,7 +152,7 @@ class Fetcher:
             self._paused.pop(key)[1].cancel()
         self._leave_out(key)
 
-    def _leave_out(self, key: _Key) -> None:
+    def _leave_out(self, key: PartitionKey) -> None:
         self._changed.pop(key, None)
         partition = self._partitions.pop(key, None)
         if partition is not None:
@@ -317,7 +316,7 @@ class Fetcher:
             )
         self._hold(partition, pause_ms, is_urgent=pause_ms < _URGENT_PAUSE_MS)
 
-    def _end_pause(self, key: _Key, is_urgent: bool) -> None:
+    def _end_pause(self, key: PartitionKey, is_urgent: bool) -> None:
         self._resume(self._paused.pop(key)[0], is_urgent=is_urgent)
 
     async def _find_position(self, partition: Partition, epoch: int) -> None:

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
         StopReplicaPartitionState,
         UpdateMetadataTopicState,
     )
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)
@@ -61,7 +62,7 @@ class Replicas:
         self._names: dict[bytes, str] = {}
         """The topics of these partitions, by their ids."""
         self._by_log: dict[PartitionLog, Partition] = {}
-        self._offline: set[tuple[str, int]] = set()
+        self._offline: set[PartitionKey] = set()
         self._controller_epoch = 0
         self._live_brokers: frozenset[int] = frozenset()
         self.on_leadership: list[Callable[[Partition], None]] = []
@@ -205,7 +206,7 @@ class Replicas:
                     if partition is not None:
                         self._remove(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-    def go_offline(self, partitions: Iterable[tuple[str, int]]) -> None:
+    def go_offline(self, partitions: Iterable[PartitionKey]) -> None:
         """The disk of these partitions has failed."""
         for topic, index in partitions:
             self._offline.add((topic, index))

@@ -93,6 +93,7 @@ from corral.system.repeated_warnings import Complaints
 
 if TYPE_CHECKING:
     from corral.kafka.log.config import LogConfig
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.tiers.contents import StoredTopic
     from corral.kafka.tiers.tiers import Tiers
 
@@ -484,7 +485,7 @@ class Broker:
     def _log_config(self, topic: str) -> LogConfig:
         return self.member.topic_configs[topic]
 
-    def _directory_failed(self, path: Path, partitions: Sequence[tuple[str, int]]) -> None:
+    def _directory_failed(self, path: Path, partitions: Sequence[PartitionKey]) -> None:
         """The disk of a log directory has failed. Without another one the broker ends."""
         self.replicas.go_offline(partitions)
         failures = [directory.failure for directory in self.logs.directories]

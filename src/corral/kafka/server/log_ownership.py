@@ -28,13 +28,13 @@ if TYPE_CHECKING:
 
     from corral.client import Client
     from corral.kafka.client.links import Links
-    from corral.kafka.log.checkpoints import TopicPartition
     from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.metadata.topic_configs import TopicConfigs
     from corral.kafka.protocol.messages.brokers import StopReplicaRequest, StopReplicaResponse
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
     from corral.system.repeated_warnings import Complaints
@@ -170,13 +170,13 @@ class LogOwnership:
         if moved:
             self._spawn(self._delete_moved(moved))
 
-    async def _delete_moved(self, moved: dict[TopicPartition, PartitionLog]) -> None:
+    async def _delete_moved(self, moved: dict[PartitionKey, PartitionLog]) -> None:
         """Delete the logs of partitions that were reassigned while this broker was away, if their leaders have it all.
 
         The assignment alone is no evidence: after a restore from a backup it can name brokers without the records.
         """
         for _ in range(_LEADER_ATTEMPTS):
-            by_leader: dict[int, dict[TopicPartition, PartitionLog]] = defaultdict(dict)
+            by_leader: dict[int, dict[PartitionKey, PartitionLog]] = defaultdict(dict)
             for key, opened in moved.items():
                 by_leader[self._metadata.leader(*key)][key] = opened
             for leader, logs in by_leader.items():
@@ -190,7 +190,7 @@ class LogOwnership:
         for key, opened in moved.items():
             self._settle_moved(key, opened, is_replicated=False)
 
-    async def _ask_leader(self, leader: int, logs: Mapping[TopicPartition, PartitionLog]) -> dict[TopicPartition, bool]:
+    async def _ask_leader(self, leader: int, logs: Mapping[PartitionKey, PartitionLog]) -> dict[PartitionKey, bool]:
         """For each partition that the leader answers for, whether its log includes the local one (KIP-101)."""
         epochs = {key: opened.leader_epochs.epoch_at(opened.end_offset - 1) for key, opened in logs.items()}
         topics: dict[str, OffsetForLeaderTopic] = {}
@@ -209,7 +209,7 @@ class LogOwnership:
                     results[key] = is_included or end == logs[key].start_offset
         return results
 
-    def _settle_moved(self, key: TopicPartition, opened: PartitionLog, *, is_replicated: bool) -> None:
+    def _settle_moved(self, key: PartitionKey, opened: PartitionLog, *, is_replicated: bool) -> None:
         if self._logs.find(*key) is not opened or self._replicas.find(*key) is not None:
             return
         if not is_replicated:
@@ -247,7 +247,7 @@ class LogOwnership:
     async def _stop_doubtful(
         self,
         request: StopReplicaRequest,
-        doubtful: Mapping[TopicPartition, PartitionLog],
+        doubtful: Mapping[PartitionKey, PartitionLog],
         done: Callable[[StopReplicaResponse], None],
     ) -> None:
         try:

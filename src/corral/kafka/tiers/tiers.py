@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from corral.client import Client
     from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.tiers.contents import StoredTopic
@@ -85,7 +86,7 @@ class Tiers:
         self._machine = machine
         self._replicas = replicas
         self._loop = loop
-        self._tiers: dict[tuple[str, int], Tier] = {}
+        self._tiers: dict[PartitionKey, Tier] = {}
         """Also of partitions that this broker had, until their topics are deleted."""
         self._restoring: set[Partition] = set()
         """What this broker does not lead yet, because its files are lost."""

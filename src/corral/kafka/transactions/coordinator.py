@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import BatchHeader, Record
 from corral.kafka.replication.coordinators import coordinator_partition
@@ -26,7 +27,6 @@ from corral.kafka.transactions.transaction import (
     NO_PRODUCER,
     SECOND_PROTOCOL,
     State,
-    TopicPartition,
     Transaction,
     decode_key,
     encode_key,
@@ -276,7 +276,7 @@ class TransactionCoordinator:
         self,
         transactional_id: str,
         producer: Identity,
-        partitions: Iterable[TopicPartition],
+        partitions: Iterable[PartitionKey],
         reply: Callable[[ErrorCode], None],
         now_ms: int,
         *,
@@ -306,7 +306,7 @@ class TransactionCoordinator:
         except RefusedError:
             return False
 
-    def verify_partition(self, transactional_id: str, producer: Identity, partition: TopicPartition) -> ErrorCode:
+    def verify_partition(self, transactional_id: str, producer: Identity, partition: PartitionKey) -> ErrorCode:
         """Whether a partition is part of the producer's open transaction."""
         try:
             entry = self._entry(transactional_id)

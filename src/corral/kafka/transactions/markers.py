@@ -11,7 +11,7 @@ from corral.kafka.protocol.messages.transactions import (
     WritableTxnMarkerTopic,
     WriteTxnMarkersResponse,
 )
-from corral.kafka.transactions.transaction import TopicPartition
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.timers import Timers
 
 RETRY_MS: Final = 100
@@ -45,7 +45,7 @@ class _Delivery:
 
     __slots__ = ("done", "is_cancelled", "marker", "partitions")
 
-    def __init__(self, marker: Marker, partitions: Iterable[TopicPartition], done: Callable[[], None]) -> None:
+    def __init__(self, marker: Marker, partitions: Iterable[PartitionKey], done: Callable[[], None]) -> None:
         self.marker = marker
         self.partitions = set(partitions)
         self.done = done
@@ -61,7 +61,7 @@ class MarkerSender:
         self._timers = timers
 
     def write(
-        self, marker: Marker, partitions: Iterable[TopicPartition], done: Callable[[], None], now_ms: int
+        self, marker: Marker, partitions: Iterable[PartitionKey], done: Callable[[], None], now_ms: int
     ) -> Callable[[], None]:
         """Write a marker to partitions; ``done`` is called when all have it. Returns a function that cancels it."""
         delivery = _Delivery(marker, partitions, done)
@@ -75,8 +75,8 @@ class MarkerSender:
 
         return cancel
 
-    def _deliver(self, delivery: _Delivery, partitions: frozenset[TopicPartition], now_ms: int) -> None:
-        by_leader: dict[int | None, set[TopicPartition]] = {}
+    def _deliver(self, delivery: _Delivery, partitions: frozenset[PartitionKey], now_ms: int) -> None:
+        by_leader: dict[int | None, set[PartitionKey]] = {}
         for partition in sorted(partitions):  # so that a simulation can be repeated
             by_leader.setdefault(self._leader_of(*partition), set()).add(partition)
         self._accepted(delivery, by_leader.pop(None, set()))
@@ -86,7 +86,7 @@ class MarkerSender:
             if leader is not None:
                 self._send_to(leader, delivery, led, now_ms)
 
-    def _send_to(self, leader: int, delivery: _Delivery, partitions: set[TopicPartition], now_ms: int) -> None:
+    def _send_to(self, leader: int, delivery: _Delivery, partitions: set[PartitionKey], now_ms: int) -> None:
         topics: dict[str, WritableTxnMarkerTopic] = {}
         for topic, index in sorted(partitions):
             topics.setdefault(topic, WritableTxnMarkerTopic(name=topic)).partition_indexes.append(index)
@@ -117,7 +117,7 @@ class MarkerSender:
 
         self._send(leader, message, answered)
 
-    def _retry(self, delivery: _Delivery, partitions: set[TopicPartition], now_ms: int) -> None:
+    def _retry(self, delivery: _Delivery, partitions: set[PartitionKey], now_ms: int) -> None:
         again = frozenset(partitions)
 
         def retry(later_ms: int) -> None:
@@ -126,7 +126,7 @@ class MarkerSender:
 
         self._timers.start((delivery, again), now_ms + RETRY_MS, retry)
 
-    def _accepted(self, delivery: _Delivery, partitions: set[TopicPartition]) -> None:
+    def _accepted(self, delivery: _Delivery, partitions: set[PartitionKey]) -> None:
         if partitions:
             delivery.partitions -= partitions
             if not delivery.partitions:

@@ -6,9 +6,8 @@ import enum
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.transactions.stored import PartitionsSchema, TransactionLogKey, TransactionLogValue
-
-TopicPartition = tuple[str, int]
 
 NO_PRODUCER: Final = -1
 NO_EPOCH: Final = -1
@@ -57,7 +56,7 @@ class Transaction(NamedTuple):
     state: State
     updated_ms: int
     started_ms: int = -1
-    partitions: frozenset[TopicPartition] = frozenset()
+    partitions: frozenset[PartitionKey] = frozenset()
     previous_producer_id: int = NO_PRODUCER
     """The producer id before the current one, if its epochs were used up."""
     next_producer_id: int = NO_PRODUCER
@@ -120,7 +119,7 @@ class Transaction(NamedTuple):
         )
 
 
-def _by_topic(partitions: Iterable[TopicPartition]) -> list[PartitionsSchema]:
+def _by_topic(partitions: Iterable[PartitionKey]) -> list[PartitionsSchema]:
     topics: dict[str, PartitionsSchema] = {}
     for topic, index in sorted(partitions):
         topics.setdefault(topic, PartitionsSchema(topic=topic)).partition_ids.append(index)

@@ -7,15 +7,8 @@ answered without a change, because the same request was carried out before.
 from __future__ import annotations
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.transactions.transaction import (
-    EPOCH_MAX,
-    NO_EPOCH,
-    NO_PRODUCER,
-    SECOND_PROTOCOL,
-    State,
-    TopicPartition,
-    Transaction,
-)
+from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.transactions.transaction import EPOCH_MAX, NO_EPOCH, NO_PRODUCER, SECOND_PROTOCOL, State, Transaction
 
 
 class RefusedError(Exception):
@@ -68,7 +61,7 @@ def add_partitions(
     transaction: Transaction,
     producer_id: int,
     epoch: int,
-    partitions: frozenset[TopicPartition],
+    partitions: frozenset[PartitionKey],
     now_ms: int,
     client_version: int,
 ) -> Transaction | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.identity import Identity, fetch_identities
-from corral.kafka.protocol.partitions import EARLIEST, LATEST
+from corral.kafka.protocol.partitions import EARLIEST, LATEST, PartitionKey
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, notes_of, read_notes, write_notes
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
@@ -46,7 +46,7 @@ async def find_conflicts(
     target: MoveClient,
     move: str,
     topics: Collection[str],
-    maps: Mapping[tuple[str, int], OffsetMap],
+    maps: Mapping[PartitionKey, OffsetMap],
 ) -> dict[str, str]:
     """A message for each topic of the source whose checkpoints belong to another log. Raises ClientError, MoveError.
 
@@ -78,7 +78,7 @@ async def find_conflicts(
 
 
 async def _contradiction(
-    source: MoveClient, target: MoveClient, place: tuple[str, int], copied: OffsetMap, *, keeps_offsets: bool
+    source: MoveClient, target: MoveClient, place: PartitionKey, copied: OffsetMap, *, keeps_offsets: bool
 ) -> str | None:
     """Why the logs cannot be those that a checkpoint was written for; None if they can."""
     # With kept offsets the checkpoint also counts offsets without records, which the target does not get.

@@ -14,12 +14,13 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
 
 
 _GROUP: Final = "group"
 
 
-def read_departures(target: ClientProperties, move: str, group: str, *, back: bool) -> dict[tuple[str, int], int]:
+def read_departures(target: ClientProperties, move: str, group: str, *, back: bool) -> dict[PartitionKey, int]:
     """Where a group was when it left a cluster the last time: the target if ``back``, otherwise the source.
 
     Topics that have gone the other way since then are missing. Raises ClientError, MoveError.
@@ -34,7 +35,7 @@ def read_departures(target: ClientProperties, move: str, group: str, *, back: bo
 
 
 def write_departures(
-    target: ClientProperties, move: str, group: str, offsets: Mapping[tuple[str, int], int], *, back: bool
+    target: ClientProperties, move: str, group: str, offsets: Mapping[PartitionKey, int], *, back: bool
 ) -> None:
     """Note where a group was when it left. Raises ClientError, MoveError."""
     create_progress_topic(target)

@@ -10,6 +10,7 @@ from corral.move.checkpoints.topic import notes_of, write_notes
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.client import MoveClient
 
 
@@ -64,7 +65,7 @@ def patterns_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[str]:
 class Loss(NamedTuple):
     """Offsets that the source deleted before they were copied."""
 
-    place: tuple[str, int]
+    place: PartitionKey
     offsets: range
 
     def __str__(self) -> str:

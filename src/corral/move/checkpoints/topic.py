@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
 
 
 __all__ = [
@@ -102,7 +103,7 @@ async def fetch_entries(client: MoveClient, slots: Iterable[int], *, settled: bo
 
 async def fetch_progress(
     client: MoveClient, move: str, slots: Iterable[int], *, settled: bool = False
-) -> dict[tuple[str, int], OffsetMap]:
+) -> dict[PartitionKey, OffsetMap]:
     """The map of each partition that a move has begun to copy. Raises ClientError, MoveError.
 
     A transaction does not become visible in all partitions at once. With ``settled``, the map has every copy that
@@ -111,9 +112,9 @@ async def fetch_progress(
     return maps_of(await fetch_entries(client, slots, settled=settled), move)
 
 
-def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[tuple[str, int], OffsetMap]:
+def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[PartitionKey, OffsetMap]:
     """The map of each partition, from the newest entries."""
-    maps: dict[tuple[str, int], OffsetMap] = {}
+    maps: dict[PartitionKey, OffsetMap] = {}
     for key, value in entries.items():
         name, topic, partition, _ = json.loads(key)
         if name == move and value:
@@ -124,7 +125,7 @@ def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[tuple[str, int], 
     return maps
 
 
-def read_progress(target: ClientProperties, move: str, *, settled: bool = False) -> dict[tuple[str, int], OffsetMap]:
+def read_progress(target: ClientProperties, move: str, *, settled: bool = False) -> dict[PartitionKey, OffsetMap]:
     """As :func:`fetch_progress`, for all slots."""
     return with_client(target, lambda client: fetch_progress(client, move, range(SLOTS), settled=settled))
 

@@ -16,6 +16,7 @@ from corral.move.checkpoints.topic import entry, entry_key
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.checkpoints.ranges import Stretch
 
 _NOTE_STRETCHES: Final = 100
@@ -34,8 +35,8 @@ class Ledger:
     def __init__(self, move: str, entries: Mapping[bytes, bytes]) -> None:
         """``entries`` are the newest ones of the slot."""
         self._move = move
-        self._notes: defaultdict[tuple[str, int], deque[_Note]] = defaultdict(deque)
-        self._open: dict[tuple[str, int], list[Sequence[Stretch]]] = {}
+        self._notes: defaultdict[PartitionKey, deque[_Note]] = defaultdict(deque)
+        self._open: dict[PartitionKey, list[Sequence[Stretch]]] = {}
         """The transactions in the newest note of each partition."""
         self._deleted: list[bytes] = []
         for key, value in entries.items():
@@ -45,7 +46,7 @@ class Ledger:
                 self._notes[topic, partition].append(_Note(first, target))
 
     def add(
-        self, copied: Mapping[tuple[str, int], Sequence[Stretch]], positions: Mapping[tuple[str, int], int]
+        self, copied: Mapping[PartitionKey, Sequence[Stretch]], positions: Mapping[PartitionKey, int]
     ) -> list[tuple[bytes, bytes | None]]:
         """Keys and values that belong to a transaction. ``positions`` say until where each partition was copied."""
         entries: list[tuple[bytes, bytes | None]] = [(key, None) for key in self._deleted]
@@ -63,11 +64,11 @@ class Ledger:
         return entries
 
     @property
-    def places(self) -> list[tuple[str, int]]:
+    def places(self) -> list[PartitionKey]:
         """Partitions with notes that can be deleted some day."""
         return [place for place, notes in self._notes.items() if len(notes) > 1]
 
-    def forget(self, source: Mapping[tuple[str, int], int], target: Mapping[tuple[str, int], int]) -> None:
+    def forget(self, source: Mapping[PartitionKey, int], target: Mapping[PartitionKey, int]) -> None:
         """Delete notes with the next transaction, given the first offsets that each side still has."""
         for place in source.keys() & target.keys():
             notes = self._notes[place]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
-from corral.kafka.protocol.partitions import EARLIEST
+from corral.kafka.protocol.partitions import EARLIEST, PartitionKey
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.reports import Loss, write_losses
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, fetch_entries, maps_of
@@ -57,7 +57,7 @@ class Journey:
     """The id of the source's cluster."""
     returning: Returning
     pace: Pace
-    copied_ends: Mapping[tuple[str, int], int]
+    copied_ends: Mapping[PartitionKey, int]
     """Below these offsets the source has copies from the target, which must not return."""
     identities: Mapping[str, Identity]
     """The topics of the source that the checkpoints belong to. The worker keeps this and the next two up to date."""
@@ -73,9 +73,9 @@ class Counts:
 
     records: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     bytes: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
-    left: dict[tuple[str, int], int] = field(default_factory=dict)
+    left: dict[PartitionKey, int] = field(default_factory=dict)
     """How many offsets of each partition are not at the target yet."""
-    losses: dict[tuple[tuple[str, int], int], Loss] = field(default_factory=dict)
+    losses: dict[tuple[PartitionKey, int], Loss] = field(default_factory=dict)
     """By partition and first offset, because a failed transaction finds a loss again."""
 
 
@@ -86,15 +86,15 @@ class Copier:
         self,
         journey: Journey,
         slot: int,
-        starts: Mapping[tuple[str, int], int],
+        starts: Mapping[PartitionKey, int],
         counts: Counts,
         *,
-        until: Mapping[tuple[str, int], int] | None = None,
+        until: Mapping[PartitionKey, int] | None = None,
     ) -> None:
         """``starts`` has the first offset of each partition. With ``until`` it ends when it has reached these offsets;
         otherwise it follows."""
         self.starts = dict(starts)
-        self.failed: dict[tuple[str, int], MoveError] = {}
+        self.failed: dict[PartitionKey, MoveError] = {}
         """Partitions that cannot be copied now."""
         self.problem: str | None = None
         """Why nothing is copied at the moment."""
@@ -103,9 +103,9 @@ class Copier:
         self._counts = counts
         self._until = until
         self._stopped = asyncio.Event()
-        self._positions: dict[tuple[str, int], int] = {}
+        self._positions: dict[PartitionKey, int] = {}
         """The next offset of each partition."""
-        self._noted: set[tuple[str, int]] = set()
+        self._noted: set[PartitionKey] = set()
         """Partitions with a note of what was copied, which a group needs to move."""
 
     @property
@@ -157,7 +157,7 @@ class Copier:
             return
         await self._copy_places(wanted)
 
-    async def _copy_places(self, wanted: Mapping[tuple[str, int], int]) -> None:
+    async def _copy_places(self, wanted: Mapping[PartitionKey, int]) -> None:
         journey = self._journey
         writer = Writer(journey.target, f"corral-move-{journey.name}-{self._slot}", journey.keeps_times)
         notes = MoveClient(journey.target)
@@ -222,8 +222,8 @@ class Copier:
         """Copy records in one transaction, together with the progress."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _TRANSACTION_S
-        positions: dict[tuple[str, int], int] = {}
-        ends: dict[tuple[str, int], int] = {}
+        positions: dict[PartitionKey, int] = {}
+        ends: dict[PartitionKey, int] = {}
         sizes: defaultdict[str, int] = defaultdict(int)
         size = 0
         while chunks:

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
 
 
 COMMITTED: Final = 1
@@ -69,7 +70,7 @@ class Silence:
         """The last response had no room for the records, so the time until now does not count as a stall."""
         self._excused_s = time.monotonic()
 
-    def check(self, address: str, place: tuple[str, int], position: int, end: int, code: int = 0) -> None:
+    def check(self, address: str, place: PartitionKey, position: int, end: int, code: int = 0) -> None:
         """Raise PartitionError if the series has lasted too long. ``code`` is the error of the last response."""
         if time.monotonic() - self._excused_s > STALL_S:
             offsets = f"offsets {position} to {end - 1}" if end > position else f"offsets from {position} on"
@@ -101,7 +102,7 @@ def stable_end(data: FetchPartitionData) -> int:
 
 
 async def _fetch(
-    client: MoveClient, leader: int, place: tuple[str, int], offset: int, max_bytes: int = FETCH_BYTES
+    client: MoveClient, leader: int, place: PartitionKey, offset: int, max_bytes: int = FETCH_BYTES
 ) -> FetchPartitionData | None:
     """The response for one partition, without waiting for new records. None: a quota holds this client back."""
     partition = FetchPartition(partition=place[1], fetch_offset=offset, partition_max_bytes=max_bytes)
@@ -121,7 +122,7 @@ async def _fetch(
     return data
 
 
-async def is_compacted_away(client: MoveClient, leader: int, place: tuple[str, int], position: int) -> bool:
+async def is_compacted_away(client: MoveClient, leader: int, place: PartitionKey, position: int) -> bool:
     """Whether compaction has removed all records from an offset up to the last stable offset that the caller saw.
 
     The topic must be compacted and have no remote log, and the broker's time index must know no record there. Then the
@@ -205,7 +206,7 @@ async def walk(
 
 
 def find_other(
-    endpoint: ClientProperties, place: tuple[str, int], first: int, stop: int, is_copy: Callable[[int], bool]
+    endpoint: ClientProperties, place: PartitionKey, first: int, stop: int, is_copy: Callable[[int], bool]
 ) -> int | None:
     """The offset of the first record in a range that is not a copy. Raises ClientError, MoveError."""
 

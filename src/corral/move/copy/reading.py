@@ -16,7 +16,7 @@ from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
-from corral.kafka.protocol.partitions import EARLIEST
+from corral.kafka.protocol.partitions import EARLIEST, PartitionKey
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.move.client import MoveClient
 from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
@@ -51,7 +51,7 @@ _REFUSED: Final = {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSA
 class Chunk(NamedTuple):
     """What came next in one partition."""
 
-    place: tuple[str, int]
+    place: PartitionKey
     batches: Sequence[Copied]
     position: int
     """The next offset."""
@@ -65,7 +65,7 @@ class Chunk(NamedTuple):
 class ReadOptions:
     """Where a reader stops, and how it prepares the batches."""
 
-    until: Mapping[tuple[str, int], int] | None = None
+    until: Mapping[PartitionKey, int] | None = None
     """The offset at which to stop in each partition. None: follow."""
     identities: Mapping[str, Identity] = field(default_factory=dict)
     """The topics that the positions belong to. Records of another topic with the same name are refused."""
@@ -78,7 +78,7 @@ class ReadOptions:
 
 @asynccontextmanager
 async def reading(
-    source: ClientProperties, positions: Mapping[tuple[str, int], int], options: ReadOptions
+    source: ClientProperties, positions: Mapping[PartitionKey, int], options: ReadOptions
 ) -> AsyncIterator[Reader]:
     """A reader that fetches from these offsets on while the block runs."""
     reader = Reader(source, positions, options)
@@ -93,16 +93,14 @@ async def reading(
 class Reader:
     """Reads partitions, with one request at a time to each broker that leads some of them."""
 
-    def __init__(
-        self, source: ClientProperties, positions: Mapping[tuple[str, int], int], options: ReadOptions
-    ) -> None:
+    def __init__(self, source: ClientProperties, positions: Mapping[PartitionKey, int], options: ReadOptions) -> None:
         self._client = MoveClient(source)
         self._address = source.bootstrap_servers
         self._positions = dict(positions)
         self._options = options
-        self._ends: dict[tuple[str, int], int] = {}
+        self._ends: dict[PartitionKey, int] = {}
         """The last stable offset of each partition that the broker has responded for."""
-        self._silences: dict[tuple[str, int], Silence] = {}
+        self._silences: dict[PartitionKey, Silence] = {}
         self._chunks: asyncio.Queue[list[Chunk]] = asyncio.Queue(_ANSWERS_AHEAD)
         self._failure: Exception | None = None
 
@@ -132,7 +130,7 @@ class Reader:
         jobs = []
         try:
             leaders = await self._client.current_leaders(self._positions)
-            by_leader: defaultdict[int, list[tuple[str, int]]] = defaultdict(list)
+            by_leader: defaultdict[int, list[PartitionKey]] = defaultdict(list)
             for place in self._positions:
                 if place not in leaders:
                     await self._check_identities(None, [place])
@@ -145,7 +143,7 @@ class Reader:
                 job.cancel()
             self._client.close()
 
-    async def _follow(self, leader: int, places: list[tuple[str, int]]) -> None:
+    async def _follow(self, leader: int, places: list[PartitionKey]) -> None:
         until = self._options.until
         while places:
             answer = await (await self._client.broker(leader)).request_decoded(self._request(places), decode_fetch)
@@ -172,7 +170,7 @@ class Reader:
             await self._options.pace.spend(size)
             await self._chunks.put(chunks)
 
-    def _request(self, places: Sequence[tuple[str, int]]) -> FetchRequest:
+    def _request(self, places: Sequence[PartitionKey]) -> FetchRequest:
         # The first response tells the ends, so it must not wait for new records.
         is_first = any(place not in self._ends for place in places)
         return FetchRequest(
@@ -196,7 +194,7 @@ class Reader:
             ],
         )
 
-    async def _check_identities(self, broker: int | None, places: Sequence[tuple[str, int]]) -> None:
+    async def _check_identities(self, broker: int | None, places: Sequence[PartitionKey]) -> None:
         """Raise PartitionError if a topic is not the one that the position belongs to."""
         expected = self._options.identities
         known = [place for place in places if place[0] in expected]
@@ -209,7 +207,7 @@ class Reader:
                 if conflict := expected[place[0]].conflict(identities[place[0]], self._address):
                     raise PartitionError(place, conflict)
 
-    async def _take(self, leader: int, place: tuple[str, int], data: FetchPartitionData, size: int) -> Chunk | None:
+    async def _take(self, leader: int, place: PartitionKey, data: FetchPartitionData, size: int) -> Chunk | None:
         """Use the response for one partition. None if it says nothing new. ``size`` counts all its partitions."""
         before = self._positions[place]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -236,10 +234,10 @@ class Reader:
         self._ends[place] = end
         return Chunk(place, batches, self._positions[place], data.high_watermark) if is_news else None
 
-    async def _leads(self, broker: int, place: tuple[str, int]) -> bool:
+    async def _leads(self, broker: int, place: PartitionKey) -> bool:
         return (await self._client.current_leaders([place])).get(place) == broker
 
-    async def _select(self, place: tuple[str, int], data: FetchPartitionData) -> Sequence[Copied]:
+    async def _select(self, place: PartitionKey, data: FetchPartitionData) -> Sequence[Copied]:
         """The batches to copy. Moves the position."""
         options, records = self._options, data.records
         assert isinstance(records, bytes)
@@ -260,7 +258,7 @@ class Reader:
             raise PartitionError(place, f"cannot read from {self._address}: {error}") from error
         return batches
 
-    async def _bear_silence(self, leader: int, place: tuple[str, int], end: int, *, has_room: bool) -> None:
+    async def _bear_silence(self, leader: int, place: PartitionKey, end: int, *, has_room: bool) -> None:
         """The broker has offsets up to ``end``, and has sent nothing of them."""
         position = self._positions[place]
         silence = self._silences.setdefault(place, Silence())
@@ -273,7 +271,7 @@ class Reader:
             # Other partitions have filled the response, so this one has only waited for its turn.
             silence.excuse()
 
-    async def _pass_over_deleted(self, leader: int, place: tuple[str, int]) -> Chunk:
+    async def _pass_over_deleted(self, leader: int, place: PartitionKey) -> Chunk:
         """The source does not have the next record: it was deleted there, or the whole log was replaced."""
         position = self._positions[place]
         first = await self._client.offset(place, EARLIEST)

@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import BrokerError, UnavailableError
-from corral.kafka.protocol.partitions import LATEST
+from corral.kafka.protocol.partitions import LATEST, PartitionKey
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.ranges import Stretch
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, entry, fetch_progress
@@ -34,7 +34,7 @@ _AGAIN_S: Final = 0.5
 class KeepingCopier(Copier):
     """A copier for topics with the setting ``corral.copied.by``."""
 
-    async def _copy_places(self, wanted: Mapping[tuple[str, int], int]) -> None:
+    async def _copy_places(self, wanted: Mapping[PartitionKey, int]) -> None:
         journey = self._journey
         client = MoveClient(journey.target)
         try:
@@ -93,7 +93,7 @@ class KeepingCopier(Copier):
             self._counts.bytes[chunk.place[0]] += len(batch.data)
 
 
-async def _produce(client: MoveClient, place: tuple[str, int], batch: bytes | bytearray) -> int:
+async def _produce(client: MoveClient, place: PartitionKey, batch: bytes | bytearray) -> int:
     """Write one batch. Returns its first offset. Raises ClientError, MoveError."""
     result = await produce(client, place, batch)
     reason = BrokerError(result.error_code, result.error_message)

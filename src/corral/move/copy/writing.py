@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.protocol.schema import Message
     from corral.move.checkpoints.ranges import Stretch
     from corral.move.copy.batches import Copied
@@ -81,7 +82,7 @@ class TimeRuleError(PartitionError):
     """A topic replaces or refuses timestamps although its rules are suspended. A broker may not know that yet."""
 
 
-async def produce(client: MoveClient, place: tuple[str, int], batch: bytes | bytearray) -> PartitionProduceResponse:
+async def produce(client: MoveClient, place: PartitionKey, batch: bytes | bytearray) -> PartitionProduceResponse:
     """Write one batch without a transaction. The caller checks the result. Raises ClientError, MoveError."""
     partition = PartitionProduceData(index=place[1], records=memoryview(batch))
     request = ProduceRequest(
@@ -110,10 +111,10 @@ class Writer:
         self._id = transactional_id
         self.producer_id = -1
         self._epoch = -1
-        self._sequences: defaultdict[tuple[str, int], int] = defaultdict(int)
-        self._added: set[tuple[str, int]] = set()
+        self._sequences: defaultdict[PartitionKey, int] = defaultdict(int)
+        self._added: set[PartitionKey] = set()
         """The partitions of the open transaction."""
-        self._sent: list[asyncio.Task[list[tuple[tuple[str, int], Stretch]]]] = []
+        self._sent: list[asyncio.Task[list[tuple[PartitionKey, Stretch]]]] = []
 
     async def open(self) -> None:
         """End what an earlier writer with this id has left. Raises ClientError, MoveError."""
@@ -128,12 +129,12 @@ class Writer:
         self._client.close()
         self._coordination.close()
 
-    async def write(self, batches: Mapping[tuple[str, int], Sequence[Copied]]) -> None:
+    async def write(self, batches: Mapping[PartitionKey, Sequence[Copied]]) -> None:
         """Send batches; :meth:`flush` waits for the responses. Raises ClientError, MoveError, TakenOverError."""
         await self._add(batches.keys() - self._added)
         # A request takes one batch for each partition.
         for turn in range(max(map(len, batches.values()), default=0)):
-            requests: defaultdict[int, list[tuple[tuple[str, int], Copied]]] = defaultdict(list)
+            requests: defaultdict[int, list[tuple[PartitionKey, Copied]]] = defaultdict(list)
             for place, found in batches.items():
                 if turn < len(found):
                     requests[await self._client.leader_id(place)].append((place, found[turn]))
@@ -143,10 +144,10 @@ class Writer:
         # Let the requests go out in this order.
         await asyncio.sleep(0)
 
-    def _send(self, leader: BrokerConnection, parts: list[tuple[tuple[str, int], Copied]]) -> None:
+    def _send(self, leader: BrokerConnection, parts: list[tuple[PartitionKey, Copied]]) -> None:
         """Send batches to a broker, in several requests if they are large."""
         size = 0
-        request: list[tuple[tuple[str, int], Copied]] = []
+        request: list[tuple[PartitionKey, Copied]] = []
         for place, batch in parts:
             if request and size + len(batch.data) > _REQUEST_BYTES:
                 self._sent.append(asyncio.create_task(self._produce(leader, request)))
@@ -159,8 +160,8 @@ class Writer:
         self._sent.append(asyncio.create_task(self._produce(leader, request)))
 
     async def _produce(
-        self, leader: BrokerConnection, parts: list[tuple[tuple[str, int], Copied]]
-    ) -> list[tuple[tuple[str, int], Stretch]]:
+        self, leader: BrokerConnection, parts: list[tuple[PartitionKey, Copied]]
+    ) -> list[tuple[PartitionKey, Stretch]]:
         topics: dict[str, TopicProduceData] = {}
         for (topic, partition), batch in parts:
             data = topics.setdefault(topic, TopicProduceData(name=topic))
@@ -173,7 +174,7 @@ class Writer:
         )
         answer = await leader.request(request, ProduceResponse)
         found = {(topic.name, each.index): each for topic in answer.responses for each in topic.partition_responses}
-        copied: list[tuple[tuple[str, int], Stretch]] = []
+        copied: list[tuple[PartitionKey, Stretch]] = []
         for place, batch in parts:
             result = found[place]
             is_replaced = not result.error_code and result.log_append_time_ms >= 0
@@ -188,9 +189,9 @@ class Writer:
             copied.extend((place, each) for each in batch.stretches(result.base_offset))
         return copied
 
-    async def flush(self) -> dict[tuple[str, int], list[Stretch]]:
+    async def flush(self) -> dict[PartitionKey, list[Stretch]]:
         """Wait until all batches are acknowledged. Returns where their records are now."""
-        copied: defaultdict[tuple[str, int], list[Stretch]] = defaultdict(list)
+        copied: defaultdict[PartitionKey, list[Stretch]] = defaultdict(list)
         sent, self._sent = self._sent, []
         try:
             for found in await asyncio.gather(*sent):
@@ -209,7 +210,7 @@ class Writer:
         await self._ask_coordinator(request, EndTxnResponse, lambda response: response.error_code)
         self._added.clear()
 
-    async def _add(self, places: set[tuple[str, int]]) -> None:
+    async def _add(self, places: set[PartitionKey]) -> None:
         """Make partitions part of the open transaction."""
         if not places:
             return

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.timeline.manifest import Manifest
     from corral.timeline.specification.model import Specification
 
@@ -38,7 +39,6 @@ _WAIT_S: Final = 0.1
 _STOP_S: Final = 5.0
 _AT_ONCE: Final = 10_000
 
-Place = tuple[str, int]
 T = TypeVar("T")
 
 
@@ -86,9 +86,9 @@ class Reader:
         self.identities = dict(stored.identities)
         self._rebind = rebind
         self._missed = 0
-        self.positions: dict[Place, int] = {}
+        self.positions: dict[PartitionKey, int] = {}
         """The next offset of each partition."""
-        self._ends: dict[Place, int] = {}
+        self._ends: dict[PartitionKey, int] = {}
         """Where partitions ended when everything in them was read."""
         self._looked_s = 0.0
         self._known = {
@@ -125,7 +125,7 @@ class Reader:
         if new:
             self._consumer.incremental_assign(new)
 
-    def _bind(self, places: Collection[Place]) -> None:
+    def _bind(self, places: Collection[PartitionKey]) -> None:
         """Learn the identities of topics before they are read. Stored offsets are valid only in their own log."""
         from confluent_kafka import TopicPartition
 
@@ -185,14 +185,14 @@ class Reader:
             "or add the new records to it with --rebind earliest"
         )
 
-    def _check_gap(self, place: Place, position: int, first: int) -> None:
+    def _check_gap(self, place: PartitionKey, position: int, first: int) -> None:
         if first > position and not self._given.allows_gaps:
             raise TimelineError(
                 f"{place[0]}-{place[1]} has deleted the offsets {position} to {first - 1}, which were not read, so the "
                 "figures would be incomplete. To go on without them, set allow_gaps = true"
             )
 
-    def _find_places(self) -> list[Place]:
+    def _find_places(self) -> list[PartitionKey]:
         given = self._given
         if given.pattern is None:
             topics, errors = self._request(lambda client: describe_topics(client, given.topics)).split()
@@ -276,10 +276,10 @@ class Reader:
     def _has_all(self) -> bool:
         return all(self._is_at_end(place) for place in self.positions)
 
-    def _is_at_end(self, place: Place) -> bool:
+    def _is_at_end(self, place: PartitionKey) -> bool:
         return self._ends.get(place, -1) >= self.positions[place]
 
-    def _pass_over_deleted(self, place: Place) -> None:
+    def _pass_over_deleted(self, place: PartitionKey) -> None:
         """The topic does not have the next record: it was deleted, or the whole topic was."""
         from confluent_kafka import TopicPartition
 

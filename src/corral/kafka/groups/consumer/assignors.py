@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import heapify, heapreplace
 from typing import Final, NamedTuple
 
-TopicPartition = tuple[bytes, int]
+TopicIdPartition = tuple[bytes, int]
 """Id of the topic, and number of the partition."""
 
-Assignment = frozenset[TopicPartition]
+Assignment = frozenset[TopicIdPartition]
 
 NOTHING: Final[Assignment] = frozenset()
 
@@ -45,7 +45,7 @@ def assign_range(subscribers: Sequence[Subscriber], partition_counts: Mapping[by
     for subscriber in ordered:
         for topic in subscriber.topics:
             readers.setdefault(topic, []).append(subscriber.member_id)
-    assigned: dict[str, list[TopicPartition]] = {subscriber.member_id: [] for subscriber in subscribers}
+    assigned: dict[str, list[TopicIdPartition]] = {subscriber.member_id: [] for subscriber in subscribers}
     for topic, member_ids in readers.items():
         share, larger_shares = divmod(partition_counts[topic], len(member_ids))
         start = 0
@@ -66,7 +66,7 @@ def assign_uniform(subscribers: Sequence[Subscriber], partition_counts: Mapping[
     return _assign_mixed(subscribers, partition_counts)
 
 
-def _partitions(partition_counts: Mapping[bytes, int]) -> list[TopicPartition]:
+def _partitions(partition_counts: Mapping[bytes, int]) -> list[TopicIdPartition]:
     return [(topic, partition) for topic in sorted(partition_counts) for partition in range(partition_counts[topic])]
 
 
@@ -74,10 +74,10 @@ def _assign_equal(subscribers: Sequence[Subscriber], partition_counts: Mapping[b
     """All members subscribe to the same topics: their shares differ by at most one partition."""
     partitions = _partitions(partition_counts)
     existing = frozenset(partitions)
-    taken = frozenset[TopicPartition]().union(*(subscriber.assigned for subscriber in subscribers))
+    taken = frozenset[TopicIdPartition]().union(*(subscriber.assigned for subscriber in subscribers))
     free = [partition for partition in partitions if partition not in taken]
     share, larger_shares = divmod(len(partitions), len(subscribers))
-    assigned: dict[str, list[TopicPartition]] = {}
+    assigned: dict[str, list[TopicIdPartition]] = {}
     wanting: list[tuple[str, int]] = []
     for index, subscriber in enumerate(subscribers):
         is_larger = larger_shares > 0
@@ -108,7 +108,7 @@ def _assign_mixed(subscribers: Sequence[Subscriber], partition_counts: Mapping[b
             readers.setdefault(topic, []).append(index)
     owned: list[dict[bytes, list[int]]] = []
     loads: list[int] = []
-    taken: set[TopicPartition] = set()
+    taken: set[TopicIdPartition] = set()
     for subscriber in subscribers:
         mine: dict[bytes, list[int]] = {}
         for topic, partition in sorted(subscriber.assigned):
@@ -168,7 +168,7 @@ def assign_shared(subscribers: Sequence[Subscriber], partition_counts: Mapping[b
 
     Every partition gets a member, and every member a partition. The shares of members are as equal as possible.
     """
-    assigned: dict[str, set[TopicPartition]] = {subscriber.member_id: set() for subscriber in subscribers}
+    assigned: dict[str, set[TopicIdPartition]] = {subscriber.member_id: set() for subscriber in subscribers}
     readers: dict[frozenset[bytes], list[Subscriber]] = {}
     for subscriber in subscribers:
         readers.setdefault(subscriber.topics, []).append(subscriber)

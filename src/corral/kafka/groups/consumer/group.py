@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from corral.kafka.groups.classic.subscriptions import CONSUMER_PROTOCOL
-from corral.kafka.groups.consumer.assignors import ASSIGNORS, NOTHING, Assignment, Subscriber, TopicPartition
+from corral.kafka.groups.consumer.assignors import ASSIGNORS, NOTHING, Assignment, Subscriber, TopicIdPartition
 from corral.kafka.groups.consumer.member import (
     ConsumerMember,
     as_topic_partitions,
@@ -41,7 +41,7 @@ from corral.kafka.protocol.messages.consumer_groups import (
 )
 
 
-class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
+class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
     """The members of a group, their subscriptions, and the owner of each partition."""
 
     TYPE = "consumer"
@@ -49,7 +49,7 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
 
     def __init__(self, group_id: str, context: GroupContext, offsets: CommittedOffsets) -> None:
         super().__init__(group_id, context, offsets)
-        self._owners: dict[TopicPartition, str] = {}
+        self._owners: dict[TopicIdPartition, str] = {}
         """The member that reads each partition, or has yet to give it up."""
         self._topics = SubscribedTopics(context.topics)
         self._assignors: Counter[str] = Counter()
@@ -89,7 +89,7 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
             ],
         )
 
-    def _describe_assignment(self, partitions: Iterable[TopicPartition]) -> ConsumerGroupDescribeAssignment:
+    def _describe_assignment(self, partitions: Iterable[TopicIdPartition]) -> ConsumerGroupDescribeAssignment:
         described = as_topic_partitions(ConsumerGroupDescribeTopicPartitions, partitions)
         for topic in described:
             topic.topic_name = self._context.topics.topic_name(topic.topic_id) or ""
@@ -149,19 +149,19 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicPartition]):
         self._count_assignor(member.assignor, -1)
         return deletion(self._member_keys(member.member_id))
 
-    def _take(self, member: ConsumerMember, items: Iterable[TopicPartition]) -> None:
+    def _take(self, member: ConsumerMember, items: Iterable[TopicIdPartition]) -> None:
         for partition in items:
             self._owners[partition] = member.member_id
 
-    def _release(self, member: ConsumerMember, items: Iterable[TopicPartition]) -> None:
+    def _release(self, member: ConsumerMember, items: Iterable[TopicIdPartition]) -> None:
         for partition in items:
             if self._owners.get(partition) == member.member_id:
                 del self._owners[partition]
 
-    def _is_free(self, item: TopicPartition, member: ConsumerMember) -> bool:
+    def _is_free(self, item: TopicIdPartition, member: ConsumerMember) -> bool:
         return self._owners.get(item, member.member_id) == member.member_id
 
-    def _item_of(self, topic: str, partition: int) -> TopicPartition:
+    def _item_of(self, topic: str, partition: int) -> TopicIdPartition:
         return self._context.topics.topic_id(topic), partition
 
     # Epochs and assignments

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
-from corral.kafka.groups.consumer.assignors import Assignment, TopicPartition
+from corral.kafka.groups.consumer.assignors import Assignment, TopicIdPartition
 from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
 from corral.kafka.groups.records import StoredRecord
@@ -22,7 +22,7 @@ from corral.kafka.groups.subscribed_topics import Subscription
 
 
 @dataclass(slots=True)
-class ConsumerMember(ReconcilingMember[TopicPartition]):
+class ConsumerMember(ReconcilingMember[TopicIdPartition]):
     """What a member subscribes to, and its partitions."""
 
     topics: frozenset[str] = frozenset()
@@ -98,7 +98,7 @@ class TopicPartitions(Protocol):
 _T = TypeVar("_T", bound=TopicPartitions)
 
 
-def by_topic(partitions: Iterable[TopicPartition]) -> dict[bytes, list[int]]:
+def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
     """The numbers of the partitions of each topic, in order."""
     topics: dict[bytes, list[int]] = {}
     for topic_id, partition in sorted(partitions):
@@ -106,7 +106,7 @@ def by_topic(partitions: Iterable[TopicPartition]) -> dict[bytes, list[int]]:
     return topics
 
 
-def as_topic_partitions(kind: Callable[..., _T], partitions: Iterable[TopicPartition]) -> list[_T]:
+def as_topic_partitions(kind: Callable[..., _T], partitions: Iterable[TopicIdPartition]) -> list[_T]:
     """Partitions as structures of a message."""
     return [kind(topic_id=topic_id, partitions=numbers) for topic_id, numbers in by_topic(partitions).items()]
 
@@ -117,7 +117,7 @@ def read_topic_partitions(topics: Iterable[TopicPartitions]) -> Assignment:
 
 
 def _with_epochs(
-    partitions: Mapping[TopicPartition, int],
+    partitions: Mapping[TopicIdPartition, int],
 ) -> list[ConsumerGroupCurrentMemberAssignmentValueTopicPartitions]:
     return [
         ConsumerGroupCurrentMemberAssignmentValueTopicPartitions(
@@ -131,7 +131,7 @@ def _with_epochs(
 
 def _restore(
     topics: list[ConsumerGroupCurrentMemberAssignmentValueTopicPartitions], epoch: int
-) -> dict[TopicPartition, int]:
+) -> dict[TopicIdPartition, int]:
     """Brokers before 4.2 store no epochs of partitions: then the member's own epoch is the best guess."""
     return {
         (topic.topic_id, partition): topic.assignment_epochs[index] if topic.assignment_epochs else epoch

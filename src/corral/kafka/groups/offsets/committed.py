@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
-TopicAndPartition = tuple[str, int]
+from corral.kafka.protocol.partitions import PartitionKey
 
 
 class CommittedOffset(NamedTuple):
@@ -27,9 +27,9 @@ class CommittedOffsets:
 
     def __init__(self) -> None:
         self.by_topic: dict[str, dict[int, CommittedOffset]] = {}
-        self._open: dict[int, dict[TopicAndPartition, CommittedOffset]] = {}
+        self._open: dict[int, dict[PartitionKey, CommittedOffset]] = {}
         """Offsets of open transactions, by producer id."""
-        self._unstable: Counter[TopicAndPartition] = Counter()
+        self._unstable: Counter[PartitionKey] = Counter()
         self.writes = 0
         """Number of commits that are being replicated."""
 
@@ -104,7 +104,7 @@ class CommittedOffsets:
         if not pending:
             del self._open[producer_id]
 
-    def _count_stable(self, key: TopicAndPartition) -> None:
+    def _count_stable(self, key: PartitionKey) -> None:
         self._unstable[key] -= 1
         if not self._unstable[key]:
             del self._unstable[key]

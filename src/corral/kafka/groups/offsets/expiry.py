@@ -8,10 +8,11 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from corral.kafka.groups.group import Group, GroupContext, unattended
-from corral.kafka.groups.offsets.committed import CommittedOffset, TopicAndPartition
+from corral.kafka.groups.offsets.committed import CommittedOffset
 from corral.kafka.groups.offsets.requests import OffsetRequests
 from corral.kafka.groups.registry import GroupRegistry
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.turns import Steps, Turn, slices
 
 log: Final = logging.getLogger(__name__)
@@ -26,7 +27,7 @@ _TOMBSTONE_US: Final = 10
 _OFFSET_US: Final = 3
 _OFFSETS_AT_ONCE: Final = 250
 
-_Select: TypeAlias = Callable[[Group, TopicAndPartition, CommittedOffset], bool]
+_Select: TypeAlias = Callable[[Group, PartitionKey, CommittedOffset], bool]
 
 
 class OffsetExpiry:
@@ -86,7 +87,7 @@ class OffsetExpiry:
             deleted, self._deleted = self._deleted, {}
             yield from self._walk(partial(_is_of_deleted_topic, deleted), _DELETED)
 
-    def _has_expired(self, group: Group, key: TopicAndPartition, committed: CommittedOffset) -> bool:
+    def _has_expired(self, group: Group, key: PartitionKey, committed: CommittedOffset) -> bool:
         if group.has_members and group.is_subscribed_to(key[0]):
             return False
         expires_ms = committed.expire_timestamp
@@ -96,7 +97,7 @@ class OffsetExpiry:
             expires_ms = since_ms + self._context.config.offsets_retention_minutes * _MINUTE_MS
         return self._context.wall_ms() >= expires_ms and group.offsets.is_stable(*key)
 
-    def _forget(self, group: Group, offsets: list[TopicAndPartition]) -> None:
+    def _forget(self, group: Group, offsets: list[PartitionKey]) -> None:
         """Delete offsets, and the group if it was only there for them."""
 
         def deleted(error: ErrorCode) -> None:
@@ -113,9 +114,7 @@ class OffsetExpiry:
             self._context.write(group.group_id, group.deletions(), unattended)
 
 
-def _is_of_deleted_topic(
-    deleted: Mapping[str, int], _: Group, key: TopicAndPartition, committed: CommittedOffset
-) -> bool:
+def _is_of_deleted_topic(deleted: Mapping[str, int], _: Group, key: PartitionKey, committed: CommittedOffset) -> bool:
     """A later commit belongs to a new topic of the same name, and stays."""
     return committed.order < deleted.get(key[0], 0)
 

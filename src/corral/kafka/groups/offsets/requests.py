@@ -41,6 +41,7 @@ from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.kafka.replication.journal import Journal
 
@@ -368,7 +369,7 @@ class OffsetRequests:
             log.info("deleting %d committed offsets of group %r, as a client asked", len(keys), group_id)
         self.forget(group, keys, stored)
 
-    def forget(self, group: Group, keys: Sequence[tuple[str, int]], done: Callable[[ErrorCode], None]) -> None:
+    def forget(self, group: Group, keys: Sequence[PartitionKey], done: Callable[[ErrorCode], None]) -> None:
         """Delete committed offsets, given as topics and partitions."""
         offsets = group.offsets
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from corral.kafka.groups.consumer.assignors import TopicPartition
+from corral.kafka.groups.consumer.assignors import TopicIdPartition
 from corral.kafka.groups.group import RequestError
 from corral.kafka.protocol.errors import ErrorCode
 
@@ -26,15 +26,15 @@ class ShareSession:
         """What the next request must have."""
         self.connection: object = None
         self.is_closed = False
-        self.partitions: dict[TopicPartition, None] = {}
+        self.partitions: dict[TopicIdPartition, None] = {}
         """The next fetch begins with the first one."""
 
-    def add(self, partitions: Iterable[TopicPartition]) -> None:
+    def add(self, partitions: Iterable[TopicIdPartition]) -> None:
         """Fetch from more partitions."""
         for partition in partitions:
             self.partitions.setdefault(partition)
 
-    def serve_later(self, partition: TopicPartition) -> None:
+    def serve_later(self, partition: TopicIdPartition) -> None:
         """The member got records of this partition: the others come first the next time."""
         del self.partitions[partition]
         self.partitions[partition] = None

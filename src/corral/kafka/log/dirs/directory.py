@@ -17,13 +17,13 @@ from corral.kafka.log.checkpoints import (
     RECOVERY_POINTS,
     START_OFFSETS,
     MetaProperties,
-    TopicPartition,
     encode_clean_shutdown,
     encode_offsets,
     read_offsets,
 )
 from corral.kafka.log.loading import LastStop
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.disk.filesystem import FileSystem, remove_if_present, replace_file, sync_path
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DiskError, StorageError
@@ -42,19 +42,19 @@ KRAFT_METADATA: Final = "__cluster_metadata-0"
 """The metadata log of a KRaft node. It is named like a partition, but it is not one."""
 
 
-def partition_of(name: str) -> TopicPartition | None:
+def partition_of(name: str) -> PartitionKey | None:
     """The partition whose log a directory has; None for any other directory."""
     found = None if name == KRAFT_METADATA else _LOG_DIRECTORY.fullmatch(name)
     return (found[1], int(found[2])) if found else None
 
 
-def marked_partition(name: str, mark: str) -> TopicPartition | None:
+def marked_partition(name: str, mark: str) -> PartitionKey | None:
     """The partition of a directory that :func:`marked_name` has named with ``mark``; None for any other directory."""
     found = _MARKED_DIRECTORY.fullmatch(name)
     return (found[1], int(found[2])) if found and found[3] == mark else None
 
 
-def marked_name(partition: TopicPartition, mark: str) -> str:
+def marked_name(partition: PartitionKey, mark: str) -> str:
     """A name for the log of a partition that is being deleted or moved, or is set aside."""
     # Imported here because the start of a broker does not need it.
     import uuid
@@ -70,15 +70,15 @@ class LogDirectory:
         self.path = path
         self.failure: StorageError | None = None
         """Why it cannot be used any more."""
-        self.logs: dict[TopicPartition, PartitionLog] = {}
+        self.logs: dict[PartitionKey, PartitionLog] = {}
         self._filesystem = filesystem
         self._lock: DirectoryLock | None = None
         self._was_clean = False
-        self._recovery_points: dict[TopicPartition, int] = {}
-        self._start_offsets: dict[TopicPartition, int] = {}
-        self._high_watermarks: dict[TopicPartition, int] = {}
-        self._cleaned_offsets: dict[TopicPartition, int] = {}
-        self._recorded: dict[TopicPartition, int] = {}
+        self._recovery_points: dict[PartitionKey, int] = {}
+        self._start_offsets: dict[PartitionKey, int] = {}
+        self._high_watermarks: dict[PartitionKey, int] = {}
+        self._cleaned_offsets: dict[PartitionKey, int] = {}
+        self._recorded: dict[PartitionKey, int] = {}
         """The logs that the checkpoint files name, with their recovery points there."""
         self._writing = threading.Lock()
         """Held while a checkpoint is written: by the thread of the directory, or by the event loop."""
@@ -122,7 +122,7 @@ class LogDirectory:
         if found.cluster_id not in (None, cluster_id):
             raise StorageError(f"the logs belong to cluster {found.cluster_id}, this is cluster {cluster_id}", path)
 
-    def _read(self, name: str) -> dict[TopicPartition, int]:
+    def _read(self, name: str) -> dict[PartitionKey, int]:
         try:
             return read_offsets(self.path / name)
         except StorageError as error:
@@ -130,7 +130,7 @@ class LogDirectory:
             log.warning("%s; going on without it", error)
             return {}
 
-    def last_stop(self, partition: TopicPartition) -> LastStop:
+    def last_stop(self, partition: PartitionKey) -> LastStop:
         """What is known of a partition's log before it is opened."""
         return LastStop(
             self._was_clean,
@@ -139,12 +139,12 @@ class LogDirectory:
             has_recovery_points=bool(self._recovery_points),
         )
 
-    def restore(self, partition: TopicPartition, opened: PartitionLog) -> None:
+    def restore(self, partition: PartitionKey, opened: PartitionLog) -> None:
         """Tell a log that was opened how far it was replicated and compacted."""
         opened.advance_high_watermark(self._high_watermarks.get(partition, 0))
         opened.compacted_end = min(self._cleaned_offsets.get(partition, 0), opened.end_offset)
 
-    def forget(self, partition: TopicPartition) -> None:
+    def forget(self, partition: PartitionKey) -> None:
         """Remove a log that was deleted from the checkpoints, before another one gets its name. Raises StorageError.
 
         Otherwise a start after a crash would take the offsets of the old log for those of the new one.

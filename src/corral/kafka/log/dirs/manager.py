@@ -10,12 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.log.checkpoints import (
-    PARTITION_METADATA,
-    TopicPartition,
-    encode_topic_id,
-    read_topic_id,
-)
+from corral.kafka.log.checkpoints import PARTITION_METADATA, encode_topic_id, read_topic_id
 from corral.kafka.log.cleaner.cleaner import Cleaner
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
@@ -48,6 +43,7 @@ from corral.system.repeated_warnings import Complaints
 if TYPE_CHECKING:
     import asyncio
 
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.system.workers import Worker
 
 log = logging.getLogger(__name__)
@@ -79,7 +75,7 @@ class LogManager:
         paths: Sequence[Path],
         *,
         config_of: Callable[[str], LogConfig] | None = None,
-        on_failure: Callable[[Path, list[TopicPartition]], None] | None = None,
+        on_failure: Callable[[Path, list[PartitionKey]], None] | None = None,
         settings: ManagerSettings | None = None,
         machine: Machine | None = None,
     ) -> None:
@@ -98,7 +94,7 @@ class LogManager:
             random=self._machine.chance,
             failed=self.log_failed,
         )
-        self._logs: dict[TopicPartition, PartitionLog] = {}
+        self._logs: dict[PartitionKey, PartitionLog] = {}
         self._trash = Trash(self._filesystem, self._machine.clock)
         self._flushing: dict[PartitionLog, bool] = {}
         """Logs that are being synced. True: more was written meanwhile that has to be synced, too."""
@@ -112,11 +108,11 @@ class LogManager:
         """Called when a log must not be used any more because it will be reloaded."""
         self.on_available: Callable[[], None] | None = None
         """Called when :meth:`get_or_create` should be repeated for logs that lacked file descriptors or memory."""
-        self._reloads: dict[TopicPartition, Reload] = {}
+        self._reloads: dict[PartitionKey, Reload] = {}
         self._is_retry_due = False
         self.moves = Moves(self, self._trash, self._machine)
-        self._unfinished_moves: list[tuple[TopicPartition, LogDirectory, Path]] = []
-        self._wanted_directories: dict[TopicPartition, LogDirectory] = {}
+        self._unfinished_moves: list[tuple[PartitionKey, LogDirectory, Path]] = []
+        self._wanted_directories: dict[PartitionKey, LogDirectory] = {}
         """For partitions that this broker does not have yet."""
         self._schedule = Schedule()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -203,7 +199,7 @@ class LogManager:
         if names:
             log.info("%s: %d logs are open", directory.path, len(names))
 
-    def _choose(self, key: TopicPartition, first: PartitionLog, second: PartitionLog) -> None:
+    def _choose(self, key: PartitionKey, first: PartitionLog, second: PartitionLog) -> None:
         """Keep one of two logs: the broker has ended while the log was moved from one directory to another."""
         older, newer = sorted((first, second), key=lambda each: (each.leader_epochs.latest or 0, each.end_offset))
         aside = self._set_aside(key, older, STRAY)
@@ -222,7 +218,7 @@ class LogManager:
     def _open_log(
         self,
         directory: LogDirectory,
-        partition: TopicPartition,
+        partition: PartitionKey,
         path: Path,
         last_stop: LastStop,
         progress: Callable[[int], None] | None = None,
@@ -277,7 +273,7 @@ class LogManager:
                 self._flush_soon(each)
         self.advance()
 
-    def _restart_move(self, key: TopicPartition, directory: LogDirectory, copy: Path) -> None:
+    def _restart_move(self, key: PartitionKey, directory: LogDirectory, copy: Path) -> None:
         """Begin an interrupted move again, because its copy was not synced. Without the original, the copy stays."""
         original = self._logs.get(key)
         if original is None or read_topic_id(copy / PARTITION_METADATA) not in (None, topic_id_of(original)):
@@ -362,14 +358,14 @@ class LogManager:
 
     # Logs
 
-    def __iter__(self) -> Iterator[tuple[TopicPartition, PartitionLog]]:
+    def __iter__(self) -> Iterator[tuple[PartitionKey, PartitionLog]]:
         return iter(tuple(self._logs.items()))
 
-    def managed(self) -> Iterator[tuple[TopicPartition, PartitionLog]]:
+    def managed(self) -> Iterator[tuple[PartitionKey, PartitionLog]]:
         """The logs that retention and compaction may change: see :attr:`is_known`. All others stay as they are."""
         return ((key, opened) for key, opened in self if self._is_managed(key, opened))
 
-    def _is_managed(self, key: TopicPartition, opened: PartitionLog) -> bool:
+    def _is_managed(self, key: PartitionKey, opened: PartitionLog) -> bool:
         return self._logs.get(key) is opened and self.is_known(*key)
 
     def find(self, topic: str, partition: int) -> PartitionLog | None:
@@ -411,7 +407,7 @@ class LogManager:
     def _write_topic_id(self, opened: PartitionLog, topic_id: bytes) -> None:
         replace_file(opened.directory / PARTITION_METADATA, encode_topic_id(topic_id), self._filesystem, sync=False)
 
-    def _reopen(self, key: TopicPartition, *, is_new: bool) -> PartitionLog | None:
+    def _reopen(self, key: PartitionKey, *, is_new: bool) -> PartitionLog | None:
         """Open a log that could not be opened before, if there is one. Raises StorageError."""
         name = "{}-{}".format(*key)
         for directory in self.directories:
@@ -432,7 +428,7 @@ class LogManager:
                 return opened
         return None
 
-    def _create(self, key: TopicPartition, topic_id: bytes, *, is_new: bool) -> PartitionLog:
+    def _create(self, key: PartitionKey, topic_id: bytes, *, is_new: bool) -> PartitionLog:
         """Create an empty log. Raises StorageError."""
         usable = [directory for directory in self.directories if directory.failure is None]
         if not is_new and len(usable) < len(self.directories):
@@ -505,7 +501,7 @@ class LogManager:
             self._filesystem.sync_directory(directory.path)
             return self._open_log(directory, key, path, LastStop())
 
-    def _set_aside(self, key: TopicPartition, unused: PartitionLog, mark: str) -> Path:
+    def _set_aside(self, key: PartitionKey, unused: PartitionLog, mark: str) -> Path:
         """Close a log, and give its directory a name that another one does not need."""
         del self._logs[key]
         self.moves.cancel(key)
@@ -577,7 +573,7 @@ class LogManager:
             self.on_available()
         yield
 
-    def _reloaded(self, key: TopicPartition, reload: Reload) -> None:
+    def _reloaded(self, key: PartitionKey, reload: Reload) -> None:
         if self._loop is None or self._reloads.pop(key, None) is None:
             return
         self._is_retry_due = True
@@ -606,7 +602,7 @@ class LogManager:
         if self._on_failure is not None:
             self._on_failure(directory.path, lost)
 
-    def _forget_logs(self, directory: LogDirectory) -> list[TopicPartition]:
+    def _forget_logs(self, directory: LogDirectory) -> list[PartitionKey]:
         for key, move in tuple(self.moves.running.items()):
             if move.target is directory or key in directory.logs:
                 self.moves.cancel(key)

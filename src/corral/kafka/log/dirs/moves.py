@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from corral.kafka.log.checkpoints import TopicPartition
     from corral.kafka.log.dirs.directory import LogDirectory
     from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.log.trash import Trash
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.system.host import Machine
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ class Moves:
     """See the module."""
 
     def __init__(self, logs: LogManager, trash: Trash, machine: Machine) -> None:
-        self.running: dict[TopicPartition, Move] = {}
+        self.running: dict[PartitionKey, Move] = {}
         self.loop: asyncio.AbstractEventLoop | None = None
         """Set while there is work in the background. Without it, nothing is held back."""
         self._logs = logs
@@ -46,13 +46,13 @@ class Moves:
             logs.settings.alter_log_dirs_replication_quota_window_num,
             logs.settings.alter_log_dirs_replication_quota_window_size_seconds * 1000,
         )
-        self._replaced: dict[TopicPartition, Path] = {}
+        self._replaced: dict[PartitionKey, Path] = {}
         """Old directories of logs that have moved. Until the new files are synced, a power failure leaves only them."""
-        self._copying: set[TopicPartition] = set()
+        self._copying: set[PartitionKey] = set()
         self._waiting: deque[Move] = deque()
         self._is_dispatching = False
 
-    def begin(self, key: TopicPartition, opened: PartitionLog, directory: LogDirectory) -> None:
+    def begin(self, key: PartitionKey, opened: PartitionLog, directory: LogDirectory) -> None:
         """Move a log to a directory, and nowhere else. Raises StorageError."""
         move = self.running.get(key)
         if move is not None and move.target is directory:
@@ -89,7 +89,7 @@ class Moves:
         finally:
             self._is_dispatching = False
 
-    def _end_turn(self, key: TopicPartition) -> None:
+    def _end_turn(self, key: PartitionKey) -> None:
         self._copying.discard(key)
         if self.loop is not None:
             self.loop.call_soon(self._dispatch)
@@ -99,7 +99,7 @@ class Moves:
             self._end_turn(move.partition)
             self._piece_moved(size, partial(self._enqueue, move))
 
-    def cancel(self, key: TopicPartition) -> None:
+    def cancel(self, key: PartitionKey) -> None:
         """Let a log stay where it is, if it is being moved."""
         move = self.running.pop(key, None)
         if move is not None:
@@ -149,7 +149,7 @@ class Moves:
 
         self._logs.run_in_thread(move.target, flush.run, synced)
 
-    def remove_replaced(self, key: TopicPartition) -> None:
+    def remove_replaced(self, key: PartitionKey) -> None:
         """Delete the old files of a log that has moved, if they are still there."""
         path = self._replaced.pop(key, None)
         if path is None:

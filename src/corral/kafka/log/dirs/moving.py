@@ -25,7 +25,7 @@ from corral.system.disk.filesystem import replace_file
 from corral.system.errors import StorageError, is_shortage
 
 if TYPE_CHECKING:
-    from corral.kafka.log.checkpoints import TopicPartition
+    from corral.kafka.protocol.partitions import PartitionKey
 
 log = logging.getLogger(__name__)
 
@@ -45,12 +45,12 @@ class Move:
 
     def __init__(
         self,
-        partition: TopicPartition,
+        partition: PartitionKey,
         source: PartitionLog,
         target: LogDirectory,
         run: RunInThread,
         arrived: Callable[[Move], None],
-        given_up: Callable[[TopicPartition], None],
+        given_up: Callable[[PartitionKey], None],
         copied: Callable[[Move, int], None],
         now_ms: int,
     ) -> None:

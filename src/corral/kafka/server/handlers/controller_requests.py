@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError
-from corral.kafka.controller.cluster import Cluster, TopicPartition
+from corral.kafka.controller.cluster import Cluster
 from corral.kafka.controller.controller import NotControllerError
 from corral.kafka.controller.isr_changes import complete_response, propose_isr_changes
 from corral.kafka.controller.log_ends import find_log_ends
@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from corral.kafka.controller.topics import Topics
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.metadata.entity_configs import EntityConfigs
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.server.requests.request import Request
 
 NOT_CONTROLLER_TEXT: Final = "This is not the correct controller for this cluster."
@@ -142,11 +143,11 @@ class ControllerHandlers:
             return
         wanted = message.topic_partitions
         named = [(topic.topic, index) for topic in wanted or () for index in topic.partitions]
-        ends: Mapping[TopicPartition, LogEnds] = {}
+        ends: Mapping[PartitionKey, LogEnds] = {}
         if message.election_type == _UNCLEAN and self.controller.is_active:
             ends = await find_log_ends(self.metadata, self.links.ask, None if wanted is None else set(named))
 
-        def elect(cluster: Cluster) -> dict[TopicPartition, ErrorCode]:
+        def elect(cluster: Cluster) -> dict[PartitionKey, ErrorCode]:
             partitions = named
             if wanted is None:
                 partitions = [(topic.name, index) for topic in cluster.topics.values() for index in topic.partitions]
@@ -262,7 +263,7 @@ class ControllerHandlers:
         request.reply(response)
 
 
-def _election_results(codes: dict[TopicPartition, ErrorCode]) -> list[ReplicaElectionResult]:
+def _election_results(codes: dict[PartitionKey, ErrorCode]) -> list[ReplicaElectionResult]:
     topics: dict[str, ReplicaElectionResult] = {}
     for (topic, index), code in codes.items():
         text = _ELECTION_TEXTS.get(code, NOT_CONTROLLER_TEXT).format(f"{topic}-{index}") if code else None

@@ -26,6 +26,7 @@ from corral.system.turns import in_turns
 if TYPE_CHECKING:
     from corral.kafka.log.dirs.directory import LogDirectory
     from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.server.requests.request import Request
 
 log: Final = logging.getLogger(__name__)
@@ -47,7 +48,7 @@ class LogDirHandlers:
         results = [await self._describe(directory, wanted) for directory in self.logs.directories]
         request.reply(DescribeLogDirsResponse(results=results))
 
-    async def _describe(self, directory: LogDirectory, wanted: set[tuple[str, int]] | None) -> DescribeLogDirsResult:
+    async def _describe(self, directory: LogDirectory, wanted: set[PartitionKey] | None) -> DescribeLogDirsResult:
         result = DescribeLogDirsResult(
             log_dir=str(directory.path.absolute()), is_cordoned=directory.path in self.logs.cordoned
         )

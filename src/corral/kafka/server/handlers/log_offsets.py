@@ -31,6 +31,7 @@ from corral.system.turns import Steps, Turn, gather_in_turns, in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.produce.batch_work import BatchWork
@@ -104,7 +105,7 @@ class LogOffsetHandlers:
         self, message: ListOffsetsRequest, version: int, response: ListOffsetsResponse, pending: list[_Pending]
     ) -> Steps[None]:
         """Put the results that are known at once into the response, and the other look-ups into ``pending``."""
-        counts: Counter[tuple[str, int]] = Counter()
+        counts: Counter[PartitionKey] = Counter()
         for topic in message.topics:
             for wanted in topic.partitions:
                 counts[topic.name, wanted.partition_index] += 1

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.groups.consumer.assignors import TopicPartition
+from corral.kafka.groups.consumer.assignors import TopicIdPartition
 from corral.kafka.groups.group import RequestError
 from corral.kafka.groups.share.partition import Acknowledgement, AcknowledgeType, AcquiredRecords
 from corral.kafka.groups.share.reader import FetchLimits, ShareReader
@@ -92,17 +92,17 @@ class ShareFetchHandlers:
         self,
         request: Request,
         session: ShareSession,
-        acknowledged: dict[TopicPartition, list[Acknowledgement]],
+        acknowledged: dict[TopicIdPartition, list[Acknowledgement]],
         *,
         is_renewal: bool,
-    ) -> dict[TopicPartition, Result]:
+    ) -> dict[TopicIdPartition, Result]:
         """Take over acknowledgements. Returns the result of each partition when all are stored."""
-        results: dict[TopicPartition, Result] = {}
+        results: dict[TopicIdPartition, Result] = {}
         is_stored = asyncio.Event()
         now_ms = self.clock.monotonic_ms()
         for key, batches in acknowledged.items():
 
-            def done(error: ErrorCode, text: str | None, key: TopicPartition = key) -> None:
+            def done(error: ErrorCode, text: str | None, key: TopicIdPartition = key) -> None:
                 results[key] = (error, text)
                 if len(results) == len(acknowledged):
                     is_stored.set()
@@ -121,7 +121,7 @@ class ShareFetchHandlers:
             await is_stored.wait()
         return results
 
-    def _open(self, request: Request, session: ShareSession, partition: TopicPartition) -> ShareReader | ErrorCode:
+    def _open(self, request: Request, session: ShareSession, partition: TopicIdPartition) -> ShareReader | ErrorCode:
         """What reads a partition for the group, or why the client gets nothing of it."""
         topic = self.metadata.topic_name(partition[0])
         if (
@@ -229,7 +229,7 @@ def _check_fetch(message: ShareFetchRequest, *, has_acknowledgements: bool) -> N
 
 def _acknowledgements(
     topics: Sequence[ShareFetchTopic | AcknowledgeTopic],
-) -> dict[TopicPartition, list[Acknowledgement]]:
+) -> dict[TopicIdPartition, list[Acknowledgement]]:
     return {
         (topic.topic_id, partition.partition_index): [
             Acknowledgement(batch.first_offset, batch.last_offset, batch.acknowledge_types)
@@ -267,21 +267,21 @@ class _Results:
     def __init__(self, metadata: MetadataCache, request: Request) -> None:
         self._metadata = metadata
         self._request = request
-        self._partitions: dict[TopicPartition, ShareFetchPartitionData] = {}
+        self._partitions: dict[TopicIdPartition, ShareFetchPartitionData] = {}
 
     @property
     def are_empty(self) -> bool:
         """Whether there is neither a record nor an error that the client should hear of."""
         return not any(result.acquired_records or result.error_code for result in self._partitions.values())
 
-    def of(self, partition: TopicPartition) -> ShareFetchPartitionData:
+    def of(self, partition: TopicIdPartition) -> ShareFetchPartitionData:
         """The result of a partition, made at its first use."""
         result = self._partitions.get(partition)
         if result is None:
             result = self._partitions[partition] = ShareFetchPartitionData(partition_index=partition[1], records=b"")
         return result
 
-    def add(self, partition: TopicPartition, records: bytes, acquired: Sequence[AcquiredRecords]) -> None:
+    def add(self, partition: TopicIdPartition, records: bytes, acquired: Sequence[AcquiredRecords]) -> None:
         """The member has got records."""
         result = self.of(partition)
         result.records = records

@@ -38,13 +38,14 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.kafka.server.handlers.groups import caller
 from corral.kafka.server.produce.transaction_admission import Refused
-from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, TopicPartition, Transaction
+from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, Transaction
 
 if TYPE_CHECKING:
     from corral.kafka.groups.coordinator import GroupCoordinator
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.metadata.peer_features import Connection, PeerFeatures
     from corral.kafka.metadata.producer_ids import ProducerIds
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.produce.transaction_admission import TransactionAdmission
     from corral.kafka.server.requests.request import Request
@@ -315,7 +316,7 @@ class TransactionHandlers:
 
 
 def _results(
-    topics: Iterable[AddPartitionsToTxnTopic], error_of: Callable[[TopicPartition], ErrorCode]
+    topics: Iterable[AddPartitionsToTxnTopic], error_of: Callable[[PartitionKey], ErrorCode]
 ) -> list[AddPartitionsToTxnTopicResult]:
     return [
         AddPartitionsToTxnTopicResult(

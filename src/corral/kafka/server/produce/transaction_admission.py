@@ -18,9 +18,10 @@ from corral.kafka.protocol.messages.transactions import (
     AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 )
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
 from corral.kafka.server.gathered_requests import GatheredRequests
-from corral.kafka.transactions.transaction import SECOND_PROTOCOL, TopicPartition
+from corral.kafka.transactions.transaction import SECOND_PROTOCOL
 
 if TYPE_CHECKING:
     import asyncio
@@ -52,7 +53,7 @@ _RETRIED: Final = (
 
 Producer = tuple[int, int]
 """Producer id and epoch."""
-Refused = Mapping[TopicPartition, ErrorCode]
+Refused = Mapping[PartitionKey, ErrorCode]
 """The partitions that must not take records, each with the coordinator's error."""
 
 
@@ -79,14 +80,14 @@ class TransactionAdmission:
             links.new, lambda transactions: AddPartitionsToTxnRequest(transactions=list(transactions))
         )
         metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))
-        self._checks: dict[object, set[tuple[TopicPartition, int]]] = {}
+        self._checks: dict[object, set[tuple[PartitionKey, int]]] = {}
         """For each question under way, the transactions that have ended since: partition and producer id."""
 
     def close(self) -> None:
         """Ask nothing any more."""
         self._requests.close()
 
-    def transaction_ended(self, partition: TopicPartition, producer_id: int) -> None:
+    def transaction_ended(self, partition: PartitionKey, producer_id: int) -> None:
         """A partition has got the end of a transaction. Answers that were given before do not count for the next."""
         for ended in self._checks.values():
             ended.add((partition, producer_id))
@@ -95,7 +96,7 @@ class TransactionAdmission:
         self,
         transactional_id: str,
         producer: Producer,
-        partitions: Collection[TopicPartition],
+        partitions: Collection[PartitionKey],
         done: Callable[[Refused], None],
         *,
         adds: bool,
@@ -108,7 +109,7 @@ class TransactionAdmission:
         if not unknown:
             done({})
             return
-        ended: set[tuple[TopicPartition, int]] = set()
+        ended: set[tuple[PartitionKey, int]] = set()
         check = object()
         self._checks[check] = ended
 
@@ -131,7 +132,7 @@ class TransactionAdmission:
         producers: set[Producer] = set()
         partitions = []
         # Not verified, so they stay refused if this broker becomes their leader before the coordinator responds.
-        elsewhere: dict[TopicPartition, ErrorCode] = {}
+        elsewhere: dict[PartitionKey, ErrorCode] = {}
         for each in request.partitions:
             topic = each.topic or self._metadata.topic_name(each.topic_id) or ""
             partition = self._replicas.find(topic, each.partition)
@@ -159,7 +160,7 @@ class TransactionAdmission:
                 adds=version >= ADDS_PARTITIONS,
             )
 
-    def _has_open_transaction(self, partition: TopicPartition, producer: Producer) -> bool:
+    def _has_open_transaction(self, partition: PartitionKey, producer: Producer) -> bool:
         replica = self._replicas.find(*partition)
         return replica is not None and replica.log.has_open_transaction(*producer)
 
@@ -167,7 +168,7 @@ class TransactionAdmission:
         self,
         transactional_id: str,
         producer: Producer,
-        partitions: Sequence[TopicPartition],
+        partitions: Sequence[PartitionKey],
         done: Callable[[Refused], None],
     ) -> None:
         """Add partitions. If the transaction before is just ending, that is worth a moment of waiting."""
@@ -189,7 +190,7 @@ class TransactionAdmission:
         self,
         transactional_id: str,
         producer: Producer,
-        partitions: Sequence[TopicPartition],
+        partitions: Sequence[PartitionKey],
         done: Callable[[Refused], None],
         *,
         adds: bool,
@@ -232,14 +233,14 @@ class TransactionAdmission:
         return metadata.leader(TRANSACTIONS, self._transactions.partition_of(transactional_id))
 
 
-def _by_topic(partitions: Sequence[TopicPartition]) -> list[AddPartitionsToTxnTopic]:
+def _by_topic(partitions: Sequence[PartitionKey]) -> list[AddPartitionsToTxnTopic]:
     topics: dict[str, AddPartitionsToTxnTopic] = {}
     for topic, index in partitions:
         topics.setdefault(topic, AddPartitionsToTxnTopic(name=topic)).partitions.append(index)
     return list(topics.values())
 
 
-def _codes(response: Message | None, transactional_id: str, partitions: Sequence[TopicPartition]) -> Refused:
+def _codes(response: Message | None, transactional_id: str, partitions: Sequence[PartitionKey]) -> Refused:
     """What another broker has answered for each partition."""
     codes = dict.fromkeys(partitions, ErrorCode.NETWORK_EXCEPTION)
     if isinstance(response, AddPartitionsToTxnResponse):

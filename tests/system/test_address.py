@@ -2,7 +2,7 @@
 
 import pytest
 
-from corral.system.net.address import Address, parse_address, parse_bootstrap_servers
+from corral.system.net.address import Address, parse_address, parse_bootstrap_servers, split_address
 
 
 @pytest.mark.parametrize(
@@ -39,3 +39,10 @@ def test_bootstrap_servers_may_have_a_protocol_and_lack_a_port():
     assert parse_bootstrap_servers("SSL://a:1, b,,[::1]") == [("a", 1), ("b", 9092), ("::1", 9092)]
     with pytest.raises(ValueError, match="names no broker"):
         parse_bootstrap_servers(" , ")
+
+
+@pytest.mark.parametrize(
+    ("text", "host"), [("a:2181", "a"), (":2181", ""), ("2181", ""), ("[::1]:2181", "::1"), ("::1:2181", "::1")]
+)
+def test_a_published_address_may_lack_host_or_brackets(text, host):
+    assert split_address(text) == (host, 2181)

@@ -16,6 +16,7 @@ from corral.client.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import WORDS, ask_word
 from corral.system.http.client import fetch
+from corral.system.net.address import split_address
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 
 _ANSWER_S: Final = 5.0
 _RESPONSE_BYTES_MAX: Final = 256 << 20
-_ANY: Final = ("0.0.0.0", "::", "[::]", "")
+_ANY: Final = ("0.0.0.0", "::", "")
 _ONLY_CORRAL: Final = (
     "This server cannot tell. A Corral server tells it to the console that runs beside it (console.port in its "
     "configuration), and to others through its admin port (admin.serverPort there, --admin-port here)."
@@ -126,8 +127,8 @@ def _parse(line: str, admin_port: int | None) -> Member | None:
     if not clients or not clients[0]:
         # The address for clients is only in the server's own file.
         return None
-    host, _, port = clients[0].rpartition(":")
+    host, port = split_address(clients[0])
     if host in _ANY:
         host = peers.split("|")[0].rsplit(":", 3)[0]
     is_participant = not peers.endswith(":observer")
-    return Member(host.strip("[]"), int(port), int(key.removeprefix("server.")), is_participant, admin_port)
+    return Member(host.strip("[]"), port, int(key.removeprefix("server.")), is_participant, admin_port)

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import quote_plus, unquote_plus
 
-from corral.system.net.address import bracketed
+from corral.system.net.address import bracketed, split_address
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -170,8 +170,7 @@ def broker_path(broker_id: int) -> str:
 
 def _parse_endpoint(text: str, protocols: Mapping[str, str]) -> Endpoint:
     listener, _, address = text.partition("://")
-    host, _, port = address.rpartition(":")
-    return Endpoint(listener, protocols.get(listener, listener), host.strip("[]"), int(port))
+    return Endpoint(listener, protocols.get(listener, listener), *split_address(address))
 
 
 def encode_controller(broker_id: int, timestamp_ms: int) -> bytes:

@@ -50,6 +50,15 @@ def parse_address(text: str, default_port: int | None = None) -> Address:
     return Address(host, int(port))
 
 
+def split_address(text: str) -> Address:
+    """Split a ``host:port`` that a server has published. Raises ValueError if the port is not an integer.
+
+    Unlike :func:`parse_address`, this accepts what ZooKeeper and Kafka write: no host, or IPv6 without brackets.
+    """
+    host, _, port = text.rpartition(":")
+    return Address(host.strip("[]"), int(port))
+
+
 def parse_bootstrap_servers(text: str, default_port: int = 9092) -> list[Address]:
     """Parse ``host:port,host:port``. Kafka's clients ignore a prefix such as ``SSL://``. Raises ValueError."""
     items = [item.rpartition("://")[2] for item in text.split(",") if item.strip()]

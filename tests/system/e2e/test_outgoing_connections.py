@@ -133,7 +133,7 @@ CALLERS = {
 
 @pytest.mark.parametrize("caller", CALLERS)
 def test_https_verifies_the_server(caller, certified, monkeypatch):
-    monkeypatch.setattr(webhook, "_PAUSES_S", (0,))
+    monkeypatch.setattr(webhook, "_ATTEMPTS", 1)
     call, response = CALLERS[caller]
     errors = (OSError, SchemaError, AuthenticationError, UnreachableError, ConsoleError)
     for fault, reason in FAULTS.items():

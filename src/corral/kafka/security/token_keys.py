@@ -9,6 +9,7 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from corral.system.backoff import Backoff
 from corral.system.http.client import fetch
 from corral.system.settings.redaction import redact_url
 
@@ -25,6 +26,7 @@ log: Final = logging.getLogger(__name__)
 _LIMIT_S: Final = 10.0
 """For an answer of the server."""
 _ANSWER_BYTES_MAX: Final = 1 << 20
+_SHORTEST_PAUSE_S: Final = 0.01
 
 
 class TokenKeys:
@@ -40,11 +42,15 @@ class TokenKeys:
         self._is_due = asyncio.Event()
         self._next_ms = 0
         """When an unknown key may cause the next request: clients can write any key into their tokens."""
+        self._backoff = Backoff(
+            max(settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms / 1000, _SHORTEST_PAUSE_S),
+            max(settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms / 1000, _SHORTEST_PAUSE_S),
+        )
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         """Read the keys. If that fails, it is tried again, and until then all tokens are refused."""
-        delay_s = await self._refresh(0)
+        delay_s = await self._refresh()
         self._task = asyncio.get_running_loop().create_task(self._follow(delay_s), name="token keys")
 
     async def stop(self) -> None:
@@ -68,23 +74,21 @@ class TokenKeys:
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s or self._settings.sasl_oauthbearer_jwks_endpoint_refresh_ms / 1000):
                     await self._is_due.wait()
-            delay_s = await self._refresh(delay_s)
+            delay_s = await self._refresh()
 
-    async def _refresh(self, delay_s: float) -> float:
-        """Returns the time until the next attempt if this one failed. ``delay_s`` is what the last one returned."""
-        settings = self._settings
+    async def _refresh(self) -> float:
+        """Returns the time until the next attempt if this one failed, otherwise 0."""
         try:
             await self._machine.run_aside(self._read)
         except Exception as error:
             # No response may end the task: a revoked key would then stay valid until the broker restarts.
             log.warning("the keys for tokens cannot be read from %s: %s", redact_url(self._url), error)
-            longest_s = settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms / 1000
-            shortest_s = settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms / 1000
-            return max(min(delay_s * 2 or shortest_s, longest_s), 0.01)
+            return self._backoff.next()
         finally:
             self._is_due.clear()
-            pause_ms = settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms
+            pause_ms = self._settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms
             self._next_ms = self._machine.clock.monotonic_ms() + pause_ms
+        self._backoff.reset()
         return 0
 
     def _read(self) -> None:

@@ -6,6 +6,7 @@ import threading
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.errors import ConflictError, UnreachableError
+from corral.system.backoff import Backoff
 from corral.system.http.client import HttpClient
 from corral.system.net.urls import parse_url
 from corral.system.settings.redaction import redact_url
@@ -14,8 +15,9 @@ if TYPE_CHECKING:
     from corral.mysql.settings import Webhook
 
 _TIMEOUT_S: Final = 60.0
-_PAUSES_S: Final = (0.0, 0.5, 1.0, 2.0)
-"""Between attempts. The first one comes at once, because a server may have closed an idle connection."""
+_ATTEMPTS: Final = 4
+_FIRST_PAUSE_S: Final = 0.5
+"""Short, because the server may only have closed an idle connection."""
 _LONGEST_PAUSE_S: Final = 60.0
 """A server may ask for a longer one, but then the state of the task has to say so."""
 _SHOWN: Final = 500
@@ -52,21 +54,24 @@ class WebhookClient:
         Raises ConflictError if the program refuses it, and UnreachableError if it does not answer or has a problem.
         """
         problem = ""
-        asked_s: float | None = None
-        for pause_s in _PAUSES_S:
-            if self._stopped.wait(pause_s if asked_s is None else asked_s):
+        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        pause_s = 0.0
+        for _ in range(_ATTEMPTS):
+            if self._stopped.wait(pause_s):
                 break
+            pause_s = backoff.next()
             try:
                 status, reason, text, wait = self._send(body, key)
             except OSError as error:
-                problem, asked_s = str(error), None
+                problem = str(error)
                 continue
             if 200 <= status < 300:
                 return
             problem = f"{status} {reason}: {text}" if text else f"{status} {reason}"
             if status < 500 and status not in _MAY_PASS:
                 raise ConflictError(f"{self._name} refuses changes: {problem}")
-            asked_s = min(float(wait), _LONGEST_PAUSE_S) if wait.isdigit() else None
+            if wait.isdigit():
+                pause_s = min(float(wait), _LONGEST_PAUSE_S)
         raise UnreachableError(f"{self._name} does not take changes now: {problem}")
 
     def _send(self, body: bytes, key: str) -> tuple[int, str, str, str]:

@@ -17,6 +17,7 @@ from corral.mysql.errors import HopelessError, UnreachableError
 from corral.mysql.tasks.paths import control_path, failures_path
 from corral.mysql.tasks.states import Control, Failures, Report, State, Wanted
 from corral.recipes.retry import retry
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -127,6 +128,7 @@ class _Work:
     async def follow(self) -> None:
         """Do what people want."""
         attempts = 0
+        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         while True:
             self._control = await self._read_control()
             self._accept_requests()
@@ -167,7 +169,9 @@ class _Work:
             else:
                 log.warning("task %s: %s; another attempt follows", self._execution.name, reason)
                 self._report(State.RETRYING, reason)
-                await self._wait(min(_FIRST_PAUSE_S * 2 ** (attempts - 1), _LONGEST_PAUSE_S))
+                if attempts == 1:
+                    backoff.reset()
+                await self._wait(backoff.next())
 
     def _accept_requests(self) -> None:
         """Keep a new position or snapshot until a run has stored it, also through pauses and failed attempts."""

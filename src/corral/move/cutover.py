@@ -10,9 +10,9 @@ from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import read_progress
 from corral.move.copy.fetching import find_other
 from corral.move.errors import MoveError
-from corral.move.estate import read_ends, read_topics
 from corral.move.group_offsets import commit, read_groups
 from corral.move.groups import NotCopiedError, resume
+from corral.move.inventory import read_ends, read_topics
 from corral.move.opposite import read_opposite
 
 if TYPE_CHECKING:

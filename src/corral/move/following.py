@@ -10,12 +10,12 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any
 
+from corral.move.acls import copy_rights, read_rights
 from corral.move.checkpoints.topic import read_notes, write_notes
 from corral.move.client import MoveClient
-from corral.move.estate import change_settings
 from corral.move.group_offsets import read_groups
+from corral.move.inventory import change_settings
 from corral.move.quotas import apply_quotas, fetch_quotas
-from corral.move.rights import copy_rights, read_rights
 from corral.move.topic_settings import NOT_COPIED
 
 if TYPE_CHECKING:

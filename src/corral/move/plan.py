@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.topics import NewTopic
 from corral.move.client import CLIENT_ID
-from corral.move.estate import add_partitions, create_topics, read_cluster, read_ends, read_topics
+from corral.move.inventory import add_partitions, create_topics, read_cluster, read_ends, read_topics
 from corral.move.topic_settings import COPIED_BY, TargetDefaults, batch_limit, losses, time_rules
 
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import PartitionKey
-    from corral.move.estate import Topic
+    from corral.move.inventory import Topic
 
 _DAY_MS: Final = 86_400_000
 

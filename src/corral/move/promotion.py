@@ -9,7 +9,7 @@ from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.client import CLIENT_ID
 from corral.move.copy.fetching import find_other
 from corral.move.errors import MoveError
-from corral.move.estate import change_settings, read_ends, read_topics
+from corral.move.inventory import change_settings, read_ends, read_topics
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:

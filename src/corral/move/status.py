@@ -19,7 +19,7 @@ from corral.move.copy.loop_prevention import Returning
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.time_rules import suspended_rules
 from corral.move.errors import MoveError
-from corral.move.estate import describe_open, read_ends, read_topics
+from corral.move.inventory import describe_open, read_ends, read_topics
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -22,8 +22,8 @@ from corral.move.copy.same_offsets import KeepingCopier
 from corral.move.copy.time_rules import TimeRules, suspended_rules
 from corral.move.copy.writing import TakenOverError
 from corral.move.errors import MoveError
-from corral.move.estate import OPEN_WAIT_S, describe_open, read_settled_ends
 from corral.move.following import Following
+from corral.move.inventory import OPEN_WAIT_S, describe_open, read_settled_ends
 from corral.move.opposite import fetch_copied_ends
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name

@@ -18,7 +18,7 @@ from corral.move.client import with_client
 from corral.move.copy import fetching, reading
 from corral.move.copy.writing import produce
 from corral.move.errors import PartitionError
-from corral.move.estate import change_settings
+from corral.move.inventory import change_settings
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker

@@ -17,7 +17,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.tiers.stores import Folder
-from corral.move import estate, group_offsets, worker
+from corral.move import group_offsets, inventory, worker
 from corral.move import plan as move_plan
 from corral.move.copy import fetching, reading, time_rules, writing
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
@@ -251,7 +251,7 @@ def aborted_records_are_copied(patch):
 
 
 def inherited_settings_stay_behind(patch):
-    patch.setattr(estate, "is_inherited", lambda key, **_: key == "max.message.bytes")
+    patch.setattr(inventory, "is_inherited", lambda key, **_: key == "max.message.bytes")
 
 
 def time_rules_stay_suspended(patch):
@@ -276,7 +276,7 @@ def deleted_offsets_are_skipped(patch):
 
 def open_transactions_are_ignored(patch):
     for module in (worker, plan):
-        patch.setattr(module, "read_settled_ends", lambda source, topics, _: (estate.read_ends(source, topics), {}))
+        patch.setattr(module, "read_settled_ends", lambda source, topics, _: (inventory.read_ends(source, topics), {}))
 
 
 def streams_groups_are_not_listed(patch):

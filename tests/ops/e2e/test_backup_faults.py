@@ -10,7 +10,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.client.properties import ClientProperties
-from corral.move.estate import change_settings
+from corral.move.inventory import change_settings
 from corral.ops.backup import records
 from corral.ops.backup.archive import Archive
 from corral.ops.backup.saving import Backup

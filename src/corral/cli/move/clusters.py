@@ -15,7 +15,7 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import explain
 from corral.move.client import CLIENT_ID
 from corral.move.errors import MoveError
-from corral.move.estate import OPEN_WAIT_S
+from corral.move.inventory import OPEN_WAIT_S
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ from corral.cli.move.cutover import cutover
 from corral.cli.move.progress import copying_bar
 from corral.cli.move.promote import promote
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
+from corral.move.acls import read_rights
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_notes, read_progress
 from corral.move.client import with_client
@@ -25,7 +26,6 @@ from corral.move.estimate import make_estimate
 from corral.move.group_offsets import read_groups
 from corral.move.plan import make_plan
 from corral.move.quotas import fetch_quotas
-from corral.move.rights import read_rights
 from corral.move.status import Status
 from corral.move.verify.run import verify_topics
 from corral.move.worker import Worker

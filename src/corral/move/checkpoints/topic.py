@@ -24,7 +24,7 @@ from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
 from corral.move.copy.writing import produce
 from corral.move.errors import MoveError
-from corral.move.estate import PROGRESS_TOPIC, create_topics, read_cluster
+from corral.move.inventory import PROGRESS_TOPIC, create_topics, read_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

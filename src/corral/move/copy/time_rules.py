@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.topic import notes_of, read_notes, write_notes
-from corral.move.estate import change_settings, read_topics
+from corral.move.inventory import change_settings, read_topics
 from corral.move.topic_settings import NO_TIME_RULES, time_rules
 
 if TYPE_CHECKING:

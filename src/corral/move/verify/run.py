@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.move.errors import PartitionError
-from corral.move.estate import PROGRESS_TOPIC, read_cluster, read_topics
+from corral.move.inventory import PROGRESS_TOPIC, read_cluster, read_topics
 from corral.move.topic_settings import losses
 from corral.move.verify.comparing import compare_keys, compare_logs
 from corral.move.verify.consuming import PlainConsumer
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.move.estate import Topic
+    from corral.move.inventory import Topic
     from corral.move.verify.comparing import Comparison
 
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.kafka.admin.groups import GroupType
 from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.move.client import with_client
-from corral.move.estate import read_settled_ends, read_topics
 from corral.move.group_offsets import Group, read_groups
+from corral.move.inventory import read_settled_ends, read_topics
 from corral.ops.backup.archive import PLAN, BackupError
 
 if TYPE_CHECKING:

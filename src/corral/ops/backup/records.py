@@ -15,7 +15,7 @@ from corral.kafka.records.compression import decompress
 from corral.move.client import MoveClient
 from corral.move.copy.batches import select, whole_batches
 from corral.move.copy.reading import ReadOptions, reading
-from corral.move.estate import describe_open
+from corral.move.inventory import describe_open
 from corral.move.topic_settings import batch_limit
 from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
 

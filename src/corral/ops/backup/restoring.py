@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.errors import ClientError
 from corral.move.errors import MoveError
-from corral.move.estate import change_settings, create_topics, read_cluster, read_topics
 from corral.move.group_offsets import commit
+from corral.move.inventory import change_settings, create_topics, read_cluster, read_topics
 from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules
 from corral.ops.backup.appending import Appender
 from corral.ops.backup.archive import BackupError, record_objects

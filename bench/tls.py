@@ -9,13 +9,13 @@ from bench.harness.server import free_ports
 from bench.harness.sides import Side
 from bench.kafka import messaging
 from bench.zookeeper.throughput import WORKS, Work, compare, load
-from corral.system.tls.certificate_authority import Authority
+from corral.system.tls.certificate_authority import CertificateAuthority
 
 _CERTIFICATE = "server.pem"
 
 
 def _certificate(bench: Bench) -> Path:
-    made = Authority().issue("CN=server", ["127.0.0.1"])
+    made = CertificateAuthority().issue("CN=server", ["127.0.0.1"])
     path = bench.base / _CERTIFICATE
     path.write_bytes(made.key_pem + made.certificate_pem)
     return path

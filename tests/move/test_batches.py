@@ -72,7 +72,7 @@ def test_a_large_batch_keeps_its_bytes() -> None:
     data = build_batch([record(offset, 1000) for offset in range(5, 15)], codec=Codec.LZ4, base_offset=5)
     (batch,), _ = select(data * 1, 0, [])
     assert batch.data[61:] == data[61:]
-    assert [*batch.stretches(100)] == [(5, 100, 10)]
+    assert [*batch.ranges(100)] == [(5, 100, 10)]
 
 
 @given(

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import random
 
-from corral.move.checkpoints.ranges import OffsetMap, Stretch
+from corral.move.checkpoints.ranges import CopiedRange, OffsetMap
 from corral.move.checkpoints.topic import maps_of
-from corral.move.checkpoints.writer import Ledger
+from corral.move.checkpoints.writer import CheckpointWriter
 
 PLACE = "t", 0
 
@@ -16,18 +16,18 @@ def test_notes_of_many_transactions_are_few() -> None:
     chance = random.Random(5)
     topic: dict[bytes, bytes] = {}
     expected = OffsetMap()
-    ledger = Ledger("m", topic)
+    ledger = CheckpointWriter("m", topic)
     source = target = 0
     for number in range(2000):
         if number % 700 == 699:
             # Another worker goes on.
-            ledger = Ledger("m", topic)
+            ledger = CheckpointWriter("m", topic)
         stretches = []
         for _ in range(chance.randrange(3)):
             source += chance.randrange(2)
             # Sometimes another producer writes there, too.
             target += chance.randrange(20) == 0
-            stretches.append(Stretch(source, target, length := chance.randint(1, 5)))
+            stretches.append(CopiedRange(source, target, length := chance.randint(1, 5)))
             source, target = source + length, target + length
         target += 1
         expected.add(stretches, source)

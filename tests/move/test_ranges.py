@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corral.move.checkpoints.ranges import OffsetMap, Stretch, join
+from corral.move.checkpoints.ranges import CopiedRange, OffsetMap, join
 
 
 def test_each_offset_is_translated_exactly() -> None:
@@ -48,4 +48,4 @@ def test_a_group_reads_exactly_the_records_that_it_has_not_read(
 
 
 def test_stretches_are_joined_only_without_gaps() -> None:
-    assert join([(1, 1), (2, 2), (3, 4), (5, 5)]) == [Stretch(1, 1, 2), Stretch(3, 4, 1), Stretch(5, 5, 1)]
+    assert join([(1, 1), (2, 2), (3, 4), (5, 5)]) == [CopiedRange(1, 1, 2), CopiedRange(3, 4, 1), CopiedRange(5, 5, 1)]

@@ -6,7 +6,7 @@ import functools
 import ssl
 from typing import TYPE_CHECKING, Final
 
-from corral.system.tls.certificate_authority import Authority
+from corral.system.tls.certificate_authority import CertificateAuthority
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -16,25 +16,25 @@ HOSTS: Final = ("127.0.0.1", "localhost")
 
 
 @functools.cache
-def authority() -> Authority:
+def authority() -> CertificateAuthority:
     """The authority that the servers and clients of tests trust."""
-    return Authority()
+    return CertificateAuthority()
 
 
 @functools.cache
-def stranger() -> Authority:
+def stranger() -> CertificateAuthority:
     """Another authority of the same name."""
-    return Authority()
+    return CertificateAuthority()
 
 
-def write_pem(path: Path, subject: str, signer: Authority | None = None, **options: int) -> Path:
+def write_pem(path: Path, subject: str, signer: CertificateAuthority | None = None, **options: int) -> Path:
     """Write a key store for a server on this machine, or for a client."""
     issued = (signer or authority()).issue(subject, HOSTS, **options)
     path.write_bytes(issued.key_pem + issued.certificate_pem)
     return path
 
 
-def write_trust(path: Path, signer: Authority | None = None) -> Path:
+def write_trust(path: Path, signer: CertificateAuthority | None = None) -> Path:
     """Write a trust store with one authority."""
     path.write_bytes((signer or authority()).certificate_pem)
     return path

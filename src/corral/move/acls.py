@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-def read_rights(
+def read_acls(
     source: ClientProperties, topics: Collection[str], groups: Callable[[], Collection[str]]
 ) -> list[AclBinding] | None:
-    """The rules for these topics and groups, and those for names that begin alike. None: the cluster has no rules.
+    """The ACLs that match these topics and groups, also by prefix. None: the cluster has no authorizer.
 
-    ``groups`` is only called if the cluster has rules.
+    ``groups`` is only called if the cluster has an authorizer.
     """
     try:
         rules = with_client(source, lambda client: describe_acls(client, Filter()))
@@ -42,7 +42,7 @@ def read_rights(
     return [rule for rule in rules if concerns(*rule.pattern)]
 
 
-def copy_rights(target: ClientProperties, rules: list[AclBinding]) -> None:
+def copy_acls(target: ClientProperties, rules: list[AclBinding]) -> None:
     """Add ACLs to the target, unless it has them. Raises ClientError."""
     with_client(target, lambda client: create_acls(client, rules)).complete(
         f"cannot create ACLs at {target.bootstrap_servers}"

@@ -1,11 +1,11 @@
-"""Lets one consumer group go on at the other cluster."""
+"""Cutover: translates the offsets of one consumer group, so that it continues at the other cluster."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.move.checkpoints.bindings import read_conflicts
-from corral.move.checkpoints.cutovers import read_departures, write_departures
+from corral.move.checkpoints.cutovers import read_cutover_offsets, write_cutover_offsets
 from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import read_progress
 from corral.move.copy.fetching import find_other
@@ -40,7 +40,7 @@ class Step(NamedTuple):
     """An earlier command has moved it, and the group has read nothing since then in the cluster that it left."""
 
 
-class Turnover:
+class Cutover:
     """Moves groups from one cluster to the other one."""
 
     def __init__(
@@ -66,11 +66,11 @@ class Turnover:
         if group is None:
             raise MoveError(f"{self.leaving.bootstrap_servers} has no group {name} with offsets of these topics")
         there = read_groups(self.entering, topics, [name]).get(name)
-        departures = read_departures(self._target, self._name, name, back=self._is_back)
+        left_at = read_cutover_offsets(self._target, self._name, name, back=self._is_back)
         left = {
             place: Step(place, offset, there.offsets[place], 0, has_left=True)
             for place, offset in group.offsets.items()
-            if there is not None and place in there.offsets and departures.get(place) == offset
+            if there is not None and place in there.offsets and left_at.get(place) == offset
         }
         if len(left) == len(group.offsets) and not group.has_members:
             return group, sorted(left.values())
@@ -164,4 +164,4 @@ class Turnover:
         if new:
             commit(self.entering, group, {step.place: step.after for step in new})
             offsets = {step.place: step.before for step in new}
-            write_departures(self._target, self._name, group.name, offsets, back=self._is_back)
+            write_cutover_offsets(self._target, self._name, group.name, offsets, back=self._is_back)

@@ -10,7 +10,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any
 
-from corral.move.acls import copy_rights, read_rights
+from corral.move.acls import copy_acls, read_acls
 from corral.move.checkpoints.topic import read_notes, write_notes
 from corral.move.client import MoveClient
 from corral.move.group_offsets import read_groups
@@ -72,7 +72,7 @@ class Following:
             await self._copy_quotas(client, notes, news)
         await write_notes(client, news)
         if self._has_rights:
-            await asyncio.to_thread(self._copy_rights, plan)
+            await asyncio.to_thread(self._copy_acls, plan)
         return copied
 
     async def _copy_quotas(
@@ -96,9 +96,9 @@ class Following:
         if now != before:
             news[key] = now
 
-    def _copy_rights(self, plan: Plan) -> None:
-        rules = read_rights(self._source, plan.topics.keys(), lambda: read_groups(self._source, plan.topics))
+    def _copy_acls(self, plan: Plan) -> None:
+        rules = read_acls(self._source, plan.topics.keys(), lambda: read_groups(self._source, plan.topics))
         new = [rule for rule in rules or () if rule not in self._rights]
         if new:
-            copy_rights(self._target, new)
+            copy_acls(self._target, new)
             self._rights.extend(new)

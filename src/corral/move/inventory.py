@@ -1,4 +1,4 @@
-"""The topics of a cluster: their settings and offsets, and how to create them."""
+"""The inventory of a cluster: its topics, their configs and offsets. Also creates and alters topics."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.reports import losses_in, patterns_in, reports_in
 from corral.move.checkpoints.topic import read_notes, read_progress
 from corral.move.client import MoveClient, with_client
-from corral.move.copy.loop_prevention import Returning
+from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.time_rules import suspended_rules
 from corral.move.errors import MoveError
@@ -126,7 +126,7 @@ class Status:
         try:
             options = ReadOptions(
                 until={place: span.stop for place, span in offsets.items()},
-                returning=Returning(source, (await target.metadata()).cluster_id),
+                loop_prevention=LoopPrevention(source, (await target.metadata()).cluster_id),
                 keeps_offsets=True,
             )
             starts = {place: span.start for place, span in offsets.items()}

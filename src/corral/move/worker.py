@@ -15,10 +15,10 @@ from corral.move.checkpoints.bindings import bind, find_conflicts
 from corral.move.checkpoints.reports import REPORT_S, Report, losses_in, write_patterns, write_report
 from corral.move.checkpoints.topic import SLOTS, create_progress_topic, fetch_progress, note_format, read_notes, slot_of
 from corral.move.client import MoveClient
-from corral.move.copy.copier import Copier, Counts, Journey
-from corral.move.copy.loop_prevention import Returning
+from corral.move.copy.copier import Copier, CopyContext, Counts
+from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.pace import Pace
-from corral.move.copy.same_offsets import KeepingCopier
+from corral.move.copy.same_offsets import SameOffsetsCopier
 from corral.move.copy.time_rules import TimeRules, suspended_rules
 from corral.move.copy.writing import TakenOverError
 from corral.move.errors import MoveError
@@ -150,8 +150,8 @@ class Worker:
             await asyncio.to_thread(create_progress_topic, self._target)
             await target.retry(lambda: note_format(target))
             self._copied_ends = await fetch_copied_ends(source, target_id)
-            journey = Journey(
-                *(self._name, self._source, self._target, source_id, Returning(source, target_id), self._pace),
+            context = CopyContext(
+                *(self._name, self._source, self._target, source_id, LoopPrevention(source, target_id), self._pace),
                 *(self._copied_ends, self._identities, self._max_bytes, self._time_rules.topics),
             )
             shared = None if zk is None else Shared(zk, self._name, self._tell, is_private=is_private)
@@ -159,8 +159,8 @@ class Worker:
             async with shared or nullcontext():
                 self._sharing = shared or self._sharing
                 await self._look(source, target, is_first=True)
-                self._copier = KeepingCopier if self._keeps_offsets else Copier
-                await self._work(journey, source, target)
+                self._copier = SameOffsetsCopier if self._keeps_offsets else Copier
+                await self._work(context, source, target)
             if shared is None or not await shared.has_workers():
                 await target.retry(lambda: self._time_rules.restore(target))
         except ClientError as error:
@@ -169,8 +169,8 @@ class Worker:
             source.close()
             target.close()
 
-    async def _work(self, journey: Journey, source: MoveClient, target: MoveClient) -> None:
-        serving = [asyncio.create_task(self._serve(slot, journey)) for slot in range(SLOTS)]
+    async def _work(self, context: CopyContext, source: MoveClient, target: MoveClient) -> None:
+        serving = [asyncio.create_task(self._serve(slot, context)) for slot in range(SLOTS)]
         others = [asyncio.create_task(self._keep_reporting(target))]
         ending: list[asyncio.Task[object]] = [asyncio.create_task(self._stopped.wait())]
         if self._once:
@@ -206,7 +206,7 @@ class Worker:
     def _is_wanted(self, slot: int) -> bool:
         return not self._stopped.is_set() and bool(self._places[slot]) and self._sharing.is_mine(slot)
 
-    async def _serve(self, slot: int, journey: Journey) -> None:
+    async def _serve(self, slot: int, context: CopyContext) -> None:
         """Copy a slot whenever it belongs to this worker, until this is stopped. Raises MoveError."""
         news = self._news[slot]
         while not self._stopped.is_set():
@@ -217,7 +217,7 @@ class Worker:
             try:
                 async with self._sharing.holding(slot):
                     if self._is_wanted(slot):
-                        await self._copy(slot, journey)
+                        await self._copy(slot, context)
             except OwnershipLostError:
                 log.warning("slot %d: the lock was lost", slot)
             except TakenOverError:
@@ -227,8 +227,8 @@ class Worker:
                 log.info("slot %d: another worker has taken over", slot)
                 await asyncio.sleep(_AGAIN_S)
 
-    async def _copy(self, slot: int, journey: Journey) -> None:
-        copier = self._copier(journey, slot, self._places[slot], self.counts, until=self._until)
+    async def _copy(self, slot: int, context: CopyContext) -> None:
+        copier = self._copier(context, slot, self._places[slot], self.counts, until=self._until)
         self._copiers[slot] = copier
         log.debug("slot %d: copying %d partitions", slot, len(copier.starts))
         try:

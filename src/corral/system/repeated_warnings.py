@@ -16,7 +16,7 @@ KINDS_MAX: Final = 1000
 """Kinds may contain what clients send, so they must not use up the memory. Lines of further kinds are all logged."""
 
 
-class Complaints:
+class RateLimitedLog:
     """Logs the first line of a kind at once, and then one in :data:`QUIET_MS` with the number left out."""
 
     def __init__(self, clock: Clock, logger: logging.Logger = log, level: int = logging.WARNING) -> None:

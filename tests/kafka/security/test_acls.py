@@ -29,7 +29,7 @@ from corral.kafka.security.acls import (
 from corral.kafka.security.authorizer import ACL_AUTHORIZER, Authorizer, AuthorizerSettings
 from corral.kafka.server.config.reading import read
 from corral.kafka.server.handlers.table import REQUESTS
-from corral.kafka.server.requests.authorization import CHECKS, NEEDS, OPEN, PARTS
+from corral.kafka.server.requests.authorization import CHECKS, ITEM_ACLS, OPEN, REQUEST_ACLS
 from corral.kafka.server.requests.refusals import refuse_all
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import Entry as Setting
@@ -260,7 +260,7 @@ def test_settings_name_what_is_accepted() -> None:
 
 def test_each_request_has_its_rights() -> None:
     """Whoever adds a request has to say who may make it."""
-    assert set(REQUESTS) <= {*NEEDS, *PARTS, *CHECKS, *OPEN}
+    assert set(REQUESTS) <= {*REQUEST_ACLS, *ITEM_ACLS, *CHECKS, *OPEN}
 
 
 def test_each_refusal_can_be_sent() -> None:

@@ -22,7 +22,7 @@ from corral.kafka.server.network.connections import Connections
 from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import REAL
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 
 PRODUCE, OTHER = b"\0\0", b"\0\1"
 
@@ -44,7 +44,7 @@ class Service:
         settings = settings or NetworkSettings()
         self.buffers = ReceiveBuffers()
         self.request_bytes_max = settings.socket_request_max_bytes
-        self.connections = Connections(settings, Complaints(Clock()))
+        self.connections = Connections(settings, RateLimitedLog(Clock()))
         self.handler: Callable[[PendingResponse, bytes], None] = lambda answer, request: answer.send((request,))
         self.requests: list[bytes] = []
 

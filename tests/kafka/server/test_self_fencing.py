@@ -20,7 +20,7 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataTopicState,
 )
 from corral.kafka.replication.replicas import Replicas
-from corral.kafka.server.self_fencing import Isolation
+from corral.kafka.server.self_fencing import SelfFencing
 from tests.support.zookeeper.in_process import ManualClock
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class Broker:
         self.asked_ms: dict[int, int] = {}
         self.metadata = MetadataCache()
         self.replicas = Replicas(ME, self, self.clock)
-        self.isolation = Isolation(self.replicas, self.metadata, self.asked_ms, 500, self.clock, self.call_later)
+        self.self_fencing = SelfFencing(self.replicas, self.metadata, self.asked_ms, 500, self.clock, self.call_later)
         self.roles: list[tuple[int, bool]] = []
         self.replicas.on_leadership.append(lambda partition: self.roles.append((partition.index, partition.is_leader)))
         self.hear()
@@ -106,12 +106,12 @@ def broker(tmp_path: Path) -> Broker:
 
 
 def test_without_zookeeper_a_leader_goes_on_while_its_followers_ask(broker: Broker) -> None:
-    broker.isolation.state_changed(State.LOST)
+    broker.self_fencing.state_changed(State.LOST)
     broker.check_later(SECOND, THIRD)
     broker.check_later(THIRD)
     assert broker.partition().is_leader
     assert broker.leaders == [ME, ME]
-    broker.isolation.state_changed(State.CONNECTED)
+    broker.self_fencing.state_changed(State.CONNECTED)
     assert broker.checks == []
 
 
@@ -119,7 +119,7 @@ def test_a_leader_that_is_cut_off_sends_its_clients_away(broker: Broker) -> None
     answers: list[ErrorCode] = []
     broker.partition().when_replicated(1, answers.append)
     broker.roles.clear()
-    broker.isolation.state_changed(State.LOST)
+    broker.self_fencing.state_changed(State.LOST)
     assert answers == []
     broker.check_later()
     assert answers == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
@@ -131,9 +131,9 @@ def test_a_leader_that_is_cut_off_sends_its_clients_away(broker: Broker) -> None
 
 
 def test_it_leads_again_if_the_controller_says_so(broker: Broker) -> None:
-    broker.isolation.state_changed(State.LOST)
+    broker.self_fencing.state_changed(State.LOST)
     broker.check_later()
-    broker.isolation.state_changed(State.CONNECTED)
+    broker.self_fencing.state_changed(State.CONNECTED)
     broker.roles.clear()
     broker.hear()
     assert broker.partition().is_leader
@@ -142,7 +142,7 @@ def test_it_leads_again_if_the_controller_says_so(broker: Broker) -> None:
 
 
 def test_it_leads_again_if_its_followers_still_want_it(broker: Broker) -> None:
-    broker.isolation.state_changed(State.LOST)
+    broker.self_fencing.state_changed(State.LOST)
     broker.check_later()
     partition = broker.partition()
     broker.replicas.follower_asks_again(partition, SECOND, EPOCH - 1)

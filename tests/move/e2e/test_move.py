@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from corral.kafka.client.properties import ClientProperties
-from corral.move import cutover as turnover
+from corral.move import cutover as cutover_module
 from corral.move import group_offsets
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, SLOTS, slot_of
 from corral.move.client import MoveClient
@@ -110,7 +110,7 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
     write(source, "turn", range(100))
     seen = read(source, "turner", "turn", 20)
     run(brokers, "turn", "run", "--once")
-    steps = {name: getattr(turnover, name) for name in ("commit", "write_departures")}
+    steps = {name: getattr(cutover_module, name) for name in ("commit", "write_cutover_offsets")}
 
     def kill_command(name: str, *, is_done: bool) -> None:
         def step(*arguments: Any, **more: Any) -> None:
@@ -118,7 +118,7 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
                 steps[name](*arguments, **more)
             raise KilledError
 
-        monkeypatch.setattr(turnover, name, step)
+        monkeypatch.setattr(cutover_module, name, step)
 
     def kill_broker(name: str, broker: Broker) -> None:
         def step(*arguments: Any, **more: Any) -> None:
@@ -128,7 +128,7 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
             steps[name](*arguments, **more)
             starting.join()
 
-        monkeypatch.setattr(turnover, name, step)
+        monkeypatch.setattr(cutover_module, name, step)
 
     def kill_source(*arguments: Any, **more: Any) -> Any:
         monkeypatch.undo()
@@ -140,7 +140,7 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
             monkeypatch.undo()
             source.start()
 
-    monkeypatch.setattr(turnover, "read_groups", kill_source)
+    monkeypatch.setattr(cutover_module, "read_groups", kill_source)
     output = run(brokers, "turn", "cutover", "turner", "--dry-run", "--wait", str(LIMIT_S))
     assert "Waiting: no broker answers" in output
     assert " from 20 to " in output
@@ -150,7 +150,7 @@ def test_a_killed_cutover_can_be_repeated(brokers: tuple[Broker, Broker], monkey
         for name in steps:
             for is_done in (False, True):
                 kill_command(name, is_done=is_done)
-                if name == "write_departures" and is_done:
+                if name == "write_cutover_offsets" and is_done:
                     # The brokers are killed instead of the command when it is repeated.
                     kill_broker("commit", entered)
                 with pytest.raises(KilledError):

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from corral.system.clock import Clock
-from corral.system.repeated_warnings import KINDS_MAX, QUIET_MS, Complaints
+from corral.system.repeated_warnings import KINDS_MAX, QUIET_MS, RateLimitedLog
 from corral.zookeeper.server.config import ConnectionThrottle
 from corral.zookeeper.server.network.throttle import ConnectThrottle
 
@@ -87,19 +87,19 @@ def test_drop_probability_rises_while_empty_and_falls_again(clock: HandClock) ->
 def test_first_warning_of_a_kind_is_logged_and_the_others_counted(
     clock: HandClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    complaints = Complaints(clock)
+    limited_log = RateLimitedLog(clock)
     for number in range(100):
-        complaints.warn("frame", "client %d sent rubbish", number)
-    complaints.warn("other", "something else")
+        limited_log.warn("frame", "client %d sent rubbish", number)
+    limited_log.warn("other", "something else")
     assert [record.getMessage() for record in caplog.records] == ["client 0 sent rubbish", "something else"]
     caplog.clear()
     clock.now_ms += QUIET_MS
-    complaints.warn("frame", "client %d sent rubbish", 100)
+    limited_log.warn("frame", "client %d sent rubbish", 100)
     assert caplog.records[0].levelno == logging.WARNING
     assert caplog.records[0].getMessage() == "client 100 sent rubbish (99 more like this since the last one)"
     # Kinds with what clients have sent do not use up the memory.
     clock.now_ms += QUIET_MS
     for number in range(3 * KINDS_MAX):
-        complaints.warn(f"user {number}", "no user %d", number)
-    assert len(complaints._quiet_until_ms) == KINDS_MAX
+        limited_log.warn(f"user {number}", "no user %d", number)
+    assert len(limited_log._quiet_until_ms) == KINDS_MAX
     assert len(caplog.records) == 1 + 3 * KINDS_MAX

@@ -16,7 +16,7 @@ from corral.cli.move.cutover import cutover
 from corral.cli.move.progress import copying_bar
 from corral.cli.move.promote import promote
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
-from corral.move.acls import read_rights
+from corral.move.acls import read_acls
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_notes, read_progress
 from corral.move.client import with_client
@@ -81,7 +81,7 @@ def plan(
         for topic in found.topics.values()
     ]
     groups = read_groups(source, found.topics)
-    rights = read_rights(source, found.topics.keys(), groups.keys)
+    rights = read_acls(source, found.topics.keys(), groups.keys)
     quotas = with_client(source, fetch_quotas)
     size = sum(estimate.sizes.values())
     seconds = size / estimate.bytes_per_s if size and estimate.bytes_per_s else None

@@ -10,7 +10,7 @@ import click
 from corral.cli.messaging.output import dry_run_option
 from corral.cli.move.clusters import two_clusters
 from corral.kafka.client.errors import ClientError
-from corral.move.cutover import NotYetError, Turnover
+from corral.move.cutover import Cutover, NotYetError
 from corral.move.errors import MoveError
 
 if TYPE_CHECKING:
@@ -50,13 +50,13 @@ def cutover(
     Stop the consumers of a group first, and start them with the new address afterwards. With --wait, begin this command
     before you stop them: it ends as soon as they can start again.
     """
-    turnover = Turnover(source, target, name, patterns, back=back)
+    group_cutover = Cutover(source, target, name, patterns, back=back)
     for group in groups:
-        found, steps = _prepare(turnover, group, wait, force=force)
+        found, steps = _prepare(group_cutover, group, wait, force=force)
         if found.others:
             click.echo(f"Warning: {group} also reads {', '.join(sorted(found.others))}, left out by --topic", err=True)
         if not dry_run:
-            turnover.commit(found, steps)
+            group_cutover.commit(found, steps)
         for step in steps:
             topic, partition = step.place
             if step.has_left:
@@ -66,13 +66,13 @@ def cutover(
             click.echo(f"{group}: {topic}-{partition} from {step.before} to {step.after}{deleted}")
 
 
-def _prepare(turnover: Turnover, group: str, wait_s: float, *, force: bool) -> tuple[Group, list[Step]]:
+def _prepare(group_cutover: Cutover, group: str, wait_s: float, *, force: bool) -> tuple[Group, list[Step]]:
     """Wait until a group can move. Meanwhile brokers may be away."""
     deadline_s = time.monotonic() + wait_s
     is_told = False
     while True:
         try:
-            return turnover.prepare(group, force=force)
+            return group_cutover.prepare(group, force=force)
         except (NotYetError, ClientError) as error:
             if isinstance(error, ClientError) and not error.is_retriable:
                 raise

@@ -1,4 +1,4 @@
-"""The messages of the controller on their way to other brokers."""
+"""The controller channel: a queue of the controller's requests for each other broker."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ _DRAIN_MAX_S: Final = 1.0
 _DRAIN_POLL_S: Final = 0.005
 
 
-class Deliveries:
-    """Each broker gets its messages in order, one after the other, and again until it has answered or is gone."""
+class ControllerChannel:
+    """Sends each broker its requests in order, one at a time, and retries until it responds or is gone."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class Deliveries:
         self._queues: dict[int, _Queue] = {}
 
     def send(self, broker_id: int, message: Message, done: Done) -> None:
-        """Deliver a message. ``done`` gets the answer, or None if the broker has ended or was started again."""
+        """Queue a request. ``done`` gets the response, or None if the broker has ended or was started again."""
         queue = self._queues.get(broker_id)
         if queue is None:
             link = Link(lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls)
@@ -63,21 +63,21 @@ class Deliveries:
         return None if live is None else live.epoch
 
     async def drained(self) -> None:
-        """Wait until the brokers have answered everything, but not for long: the next controller says it again."""
+        """Wait until the brokers have responded to everything, but not for long: the next controller resends it."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_DRAIN_MAX_S):
                 while any(queue.is_busy for queue in self._queues.values()):
                     await asyncio.sleep(_DRAIN_POLL_S)
 
     def close(self) -> None:
-        """Deliver nothing any more."""
+        """Stop sending."""
         for queue in self._queues.values():
             queue.close()
         self._queues.clear()
 
 
 class _Queue:
-    """The messages for one broker."""
+    """The requests for one broker."""
 
     def __init__(self, link: Link, epoch: Callable[[], int | None]) -> None:
         self._link = link
@@ -87,7 +87,7 @@ class _Queue:
 
     @property
     def is_busy(self) -> bool:
-        """Whether there are messages that the broker has not answered."""
+        """Whether there are requests without a response."""
         return bool(self._messages)
 
     def send(self, message: Message, done: Done) -> None:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from corral.kafka.controller import leadership
 from corral.kafka.controller.log_ends import LogEnd, LogEnds
-from corral.kafka.controller.request_batch import Announcements, Delivery, LiveBroker
+from corral.kafka.controller.request_batch import BrokerRequest, LiveBroker, RequestBatch
 from corral.kafka.metadata.znodes import PartitionAssignment, PartitionState, TopicAssignment
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
@@ -129,7 +129,7 @@ class Cluster:
         self._proposed: dict[PartitionKey, PartitionState] = {}
         self._topics_to_examine: dict[str, None] = {}
         self._unannounced: deque[Topic] = deque()
-        self._messages = Announcements(controller_id, controller_epoch, inter_broker_listener, self.is_online)
+        self._messages = RequestBatch(controller_id, controller_epoch, inter_broker_listener, self.is_online)
 
     # Brokers
 
@@ -586,7 +586,7 @@ class Cluster:
         self._messages.lead_or_follow(running, topic, index, partition)
         self._messages.tell_all(topic, index, partition)
 
-    def take_messages(self) -> Iterator[Delivery]:
+    def take_messages(self) -> Iterator[BrokerRequest]:
         """Messages for the brokers, in the order in which each broker must get them. Each is made when it is taken."""
         deque(self.announce_assignments(), maxlen=0)
         return self._messages.take()

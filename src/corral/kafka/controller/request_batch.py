@@ -1,4 +1,4 @@
-"""What the controller has to tell each broker: collected while it decides, then sent as few messages."""
+"""Batches the controller's state changes into few LeaderAndIsr, UpdateMetadata and StopReplica requests."""
 
 from __future__ import annotations
 
@@ -46,15 +46,15 @@ class LiveBroker(NamedTuple):
     """czxid of its registration, which grows with each start."""
 
 
-class Delivery(NamedTuple):
-    """A message for a broker."""
+class BrokerRequest(NamedTuple):
+    """A request, and the broker that gets it."""
 
     broker: int
     message: Message
 
 
-class Announcements:
-    """Collects the news for each broker. Later news about a partition replace earlier ones."""
+class RequestBatch:
+    """Collects the updates for each broker. A later update of a partition replaces an earlier one."""
 
     def __init__(
         self,
@@ -72,12 +72,12 @@ class Announcements:
         self._topic_ids: dict[str, bytes] = {}
         self._are_brokers_new = False
         self._newcomers: set[int] = set()
-        """Brokers that get the news of all partitions."""
+        """Brokers that get the updates of all partitions."""
         self._roles: dict[int, dict[PartitionKey, LeaderAndIsrPartitionState]] = {}
         self._metadata: dict[PartitionKey, UpdateMetadataPartitionState] = {}
-        """News for all brokers."""
+        """Updates for all brokers."""
         self._metadata_of: dict[int, dict[PartitionKey, UpdateMetadataPartitionState]] = {}
-        """News for one broker."""
+        """Updates for one broker."""
         self._stops: dict[int, dict[PartitionKey, StopReplicaPartitionState]] = {}
 
     def replace_brokers(self, brokers: Mapping[int, LiveBroker]) -> None:
@@ -155,25 +155,25 @@ class Announcements:
             offline_replicas=[each for each in replicas if not self._is_online(topic.name, index, each)],
         )
 
-    def take(self) -> Iterator[Delivery]:
-        """The messages, in the order in which each broker must get them. News from now on wait for the next call.
+    def take(self) -> Iterator[BrokerRequest]:
+        """The requests, in the order in which each broker must get them. Later updates wait for the next call.
 
         The brokers take turns, so that the leader of a partition hears of it at about the same time as its followers.
         """
         taken = copy(self)
         self._roles, self._metadata, self._metadata_of, self._stops = {}, {}, {}, {}
         self._topic_ids, self._are_brokers_new, self._newcomers = {}, False, set()
-        return taken._deliveries()
+        return taken._requests()
 
-    def _deliveries(self) -> Iterator[Delivery]:
+    def _requests(self) -> Iterator[BrokerRequest]:
         for_all = SharedList(self._topic_states(self._metadata))
-        deliveries = [self._deliveries_for(broker, live, for_all) for broker, live in self._brokers.items()]
-        return (each for turn in zip_longest(*deliveries) for each in turn if each is not None)
+        requests = [self._requests_for(broker, live, for_all) for broker, live in self._brokers.items()]
+        return (each for turn in zip_longest(*requests) for each in turn if each is not None)
 
-    def _deliveries_for(
+    def _requests_for(
         self, broker: int, live: LiveBroker, for_all: list[UpdateMetadataTopicState]
-    ) -> Iterator[Delivery]:
-        """``for_all`` is the news that every broker gets."""
+    ) -> Iterator[BrokerRequest]:
+        """``for_all`` are the updates that every broker gets."""
         roles = self._roles.get(broker, {})
         own = self._metadata_of.get(broker)
         news = for_all if own is None else SharedList(self._topic_states(own | self._metadata))
@@ -182,17 +182,17 @@ class Announcements:
         if is_newcomer:
             # With its roles it gets transactions to end, and partitions that it does not know count as deleted.
             metadata.type = COMPLETE
-            yield Delivery(broker, metadata)
+            yield BrokerRequest(broker, metadata)
         elif roles and self._are_brokers_new:
             # Apache's broker does not follow a leader that it does not know.
-            yield Delivery(broker, self._update_metadata(live.epoch, []))
+            yield BrokerRequest(broker, self._update_metadata(live.epoch, []))
         size = _LOGS_MAX if any(role.is_new for role in roles.values()) else _ROLES_MAX
         for some in slices(roles.items(), size):
-            yield Delivery(broker, self._leader_and_isr(live.epoch, dict(some)))
+            yield BrokerRequest(broker, self._leader_and_isr(live.epoch, dict(some)))
         if not is_newcomer and (news or (self._are_brokers_new and not roles)):
-            yield Delivery(broker, metadata)
+            yield BrokerRequest(broker, metadata)
         for stops in slices(self._stops.get(broker, {}).items(), _LOGS_MAX):
-            yield Delivery(broker, self._stop_replica(live.epoch, dict(stops)))
+            yield BrokerRequest(broker, self._stop_replica(live.epoch, dict(stops)))
 
     def _leader_and_isr(
         self, broker_epoch: int, roles: Mapping[PartitionKey, LeaderAndIsrPartitionState]

@@ -19,7 +19,7 @@ from corral.kafka.replication import fetch_messages
 from corral.kafka.replication.fetch_messages import Limits, Position
 from corral.kafka.replication.partition import NO_EPOCH
 from corral.system.errors import StorageError
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     import asyncio
@@ -83,7 +83,7 @@ class Fetcher:
         self._partitions: dict[PartitionKey, Partition] = {}
         """What is fetched now."""
         self._paused: dict[PartitionKey, tuple[Partition, asyncio.TimerHandle]] = {}
-        self._complaints = Complaints(clock)
+        self._limited_log = RateLimitedLog(clock)
         self._pauses_ms: dict[PartitionKey, int] = {}
         """The last pause of partitions with errors."""
         self.lags: dict[PartitionKey, int] = {}
@@ -311,7 +311,7 @@ class Fetcher:
         )
         self._pauses_ms[key] = pause_ms
         if pause_ms >= self._settings.replica_fetch_backoff_ms:
-            self._complaints.warn(
+            self._limited_log.warn(
                 "pause", "broker %d, which leads %r, sends no records: %s", *(self._leader, partition, reason)
             )
         self._hold(partition, pause_ms, is_urgent=pause_ms < _URGENT_PAUSE_MS)

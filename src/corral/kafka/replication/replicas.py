@@ -19,7 +19,7 @@ from corral.kafka.protocol.messages.brokers import (
 )
 from corral.kafka.replication.partition import Partition
 from corral.system.errors import StorageError, is_shortage
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     from corral.kafka.log.partition_log import PartitionLog
@@ -56,7 +56,7 @@ class Replicas:
         """See :class:`~corral.kafka.replication.partition.Partition`."""
         self._logs = logs
         self._clock = clock
-        self._complaints = Complaints(clock, log)
+        self._limited_log = RateLimitedLog(clock, log)
         self.topics: dict[str, dict[int, Partition]] = {}
         """The partitions by topic and index."""
         self._names: dict[bytes, str] = {}
@@ -143,7 +143,7 @@ class Replicas:
     def _refuse(self, action: str, topic: str, index: int, error: StorageError) -> ErrorCode:
         if is_shortage(error):
             # After KAFKA_STORAGE_ERROR the controller would keep the replica offline until this broker restarts.
-            self._complaints.warn("shortage", "cannot %s partition %s-%d yet: %s", action, topic, index, error)
+            self._limited_log.warn("shortage", "cannot %s partition %s-%d yet: %s", action, topic, index, error)
             return ErrorCode.REPLICA_NOT_AVAILABLE
         log.warning("cannot %s partition %s-%d: %s", action, topic, index, error)
         return ErrorCode.KAFKA_STORAGE_ERROR

@@ -24,7 +24,7 @@ from corral.kafka.security.acls import (
     ResourceType,
     title,
 )
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.values import Switch, Value
 
@@ -63,7 +63,7 @@ class RefusedHandshakes:
     """
 
     def __init__(self, clock: Clock) -> None:
-        self._lines = Complaints(clock, log, logging.INFO)
+        self._lines = RateLimitedLog(clock, log, logging.INFO)
 
     def note(self, host: str, listener: str, reason: str) -> None:
         """A client is refused."""

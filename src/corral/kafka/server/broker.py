@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from corral.client import Client
 from corral.kafka.client.authentication import make_authenticator
 from corral.kafka.client.links import Address, Links
-from corral.kafka.controller.channel import Deliveries
+from corral.kafka.controller.channel import ControllerChannel
 from corral.kafka.controller.lost_disks import wait_for_other_leaders
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
@@ -82,14 +82,14 @@ from corral.kafka.server.produce.handler import produce_again, produce_run
 from corral.kafka.server.reconfiguration import Reconfigurer
 from corral.kafka.server.requests.dispatch import Dispatcher
 from corral.kafka.server.requests.request import Handler
-from corral.kafka.server.self_fencing import Isolation
+from corral.kafka.server.self_fencing import SelfFencing
 from corral.kafka.server.share_groups import ShareGroups
 from corral.kafka.server.shutdown import ControlledShutdown
 from corral.kafka.server.timer import Timer
 from corral.kafka.server.transactions import Transactions
 from corral.system.errors import StorageError
 from corral.system.host import Machine
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     from corral.kafka.log.config import LogConfig
@@ -163,11 +163,11 @@ class Broker:
         has_tokens = bool(config.tokens.secret_key)
         self.tokens = DelegationTokens(zookeeper, config.tokens, self.clock) if has_tokens else None
         self._machine = machine
-        self.complaints = Complaints(self.clock)
+        self.limited_log = RateLimitedLog(self.clock)
         self._connection_rates = ConnectionRates(config.quotas, self.clock)
-        self.connections = Connections(config.network, self.complaints, self._connection_rates)
+        self.connections = Connections(config.network, self.limited_log, self._connection_rates)
         self.socket_server = SocketServer(
-            config, machine, self.complaints, self.connections, self.member.entity_configs, self.tokens
+            config, machine, self.limited_log, self.connections, self.member.entity_configs, self.tokens
         )
 
     @property
@@ -221,7 +221,7 @@ class Broker:
         login = None if mechanism is None else make_authenticator(mechanism, self._machine)
         tls = self.socket_server.security.to_brokers
         self.links = Links(address, client_id, settings.replica_socket_timeout_ms / 1000, login, tls)
-        self.deliveries = Deliveries(
+        self.controller_channel = ControllerChannel(
             self.member.live_broker,
             listener,
             client_id,
@@ -240,7 +240,7 @@ class Broker:
             self.clock,
         )
         self.metadata.on_update(lambda: self.replicas.set_live_brokers(self.metadata.brokers.keys()))
-        self.isolation = Isolation(
+        self.self_fencing = SelfFencing(
             self.replicas,
             self.metadata,
             self.fetch_sessions.followers_ms,
@@ -248,7 +248,7 @@ class Broker:
             self.clock,
             self.loop.call_later,
         )
-        self.zookeeper.on_state(self.isolation.state_changed)
+        self.zookeeper.on_state(self.self_fencing.state_changed)
         self._isr_expiry = IsrExpiry(
             self.replicas, self.isr_requests, settings.replica_lag_time_max_ms, self.clock, self.loop
         )
@@ -310,7 +310,7 @@ class Broker:
             lambda topic, partition, time: self._offset_search.find_offset(topic, partition, time),  # noqa: PLW0108
         )
         self._ownership = LogOwnership(
-            self.complaints,
+            self.limited_log,
             member.entity_configs,
             self.links,
             self.logs,
@@ -332,7 +332,7 @@ class Broker:
                 directory,
                 self._machine,
                 self.loop,
-                self.complaints,
+                self.limited_log,
                 self._describe_topic,
             )
             await self.tiers.start(self.logs, self.zookeeper)
@@ -381,7 +381,7 @@ class Broker:
         )
         member.create_controller(self.endpoints, self.config.broker_rack, self._send_as_controller)
         self.controller = member.controller
-        self.coordinator_topics = CoordinatorTopics(self.complaints, self.metadata, member.topics)
+        self.coordinator_topics = CoordinatorTopics(self.limited_log, self.metadata, member.topics)
         self._log_offsets = LogOffsetHandlers(self.batch_work, self.loop, self.metadata, self.replicas, self.tiers)
         self._offset_search = OffsetSearch(self.links, self._log_offsets, self.metadata, self.node_id)
         await self._serve()
@@ -427,7 +427,7 @@ class Broker:
             fetch,
             self.authorizer,
             self.clock,
-            self.isolation,
+            self.self_fencing,
             self.metadata,
             self.request_times,
             self.throttling,
@@ -458,7 +458,7 @@ class Broker:
             FindCoordinatorHandlers(self.coordinator_topics, metadata),
             GroupHandlers(clock, groups, share.store),
             LogDirHandlers(self.logs),
-            MetadataHandlers(authorizer, member.cluster_id, self.complaints, metadata, topics),
+            MetadataHandlers(authorizer, member.cluster_id, self.limited_log, metadata, topics),
             OffsetHandlers(clock, groups, metadata),
             QuotaHandlers(entity_configs),
             SaslHandlers(),
@@ -503,7 +503,7 @@ class Broker:
         if broker_id == self.node_id:
             self._controller_messages.apply(request, done)
         else:
-            self.deliveries.send(broker_id, request, done)
+            self.controller_channel.send(broker_id, request, done)
 
     async def stop(self) -> None:
         """End cleanly, after other brokers have taken over."""
@@ -511,7 +511,7 @@ class Broker:
         await ControlledShutdown(
             self.controller, self.config.controller, self.links, self.metadata, self.node_id, self.zookeeper
         ).run()
-        await self.deliveries.drained()
+        await self.controller_channel.drained()
         await self.member.withdraw()
         await self._leave()
         await self.socket_server.close_listeners()
@@ -540,11 +540,11 @@ class Broker:
             await self.acls.stop()
         if self.tokens is not None:
             await self.tokens.stop()
-        self.zookeeper.off_state(self.isolation.state_changed)
-        self.isolation.close()
+        self.zookeeper.off_state(self.self_fencing.state_changed)
+        self.self_fencing.close()
         self._isr_expiry.close()
         self.fetchers.close()
-        self.deliveries.close()
+        self.controller_channel.close()
         self.links.close()
         self._group_timer.stop()
         self.share_groups.stop()

@@ -12,7 +12,7 @@ from corral.kafka.protocol.errors import ErrorCode
 if TYPE_CHECKING:
     from corral.kafka.controller.topics import Topics
     from corral.kafka.metadata.cache import MetadataCache
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
 
 _CREATION_WAIT_MS: Final = 5000
 _SINGLE_BROKER: Final = {
@@ -26,7 +26,7 @@ _SINGLE_BROKER: Final = {
 class CoordinatorTopics:
     """See the module."""
 
-    complaints: Complaints
+    limited_log: RateLimitedLog
     metadata: MetadataCache
     topics: Topics
 
@@ -39,7 +39,7 @@ class CoordinatorTopics:
             # There may be too few brokers yet. The client asks again.
             is_too_few = error.code == ErrorCode.INVALID_REPLICATION_FACTOR
             remedy = f" Start more brokers, or for a single one set {_SINGLE_BROKER[topic]}." if is_too_few else ""
-            self.complaints.warn(
+            self.limited_log.warn(
                 topic, "cannot create %s, so its coordinator serves no clients: %s%s", topic, error, remedy
             )
             return ErrorCode.COORDINATOR_NOT_AVAILABLE

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
 
 log = logging.getLogger(__name__)
 
@@ -53,7 +53,7 @@ class LogOwnership:
 
     def __init__(
         self,
-        complaints: Complaints,
+        limited_log: RateLimitedLog,
         entity_configs: EntityConfigs,
         links: Links,
         logs: LogManager,
@@ -64,7 +64,7 @@ class LogOwnership:
         topic_configs: TopicConfigs,
         zookeeper: Client,
     ) -> None:
-        self._complaints = complaints
+        self._limited_log = limited_log
         self._entity_configs = entity_configs
         self._links = links
         self._logs = logs
@@ -110,7 +110,7 @@ class LogOwnership:
         entities = f"topics/{topic}", "brokers", "brokers/<default>", f"brokers/{self._node_id}"
         for entity in entities:
             if entity in self._topic_configs.misread or entity in self._entity_configs.unreadable:
-                self._complaints.warn(
+                self._limited_log.warn(
                     f"settings of {entity}",
                     "%s keeps all its records, because the settings in /config/%s cannot be read. Set them again",
                     *(topic, entity),

@@ -1,8 +1,8 @@
-"""A broker that is cut off stops leading, before the others elect new leaders.
+"""Self-fencing: a broker that is cut off stops leading, before the others elect new leaders.
 
 It is cut off when it has lost its session in ZooKeeper and most of its followers are silent. If it went on, its clients
-would wait for acknowledgements that cannot come, and its coordinators would answer from old state. While the followers
-still ask for records, only ZooKeeper is away, and everything goes on.
+would wait for acknowledgements that cannot come, and its coordinators would respond from old state. While the followers
+still fetch, only ZooKeeper is away, and everything goes on.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ class Timer(Protocol):
     def cancel(self) -> None: ...
 
 
-class Isolation:
-    """See the module."""
+class SelfFencing:
+    """Resigns the leadership of partitions while the broker is cut off."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class Isolation:
         clock: Clock,
         call_later: Callable[[float, Callable[[], None]], Timer],
     ) -> None:
-        """``followers_ms`` tells when each follower has last asked for records: it does so every ``fetch_wait_ms``."""
+        """``followers_ms`` tells when each follower last fetched: it does so every ``fetch_wait_ms``."""
         self._replicas = replicas
         self._metadata = metadata
         self._followers_ms = followers_ms
@@ -67,7 +67,7 @@ class Isolation:
         return bool(self._resigned)
 
     def close(self) -> None:
-        """Look no more."""
+        """Cancel the next check."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

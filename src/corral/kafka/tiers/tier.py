@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from corral.kafka.tiers.threads import Threads
     from corral.system.clock import Clock
     from corral.system.metrics.rates import Rate
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
 
 log = logging.getLogger(__name__)
 
@@ -82,7 +82,7 @@ class TierContext:
     copy_rate: Rate
     clock: Clock
     chance: Random
-    complaints: Complaints
+    limited_log: RateLimitedLog
     describe_topic: Callable[[str], StoredTopic]
     copy_slots: asyncio.Semaphore
     """A copy keeps its segment open, so no more copies begin than there are threads for."""
@@ -198,7 +198,7 @@ class Tier:
 
     def _complain(self, text: str) -> None:
         partition = self.partition
-        self._context.complaints.warn(
+        self._context.limited_log.warn(
             f"{partition.topic}-{partition.index}", "%s-%d: %s", partition.topic, partition.index, text
         )
 

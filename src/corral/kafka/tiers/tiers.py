@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from corral.kafka.tiers.contents import StoredTopic
     from corral.kafka.tiers.settings import TierSettings
     from corral.system.host import Machine
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
 
 log = logging.getLogger(__name__)
 
@@ -52,7 +52,7 @@ class Tiers:
         directory: Path,
         machine: Machine,
         loop: asyncio.AbstractEventLoop,
-        complaints: Complaints,
+        limited_log: RateLimitedLog,
         describe_topic: Callable[[str], StoredTopic],
     ) -> None:
         """``directory`` is a log directory of the broker, for what it reads from the store. :meth:`start` follows."""
@@ -79,7 +79,7 @@ class Tiers:
             ),
             machine.clock,
             machine.chance,
-            complaints,
+            limited_log,
             describe_topic,
             asyncio.Semaphore(settings.copiers),
         )
@@ -218,7 +218,7 @@ class Tiers:
                     # It is most unlikely that there is something.
                     partition.log.was_missing = False
                     break
-                self.context.complaints.warn(
+                self.context.limited_log.warn(
                     "restore",
                     "%r has no leader until the store says whether it has older records: %s",
                     partition,

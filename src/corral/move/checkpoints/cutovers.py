@@ -1,4 +1,4 @@
-"""Which groups have changed over, in the notes of the progress topic.
+"""Cutover records in the progress topic: the offsets with which each group left a cluster.
 
 A command that is killed can be repeated: a group that has gone on at the other cluster must not be set back then.
 """
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _GROUP: Final = "group"
 
 
-def read_departures(target: ClientProperties, move: str, group: str, *, back: bool) -> dict[PartitionKey, int]:
+def read_cutover_offsets(target: ClientProperties, move: str, group: str, *, back: bool) -> dict[PartitionKey, int]:
     """Where a group was when it left a cluster the last time: the target if ``back``, otherwise the source.
 
     Topics that have gone the other way since then are missing. Raises ClientError, MoveError.
@@ -34,10 +34,10 @@ def read_departures(target: ClientProperties, move: str, group: str, *, back: bo
     }
 
 
-def write_departures(
+def write_cutover_offsets(
     target: ClientProperties, move: str, group: str, offsets: Mapping[PartitionKey, int], *, back: bool
 ) -> None:
-    """Note where a group was when it left. Raises ClientError, MoveError."""
+    """Store the offsets with which a group left. Raises ClientError, MoveError."""
     create_progress_topic(target)
     by_topic: dict[str, list[tuple[int, int]]] = {}
     for (topic, partition), offset in offsets.items():

@@ -1,7 +1,7 @@
-"""Which offset of the source became which offset of the target. This only computes.
+"""Which offset of the source became which offset of the target. This has no I/O.
 
 Offsets differ, because the target may have had records, and because transactions and compaction leave gaps on both
-sides. So the map consists of stretches without a gap on either side, and each offset is translated exactly.
+sides. So the map consists of ranges without a gap on either side, and each offset is translated exactly.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-class Stretch(NamedTuple):
+class CopiedRange(NamedTuple):
     """Records that follow each other directly on both sides."""
 
     source: int
@@ -21,17 +21,17 @@ class Stretch(NamedTuple):
     length: int
 
 
-def join(pairs: Iterable[tuple[int, int]]) -> list[Stretch]:
-    """The stretches that pairs of offsets form. Both sides ascend."""
-    stretches: list[Stretch] = []
+def join(pairs: Iterable[tuple[int, int]]) -> list[CopiedRange]:
+    """The ranges that pairs of offsets form. Both sides ascend."""
+    ranges: list[CopiedRange] = []
     for source, target in pairs:
-        if stretches:
-            last = stretches[-1]
+        if ranges:
+            last = ranges[-1]
             if source == last.source + last.length and target == last.target + last.length:
-                stretches[-1] = last._replace(length=last.length + 1)
+                ranges[-1] = last._replace(length=last.length + 1)
                 continue
-        stretches.append(Stretch(source, target, 1))
-    return stretches
+        ranges.append(CopiedRange(source, target, 1))
+    return ranges
 
 
 class OffsetMap:
@@ -42,22 +42,22 @@ class OffsetMap:
         """Everything below this offset of the source is at the target; -1 before the first copy."""
         self.gaps: list[tuple[int, int]] = []
         """Ranges of the target's offsets, between copies, that may have records of other producers."""
-        self._stretches: list[Stretch] = []
+        self._ranges: list[CopiedRange] = []
         self._sources: list[int] = []
         self._targets: list[int] = []
 
     def __len__(self) -> int:
-        return sum(each.length for each in self._stretches)
+        return sum(each.length for each in self._ranges)
 
-    def add(self, stretches: Iterable[Stretch], copied_until: int) -> None:
+    def add(self, ranges: Iterable[CopiedRange], copied_until: int) -> None:
         """Note what one transaction has copied after everything else."""
         # The marker at the end of the transaction before has an offset, too.
-        expected = self.target_end + 1 if self._stretches else None
-        for each in stretches:
+        expected = self.target_end + 1 if self._ranges else None
+        for each in ranges:
             if expected is not None and each.target > expected:
                 self.gaps.append((self.target_end, each.target))
             expected = each.target + each.length
-            self._stretches.append(each)
+            self._ranges.append(each)
             self._sources.append(each.source)
             self._targets.append(each.target)
         self.copied_until = max(self.copied_until, copied_until)
@@ -65,12 +65,12 @@ class OffsetMap:
     @property
     def target_start(self) -> int:
         """The offset of the first copy at the target; 0 if there is none."""
-        return self._stretches[0].target if self._stretches else 0
+        return self._ranges[0].target if self._ranges else 0
 
     @property
     def target_end(self) -> int:
         """The offset of the target after the last copied record; 0 if there is none."""
-        return self._stretches[-1].target + self._stretches[-1].length if self._stretches else 0
+        return self._ranges[-1].target + self._ranges[-1].length if self._ranges else 0
 
     def to_target(self, offset: int) -> int | None:
         """Where a consumer goes on that has read everything below an offset of the source. None: not copied yet."""
@@ -81,12 +81,12 @@ class OffsetMap:
     @property
     def source_end(self) -> int:
         """The offset of the source after the last copied record; 0 if there is none."""
-        return self._stretches[-1].source + self._stretches[-1].length if self._stretches else 0
+        return self._ranges[-1].source + self._ranges[-1].length if self._ranges else 0
 
     def has_target(self, offset: int) -> bool:
         """Whether a record of the target is a copy."""
         index = bisect_right(self._targets, offset) - 1
-        return index >= 0 and offset < self._targets[index] + self._stretches[index].length
+        return index >= 0 and offset < self._targets[index] + self._ranges[index].length
 
     def to_source(self, offset: int) -> int:
         """Where a consumer of the target goes on at the source. What is only at the target is behind the end."""
@@ -95,9 +95,9 @@ class OffsetMap:
     def _translate(self, offset: int, starts: list[int], side: int, end: int) -> int:
         index = bisect_right(starts, offset) - 1
         if index >= 0:
-            found = self._stretches[index]
+            found = self._ranges[index]
             distance = offset - found[side]
             if distance < found.length:
                 return found[1 - side] + distance
-        # Between two stretches there are no records: the next one comes first.
-        return self._stretches[index + 1][1 - side] if index + 1 < len(self._stretches) else end
+        # Between two ranges there are no records: the next one comes first.
+        return self._ranges[index + 1][1 - side] if index + 1 < len(self._ranges) else end

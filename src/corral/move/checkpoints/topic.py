@@ -1,4 +1,4 @@
-"""What has been copied, in a topic of the target, and notes of the workers beside it.
+"""The progress topic at the target: checkpoints of what has been copied, and the workers' notes.
 
 The topic has a partition for each slot, a fixed share of the source's partitions. Their records are written in the same
 transactions as the copies. So after a crash nothing is missing or there twice. Only one producer writes to such a
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.records.batch import Record, build_batch
-from corral.move.checkpoints.ranges import OffsetMap, Stretch
+from corral.move.checkpoints.ranges import CopiedRange, OffsetMap
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
 from corral.move.copy.writing import produce
@@ -77,7 +77,7 @@ def create_progress_topic(target: ClientProperties) -> None:
 
 
 def entry(
-    move: str, topic: str, partition: int, transactions: Sequence[Sequence[Stretch]], copied_until: int
+    move: str, topic: str, partition: int, transactions: Sequence[Sequence[CopiedRange]], copied_until: int
 ) -> tuple[bytes, bytes]:
     """Key and value of a record about what some transactions, one after the other, have copied to a partition."""
     first = transactions[0][0].source if transactions else -1
@@ -120,8 +120,8 @@ def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[PartitionKey, Off
         if name == move and value:
             copied_until, *transactions = json.loads(value)
             found = maps.setdefault((topic, partition), OffsetMap())
-            for stretches in transactions or [[]]:
-                found.add([Stretch(*each) for each in stretches], copied_until)
+            for ranges in transactions or [[]]:
+                found.add([CopiedRange(*each) for each in ranges], copied_until)
     return maps
 
 

@@ -1,8 +1,8 @@
-"""What a copier writes into the progress topic, so that a copy of many months needs little space there.
+"""Writes a copier's checkpoints so that a copy of many months needs little space in the progress topic.
 
-Each transaction has to be noted, because the offsets of both sides drift apart with it. But a note takes up many
-transactions: it is written again with each, and compaction removes the older versions. Notes about records that both
-clusters have deleted are deleted, too.
+Each transaction has to be recorded, because the offsets of both sides drift apart with it. But a checkpoint covers many
+transactions: it is written again with each, and compaction removes the older versions. Checkpoints about records that
+both clusters have deleted are deleted, too.
 """
 
 from __future__ import annotations
@@ -17,61 +17,61 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.kafka.protocol.partitions import PartitionKey
-    from corral.move.checkpoints.ranges import Stretch
+    from corral.move.checkpoints.ranges import CopiedRange
 
-_NOTE_STRETCHES: Final = 100
+_CHECKPOINT_RANGES: Final = 100
 
 
-class _Note(NamedTuple):
-    """Where the records begin that a note is about."""
+class _Checkpoint(NamedTuple):
+    """Where the records begin that a checkpoint is about."""
 
     source: int
     target: int
 
 
-class Ledger:
-    """The notes of one slot. After a failed transaction, a new one is made from what was committed."""
+class CheckpointWriter:
+    """The checkpoints of one slot. After a failed transaction, a new one is made from what was committed."""
 
     def __init__(self, move: str, entries: Mapping[bytes, bytes]) -> None:
         """``entries`` are the newest ones of the slot."""
         self._move = move
-        self._notes: defaultdict[PartitionKey, deque[_Note]] = defaultdict(deque)
-        self._open: dict[PartitionKey, list[Sequence[Stretch]]] = {}
-        """The transactions in the newest note of each partition."""
+        self._checkpoints: defaultdict[PartitionKey, deque[_Checkpoint]] = defaultdict(deque)
+        self._open: dict[PartitionKey, list[Sequence[CopiedRange]]] = {}
+        """The transactions in the newest checkpoint of each partition."""
         self._deleted: list[bytes] = []
         for key, value in entries.items():
             name, topic, partition, first = json.loads(key)
             if name == move and value and first >= 0:
                 target = json.loads(value)[1][0][1]
-                self._notes[topic, partition].append(_Note(first, target))
+                self._checkpoints[topic, partition].append(_Checkpoint(first, target))
 
     def add(
-        self, copied: Mapping[PartitionKey, Sequence[Stretch]], positions: Mapping[PartitionKey, int]
+        self, copied: Mapping[PartitionKey, Sequence[CopiedRange]], positions: Mapping[PartitionKey, int]
     ) -> list[tuple[bytes, bytes | None]]:
         """Keys and values that belong to a transaction. ``positions`` say until where each partition was copied."""
         entries: list[tuple[bytes, bytes | None]] = [(key, None) for key in self._deleted]
         self._deleted = []
         for place, position in positions.items():
-            stretches = copied.get(place)
-            transactions: list[Sequence[Stretch]] = []
-            if stretches:
+            ranges = copied.get(place)
+            transactions: list[Sequence[CopiedRange]] = []
+            if ranges:
                 transactions = self._open.get(place, [])
-                if not transactions or sum(map(len, transactions)) + len(stretches) > _NOTE_STRETCHES:
+                if not transactions or sum(map(len, transactions)) + len(ranges) > _CHECKPOINT_RANGES:
                     transactions = self._open[place] = []
-                    self._notes[place].append(_Note(stretches[0].source, stretches[0].target))
-                transactions.append(stretches)
+                    self._checkpoints[place].append(_Checkpoint(ranges[0].source, ranges[0].target))
+                transactions.append(ranges)
             entries.append(entry(self._move, *place, transactions, position))
         return entries
 
     @property
     def places(self) -> list[PartitionKey]:
-        """Partitions with notes that can be deleted some day."""
-        return [place for place, notes in self._notes.items() if len(notes) > 1]
+        """Partitions with checkpoints that can be deleted some day."""
+        return [place for place, checkpoints in self._checkpoints.items() if len(checkpoints) > 1]
 
     def forget(self, source: Mapping[PartitionKey, int], target: Mapping[PartitionKey, int]) -> None:
-        """Delete notes with the next transaction, given the first offsets that each side still has."""
+        """Delete checkpoints with the next transaction, given the first offsets that each side still has."""
         for place in source.keys() & target.keys():
-            notes = self._notes[place]
+            kept = self._checkpoints[place]
             # The next one tells that nothing is left between them either.
-            while len(notes) > 1 and notes[1].source <= source[place] and notes[1].target <= target[place]:
-                self._deleted.append(entry_key(self._move, *place, notes.popleft().source))
+            while len(kept) > 1 and kept[1].source <= source[place] and kept[1].target <= target[place]:
+                self._deleted.append(entry_key(self._move, *place, kept.popleft().source))

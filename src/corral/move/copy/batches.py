@@ -29,7 +29,7 @@ from corral.kafka.records.batch import (
     read_records,
 )
 from corral.kafka.records.compression import Codec
-from corral.move.checkpoints.ranges import Stretch
+from corral.move.checkpoints.ranges import CopiedRange
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -65,10 +65,10 @@ class Copied(NamedTuple):
         for first, length in self.sources:
             yield from range(first, first + length)
 
-    def stretches(self, base_offset: int) -> Iterator[Stretch]:
+    def ranges(self, base_offset: int) -> Iterator[CopiedRange]:
         """Where the records are now, if the batch begins at an offset of the target."""
         for source, length in self.sources:
-            yield Stretch(source, base_offset, length)
+            yield CopiedRange(source, base_offset, length)
             base_offset += length
 
 

@@ -16,7 +16,7 @@ from corral.kafka.protocol.partitions import EARLIEST, PartitionKey
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.reports import Loss, write_losses
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, fetch_entries, maps_of
-from corral.move.checkpoints.writer import Ledger
+from corral.move.checkpoints.writer import CheckpointWriter
 from corral.move.client import MoveClient
 from corral.move.copy.batches import Copied
 from corral.move.copy.loop_prevention import note_producer
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
-    from corral.move.copy.loop_prevention import Returning
+    from corral.move.copy.loop_prevention import LoopPrevention
     from corral.move.copy.pace import Pace
     from corral.move.copy.reading import Chunk, Reader
 
@@ -47,7 +47,7 @@ log = logging.getLogger("corral.move")
 
 
 @dataclass(frozen=True)
-class Journey:
+class CopyContext:
     """What all copiers of a worker have in common."""
 
     name: str
@@ -55,7 +55,7 @@ class Journey:
     target: ClientProperties
     source_id: str | None
     """The id of the source's cluster."""
-    returning: Returning
+    loop_prevention: LoopPrevention
     pace: Pace
     copied_ends: Mapping[PartitionKey, int]
     """Below these offsets the source has copies from the target, which must not return."""
@@ -84,7 +84,7 @@ class Copier:
 
     def __init__(
         self,
-        journey: Journey,
+        context: CopyContext,
         slot: int,
         starts: Mapping[PartitionKey, int],
         counts: Counts,
@@ -98,7 +98,7 @@ class Copier:
         """Partitions that cannot be copied now."""
         self.problem: str | None = None
         """Why nothing is copied at the moment."""
-        self._journey = journey
+        self._context = context
         self._slot = slot
         self._counts = counts
         self._until = until
@@ -158,59 +158,59 @@ class Copier:
         await self._copy_places(wanted)
 
     async def _copy_places(self, wanted: Mapping[PartitionKey, int]) -> None:
-        journey = self._journey
-        writer = Writer(journey.target, f"corral-move-{journey.name}-{self._slot}", journey.keeps_times)
-        notes = MoveClient(journey.target)
+        context = self._context
+        writer = Writer(context.target, f"corral-move-{context.name}-{self._slot}", context.keeps_times)
+        notes = MoveClient(context.target)
         try:
             # Transactions of a worker before this one are complete or gone afterwards, so what is read next is final.
             await writer.open()
-            await note_producer(notes, writer.producer_id, journey.source_id, journey.name)
+            await note_producer(notes, writer.producer_id, context.source_id, context.name)
             entries = await fetch_entries(notes, [self._slot])
-            ledger = Ledger(journey.name, entries)
-            done = maps_of(entries, journey.name)
+            checkpoints = CheckpointWriter(context.name, entries)
+            done = maps_of(entries, context.name)
             # If the source has deleted the records at a checkpoint, the reader finds and reports that.
             self._positions = {
-                place: max(done[place].copied_until, journey.copied_ends.get(place, 0)) if place in done else first
+                place: max(done[place].copied_until, context.copied_ends.get(place, 0)) if place in done else first
                 for place, first in wanted.items()
             }
             self._noted = done.keys() & wanted.keys()
-            async with reading(journey.source, self._positions, self._read_options()) as reader:
-                await self._write_all(writer, reader, ledger)
+            async with reading(context.source, self._positions, self._read_options()) as reader:
+                await self._write_all(writer, reader, checkpoints)
         finally:
             notes.close()
             writer.close()
 
     def _read_options(self, *, keeps_offsets: bool = False) -> ReadOptions:
-        journey = self._journey
+        context = self._context
         return ReadOptions(
-            self._until, journey.identities, journey.max_bytes, journey.returning, journey.pace, keeps_offsets
+            self._until, context.identities, context.max_bytes, context.loop_prevention, context.pace, keeps_offsets
         )
 
     async def _note_losses(self, chunks: list[Chunk]) -> None:
         losses = [Loss(chunk.place, chunk.deleted) for chunk in chunks if chunk.deleted]
         if losses:
-            async with MoveClient(self._journey.target) as client:
-                await write_losses(client, self._journey.name, losses)
+            async with MoveClient(self._context.target) as client:
+                await write_losses(client, self._context.name, losses)
         for loss in losses:
             log.error("%s", loss)
             self._counts.losses[loss.place, loss.offsets.start] = loss
 
-    async def _write_all(self, writer: Writer, reader: Reader, ledger: Ledger) -> None:
+    async def _write_all(self, writer: Writer, reader: Reader, checkpoints: CheckpointWriter) -> None:
         forget_at_s = 0.0
         while not self._stopped.is_set() and not self._is_done():
             if time.monotonic() >= forget_at_s:
-                await self._forget(ledger)
+                await self._forget(checkpoints)
                 forget_at_s = time.monotonic() + _FORGET_S
             chunks = await reader.next(_AGAIN_S)
             if chunks:
-                await self._write(writer, reader, ledger, chunks)
+                await self._write(writer, reader, checkpoints, chunks)
             self.problem = None
 
-    async def _forget(self, ledger: Ledger) -> None:
-        places = [place for place in ledger.places if place in self._positions]
+    async def _forget(self, checkpoints: CheckpointWriter) -> None:
+        places = [place for place in checkpoints.places if place in self._positions]
         if places:
-            async with MoveClient(self._journey.source) as source, MoveClient(self._journey.target) as target:
-                ledger.forget(await source.offsets(places, EARLIEST), await target.offsets(places, EARLIEST))
+            async with MoveClient(self._context.source) as source, MoveClient(self._context.target) as target:
+                checkpoints.forget(await source.offsets(places, EARLIEST), await target.offsets(places, EARLIEST))
 
     def _is_done(self) -> bool:
         until = self._until
@@ -218,7 +218,7 @@ class Copier:
             position >= until[place] and place in self._noted for place, position in self._positions.items()
         )
 
-    async def _write(self, writer: Writer, reader: Reader, ledger: Ledger, chunks: list[Chunk]) -> None:
+    async def _write(self, writer: Writer, reader: Reader, checkpoints: CheckpointWriter, chunks: list[Chunk]) -> None:
         """Copy records in one transaction, together with the progress."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _TRANSACTION_S
@@ -242,7 +242,7 @@ class Copier:
             chunks = await reader.next(_QUIET_S)
         copied = await writer.flush()
         now_ms = time.time_ns() // 1_000_000
-        notes = ledger.add(copied, positions)
+        notes = checkpoints.add(copied, positions)
         progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))
         await writer.write({(PROGRESS_TOPIC, self._slot): [Copied(bytearray(progress), len(notes), ())]})
         await writer.flush()
@@ -252,5 +252,5 @@ class Copier:
         self._counts.left |= {place: ends[place] - position for place, position in positions.items()}
         for topic, added in sizes.items():
             self._counts.bytes[topic] += added
-        for (topic, _), stretches in copied.items():
-            self._counts.records[topic] += sum(each.length for each in stretches)
+        for (topic, _), ranges in copied.items():
+            self._counts.records[topic] += sum(each.length for each in ranges)

@@ -1,4 +1,4 @@
-"""Finds records that came from the target, so that two moves in opposite directions do not copy them back.
+"""Loop prevention: finds records that came from the target, so that a bidirectional move does not copy them back.
 
 Each batch names its producer. A worker notes the id of its producer at the target before it copies anything. So the
 move in the other direction, which reads there, knows which batches are copies. The records themselves need no mark.
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 _PRODUCER: Final = "producer"
 
 
-class Returning:
-    """The producers at the source that copy from the target."""
+class LoopPrevention:
+    """Knows the producers at the source that copy from the target."""
 
     def __init__(self, source: MoveClient, target_id: str | None) -> None:
         """``target_id`` is the id of the target's cluster."""

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.batches import Copied
-    from corral.move.copy.loop_prevention import Returning
+    from corral.move.copy.loop_prevention import LoopPrevention
 
 _WAIT_MS: Final = 500
 _PARTITION_BYTES: Final = 2 << 20
@@ -71,7 +71,7 @@ class ReadOptions:
     """The topics that the positions belong to. Records of another topic with the same name are refused."""
     max_bytes: Mapping[str, int] = field(default_factory=dict)
     """The largest batch, by topic."""
-    returning: Returning | None = None
+    loop_prevention: LoopPrevention | None = None
     pace: Pace = field(default_factory=Pace)
     keeps_offsets: bool = False
 
@@ -243,13 +243,13 @@ class Reader:
         assert isinstance(records, bytes)
         try:
             records = upgrade(records)
-            if options.returning is not None:
-                await options.returning.learn(transactional_producers(records))
+            if options.loop_prevention is not None:
+                await options.loop_prevention.learn(transactional_producers(records))
             batches, self._positions[place] = select(
                 records,
                 self._positions[place],
                 aborted_of(data),
-                () if options.returning is None else options.returning.producers,
+                () if options.loop_prevention is None else options.loop_prevention.producers,
                 keeps_offsets=options.keeps_offsets,
                 stop=None if options.until is None else options.until[place],
                 max_bytes=options.max_bytes.get(place[0], NO_LIMIT),

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.partitions import LATEST, PartitionKey
 from corral.kafka.records.batch import Record, build_batch
-from corral.move.checkpoints.ranges import Stretch
+from corral.move.checkpoints.ranges import CopiedRange
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, entry, fetch_progress
 from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier
@@ -31,16 +31,16 @@ if TYPE_CHECKING:
 _AGAIN_S: Final = 0.5
 
 
-class KeepingCopier(Copier):
+class SameOffsetsCopier(Copier):
     """A copier for topics with the setting ``corral.copied.by``."""
 
     async def _copy_places(self, wanted: Mapping[PartitionKey, int]) -> None:
-        journey = self._journey
-        client = MoveClient(journey.target)
+        context = self._context
+        client = MoveClient(context.target)
         try:
-            await note_copies(client, journey.source_id, journey.name)
+            await note_copies(client, context.source_id, context.name)
             ends = await client.offsets(wanted, LATEST)
-            done = await fetch_progress(client, journey.name, [self._slot])
+            done = await fetch_progress(client, context.name, [self._slot])
             self._positions = {}
             for place, first in wanted.items():
                 reached = max(ends[place], done[place].copied_until if place in done else 0)
@@ -48,7 +48,7 @@ class KeepingCopier(Copier):
                 is_behind = (place in done or ends[place] > 0) and reached < first
                 self._positions[place] = reached if is_behind else max(first, ends[place])
             self._noted = set()
-            async with reading(journey.source, self._positions, self._read_options(keeps_offsets=True)) as reader:
+            async with reading(context.source, self._positions, self._read_options(keeps_offsets=True)) as reader:
                 while not self.is_stopped and not self._is_done():
                     chunks = await reader.next(_AGAIN_S)
                     if chunks:
@@ -71,7 +71,10 @@ class KeepingCopier(Copier):
             first = min(self.starts[chunk.place], chunk.position)
             notes.append(
                 entry(
-                    self._journey.name, *chunk.place, [[Stretch(first, first, chunk.position - first)]], chunk.position
+                    self._context.name,
+                    *chunk.place,
+                    [[CopiedRange(first, first, chunk.position - first)]],
+                    chunk.position,
                 )
             )
         progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))

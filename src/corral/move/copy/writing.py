@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.protocol.schema import Message
-    from corral.move.checkpoints.ranges import Stretch
+    from corral.move.checkpoints.ranges import CopiedRange
     from corral.move.copy.batches import Copied
 
 A = TypeVar("A", bound="Message")
@@ -114,7 +114,7 @@ class Writer:
         self._sequences: defaultdict[PartitionKey, int] = defaultdict(int)
         self._added: set[PartitionKey] = set()
         """The partitions of the open transaction."""
-        self._sent: list[asyncio.Task[list[tuple[PartitionKey, Stretch]]]] = []
+        self._sent: list[asyncio.Task[list[tuple[PartitionKey, CopiedRange]]]] = []
 
     async def open(self) -> None:
         """End what an earlier writer with this id has left. Raises ClientError, MoveError."""
@@ -161,7 +161,7 @@ class Writer:
 
     async def _produce(
         self, leader: BrokerConnection, parts: list[tuple[PartitionKey, Copied]]
-    ) -> list[tuple[PartitionKey, Stretch]]:
+    ) -> list[tuple[PartitionKey, CopiedRange]]:
         topics: dict[str, TopicProduceData] = {}
         for (topic, partition), batch in parts:
             data = topics.setdefault(topic, TopicProduceData(name=topic))
@@ -174,7 +174,7 @@ class Writer:
         )
         answer = await leader.request(request, ProduceResponse)
         found = {(topic.name, each.index): each for topic in answer.responses for each in topic.partition_responses}
-        copied: list[tuple[PartitionKey, Stretch]] = []
+        copied: list[tuple[PartitionKey, CopiedRange]] = []
         for place, batch in parts:
             result = found[place]
             is_replaced = not result.error_code and result.log_append_time_ms >= 0
@@ -186,17 +186,17 @@ class Writer:
                     reason += "; raise max.message.bytes of the topic there"
                 raise PartitionError(place, f"{self._address} refuses records: {reason}")
             self._check(result.error_code, result.error_message)
-            copied.extend((place, each) for each in batch.stretches(result.base_offset))
+            copied.extend((place, each) for each in batch.ranges(result.base_offset))
         return copied
 
-    async def flush(self) -> dict[PartitionKey, list[Stretch]]:
+    async def flush(self) -> dict[PartitionKey, list[CopiedRange]]:
         """Wait until all batches are acknowledged. Returns where their records are now."""
-        copied: defaultdict[PartitionKey, list[Stretch]] = defaultdict(list)
+        copied: defaultdict[PartitionKey, list[CopiedRange]] = defaultdict(list)
         sent, self._sent = self._sent, []
         try:
             for found in await asyncio.gather(*sent):
-                for place, stretch in found:
-                    copied[place].append(stretch)
+                for place, copied_range in found:
+                    copied[place].append(copied_range)
         finally:
             for task in sent:
                 task.cancel()

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from corral.system.clock import Clock
 from corral.system.errors import is_shortage
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
 log = logging.getLogger(__name__)
-_complaints: Final = Complaints(Clock(), log)
+_limited_log: Final = RateLimitedLog(Clock(), log)
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ def admit_client(transport: asyncio.BaseTransport) -> bool:
     connection = transport.get_extra_info("socket")
     if connection is None or not is_reserved(connection.fileno()):
         return True
-    _complaints.warn("refused", "refused a connection, because few file descriptors are left: %s", ADVICE)
+    _limited_log.warn("refused", "refused a connection, because few file descriptors are left: %s", ADVICE)
     return False
 
 

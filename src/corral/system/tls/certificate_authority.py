@@ -1,4 +1,4 @@
-"""An authority that signs certificates for tests and for trying TLS out, and the stores that clients can read."""
+"""A CA that signs certificates for tests and for trying TLS out, and the stores that clients can read."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ class Certificate:
         return store
 
 
-class Authority(Certificate):
+class CertificateAuthority(Certificate):
     """Signs the certificates of others. ``now`` is the time from which they are valid."""
 
     def __init__(self, name: str = "Corral test authority", now: datetime.datetime | None = None) -> None:
@@ -155,13 +155,13 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
 def write_stores(
     directory: Path, names: Iterable[str], hosts: Iterable[str], password: str, *, organisation: str = "Corral"
 ) -> list[Path]:
-    """Write a new authority and a certificate for each name, as PEM and as PKCS12. Returns the files.
+    """Write a new CA and a certificate for each name, as PEM and as PKCS12. Returns the files.
 
     Clients also get the settings for Apache's tools, which Corral's tools can read, too.
 
     The certificate ``server`` is for ``hosts``. Raises FileExistsError if one of the files is there already.
     """
-    authority = Authority()
+    authority = CertificateAuthority()
     here = directory.absolute()
     contents = {
         "ca.pem": authority.certificate_pem,

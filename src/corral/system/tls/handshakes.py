@@ -1,7 +1,7 @@
 """Secures the connections that arrive at a port, before a server sees them.
 
 Each handshake is a task of its own, so one that never ends does not hold up other clients. A failed handshake is a
-warning in the log with the client's address; see :class:`~corral.system.repeated_warnings.Complaints`.
+warning in the log with the client's address; see :class:`~corral.system.repeated_warnings.RateLimitedLog`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from corral.system.tls.transport import TlsTransport, shake_hands
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
     from corral.system.tls.contexts import Contexts
 
 log = logging.getLogger(__name__)
@@ -56,7 +56,7 @@ class Handshakes:
     def __init__(
         self,
         contexts: Contexts,
-        complaints: Complaints,
+        limited_log: RateLimitedLog,
         *,
         takes_plain_text: bool = False,
         max_idle_s: float | None = _LIMIT_S,
@@ -72,7 +72,7 @@ class Handshakes:
         ``note_refusal`` gets the address of each client that is refused, and the reason, for an audit log.
         """
         self.contexts = contexts
-        self.complaints = complaints
+        self.limited_log = limited_log
         self.takes_plain_text = takes_plain_text
         self.max_idle_s = max_idle_s
         self.checks_addresses = checks_addresses
@@ -197,7 +197,7 @@ class Acceptor:
             self._handshakes.note_refusal(host, reason)
 
     def _complain(self, kind: str, message: str, *arguments: object) -> None:
-        self._handshakes.complaints.warn(f"tls: {kind}", message, *arguments)
+        self._handshakes.limited_log.warn(f"tls: {kind}", message, *arguments)
 
 
 def explain(error: OSError) -> str:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
     from corral.sasl.exchange import ClientExchange, ServerExchange
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
     from corral.zookeeper.server.config import QuorumConfig
 
 _HEAD: Final = struct.Struct(">qii")
@@ -49,12 +49,12 @@ class ByteReader(Protocol):
 class MemberLogins:
     """Both sides of the logins of one member."""
 
-    def __init__(self, config: QuorumConfig, make_nonce: Callable[[], str], complaints: Complaints) -> None:
+    def __init__(self, config: QuorumConfig, make_nonce: Callable[[], str], limited_log: RateLimitedLog) -> None:
         self._sasl = config.sasl
         self._logs_in = config.learner_requires_sasl
         self._demands = config.server_requires_sasl
         self._make_nonce = make_nonce
-        self._complaints = complaints
+        self._limited_log = limited_log
         self.member_hosts: Callable[[], Collection[str]] = list
         """The hosts of all members, as the configuration names them."""
 
@@ -65,11 +65,11 @@ class MemberLogins:
         try:
             await _log_in(self._client(host), reader, write)
         except AuthenticationError as error:
-            self._complaints.warn("login", "cannot log in at the server on %s: %s", host, error)
+            self._limited_log.warn("login", "cannot log in at the server on %s: %s", host, error)
             raise ConnectionResetError(str(error)) from None
         except EOFError:
             reason = "it has closed the connection, and its log says why"
-            self._complaints.warn("login", "cannot log in at the server on %s: %s", host, reason)
+            self._limited_log.warn("login", "cannot log in at the server on %s: %s", host, reason)
             raise ConnectionResetError(reason) from None
 
     async def accept(self, reader: ByteReader, write: Callable[[bytes], None], peer: str) -> bytes:
@@ -96,13 +96,13 @@ class MemberLogins:
             write(_HEAD.pack(_MAGIC, _ERROR, 0))
             if self._demands:
                 raise self._refusal(peer, error) from None
-            self._complaints.warn(
+            self._limited_log.warn(
                 "login", "the server on %s failed to log in, and is let in all the same: %s", peer, error
             )
         return b""
 
     def _refusal(self, peer: str, reason: object) -> ConnectionRefusedError:
-        self._complaints.warn("login", "the server on %s is refused: %s", peer, reason)
+        self._limited_log.warn("login", "the server on %s is refused: %s", peer, reason)
         return ConnectionRefusedError(str(reason))
 
     async def _serve(self, reader: ByteReader, write: Callable[[bytes], None], first: bytes) -> None:

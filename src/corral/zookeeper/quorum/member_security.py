@@ -11,7 +11,7 @@ import ssl
 from typing import TYPE_CHECKING, TypeVar
 
 from corral.system.net.dialing import dial
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 from corral.zookeeper.quorum.member_logins import MemberLogins
 
 if TYPE_CHECKING:
@@ -32,8 +32,8 @@ class MemberSecurity:
     def __init__(self, quorum: QuorumConfig, tls: QuorumTlsConfig, machine: Machine) -> None:
         """Raises ConfigError if the certificates cannot be used."""
         self._tls = tls
-        self.complaints = Complaints(machine.clock)
-        self.logins = MemberLogins(quorum, machine.nonce, self.complaints)
+        self.limited_log = RateLimitedLog(machine.clock)
+        self.logins = MemberLogins(quorum, machine.nonce, self.limited_log)
         self.handshakes: Handshakes | None = None
         """How connections of other members are secured; None: not at all."""
         self._contexts: Contexts | None = None
@@ -46,7 +46,7 @@ class MemberSecurity:
 
         self.handshakes = Handshakes(
             Contexts(tls.tls),
-            self.complaints,
+            self.limited_log,
             takes_plain_text=quorum.port_unification,
             max_idle_s=tls.detection_timeout_ms / 1000,
         )
@@ -80,7 +80,7 @@ class MemberSecurity:
                 raise ssl.SSLCertVerificationError(f"its certificate has none of the names {', '.join(names)}")
         except ssl.SSLError as error:
             reason = str(error.args[0]) if isinstance(error.args[0], str) else explain(error)
-            self.complaints.warn(f"dialling: {reason}", "cannot connect to %s:%d with TLS: %s", host, port, reason)
+            self.limited_log.warn(f"dialling: {reason}", "cannot connect to %s:%d with TLS: %s", host, port, reason)
             raise
         return transport, protocol
 
@@ -108,14 +108,14 @@ class MemberSecurity:
             await check_address(secured.getpeercert(), address, allows_reverse_lookup=tls.allows_reverse_lookup)
         except WrongHostError as error:
             reason = f"its certificate is refused: {error.verify_message}"
-            self.complaints.warn("names", "the server on %s is refused: %s", address, reason)
+            self.limited_log.warn("names", "the server on %s is refused: %s", address, reason)
             raise ConnectionRefusedError(reason) from None
 
     def refused_by(self, member: int, error: ssl.SSLError) -> None:
         """Warn that another member has ended a connection. With TLS 1.3 it does so after the handshake."""
         from corral.system.tls.handshakes import explain
 
-        self.complaints.warn("refused", "the connection with server %d has ended: %s", member, explain(error))
+        self.limited_log.warn("refused", "the connection with server %d has ended: %s", member, explain(error))
 
 
 def _address(transport: asyncio.BaseTransport) -> str:

@@ -241,7 +241,7 @@ class Connection(Channel):
                 transport.write(data)
             out.clear()
             if adds_events and transport.get_write_buffer_size() > UNREAD_REPLIES_MAX_BYTES:
-                self.server.complaints.warn(
+                self.server.limited_log.warn(
                     "replies not read",
                     "%r does not read its replies: connection closed with %d bytes unsent",
                     *(self, transport.get_write_buffer_size()),
@@ -415,7 +415,7 @@ class Connection(Channel):
 
     def refuse_frame(self, length: int) -> None:
         """Close the connection because ``length`` is not a valid frame length; earlier requests are answered."""
-        self.server.complaints.warn("bad frame", "%r sent a frame of %d bytes: connection closed", self, length)
+        self.server.limited_log.warn("bad frame", "%r sent a frame of %d bytes: connection closed", self, length)
         self.server.stats.count("connection_drop_count")
         self.close()
 

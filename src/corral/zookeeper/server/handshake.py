@@ -67,7 +67,7 @@ class Handshakes:
             connection.mirror_read_only = reader.remaining > 0
             takes_read_only = connection.mirror_read_only and reader.read_boolean()
         except JuteError as error:
-            self.server.complaints.warn(
+            self.server.limited_log.warn(
                 "bad frame", "%r sent no connect request: %s; connection closed", connection, error
             )
             connection.close()
@@ -84,7 +84,7 @@ class Handshakes:
         server.stats.count("connection_request_count")
         server.stats.note("connection_token_deficit", server.throttle.deficit)
         if request.last_zxid_seen > server.tree.last_zxid:
-            server.complaints.warn(
+            server.limited_log.warn(
                 "client ahead",
                 "%r has seen zxid %#x, but this server only %#x: connection closed, the client must try another server",
                 *(connection, request.last_zxid_seen, server.tree.last_zxid),
@@ -93,7 +93,7 @@ class Handshakes:
             return
         if not server.throttle.admits(renewing=request.session_id != 0, local=server.local_sessions is not None):
             server.stats.count("connection_rejected")
-            server.complaints.warn("throttled", "%r comes faster than connections are let in: closed", connection)
+            server.limited_log.warn("throttled", "%r comes faster than connections are let in: closed", connection)
             connection.close()
             return
         config = server.config
@@ -134,7 +134,7 @@ class Handshakes:
         if session is not None and session.connection is not None and session.connection is not connection:
             session.connection.abort()
         if request.password != session_password(session_id):
-            server.complaints.warn(
+            server.limited_log.warn(
                 "wrong password",
                 "%r has a wrong password for session %s: refused",
                 connection,

@@ -79,7 +79,7 @@ class RequestGate:
             return True
         server = self._server
         server.stats.count("large_requests_rejected")
-        server.complaints.warn(
+        server.limited_log.warn(
             "large requests",
             "%r sends a request of %d bytes while large ones of %d bytes are in process: connection closed",
             *(connection, size, self._large_bytes),

@@ -87,7 +87,7 @@ class SaslLogins:
 
     def _refuse(self, connection: Connection, xid: int, error: Exception) -> None:
         connection.login = None
-        connection.server.complaints.warn(
+        connection.server.limited_log.warn(
             f"authentication {error}", "%r failed to log in with SASL: %s", connection, error
         )
         self._stats.auth_failed += 1

@@ -18,7 +18,7 @@ from corral.system.host import Machine
 from corral.system.metrics.instruments import Summary
 from corral.system.native import NATIVE
 from corral.system.net.listeners import close_listeners, listen
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 from corral.zookeeper.server.authentication import Authentication
 from corral.zookeeper.server.connection import Connection
 from corral.zookeeper.server.database import Database
@@ -120,10 +120,10 @@ class Server:
         self.access = AccessControl(self.authentication.acl_schemes(), skip=config.auth.skip_acl)
         self.throttle = ConnectThrottle(config.connection_throttle, self.clock, self.chance)
         self.watches = WatchTables(self.stats.watchers_told)
-        self.complaints = Complaints(self.clock)
+        self.limited_log = RateLimitedLog(self.clock)
         self.words = FourLetterWords(config, self)
         self.handshakes = Handshakes(self)
-        self.connections = Connections(config, self.clock, self.stats, self.complaints)
+        self.connections = Connections(config, self.clock, self.stats, self.limited_log)
         self._connection_type = Connection
         if config.auth.audit_enabled:
             # Imported here because most servers start sooner without it.
@@ -184,7 +184,7 @@ class Server:
         try:
             # The port first: if another server has it, its data must not be touched.
             config, machine = self.config, self.database.machine
-            security = ClientSecurity(config, self.complaints)
+            security = ClientSecurity(config, self.limited_log)
             listener = await listen(
                 machine, config.client_port_address, config.client_port, backlog=config.listen_backlog
             )

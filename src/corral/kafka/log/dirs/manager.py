@@ -38,7 +38,7 @@ from corral.system.disk.filesystem import replace_file
 from corral.system.disk.open_files import ADVICE
 from corral.system.errors import DiskError, StorageError, as_storage_error, is_shortage
 from corral.system.host import Machine
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     import asyncio
@@ -82,7 +82,7 @@ class LogManager:
         self.settings = settings or ManagerSettings()
         self._machine = machine or Machine()
         self._filesystem = self._machine.filesystem
-        self._complaints = Complaints(self._machine.clock, log, logging.ERROR)
+        self._limited_log = RateLimitedLog(self._machine.clock, log, logging.ERROR)
         self.directories = [LogDirectory(path, self._filesystem) for path in paths]
         self.cordoned: frozenset[Path] = frozenset()
         """Directories that get no new logs (``cordoned.log.dirs``, KIP-1066). The logs that they have stay."""
@@ -538,7 +538,7 @@ class LogManager:
         if isinstance(error, DiskError):
             self.disk_failed(path, error)
         else:
-            self._complaints.warn(str(path), "%s; the other partitions are served", error)
+            self._limited_log.warn(str(path), "%s; the other partitions are served", error)
 
     def disk_failed(self, path: Path, error: StorageError) -> None:
         """Take the log directory offline that contains ``path``. After a mere shortage, reload only that log."""
@@ -550,7 +550,7 @@ class LogManager:
                 self._fail(directory, error)
 
     def _close_for_reload(self, path: Path, error: StorageError) -> None:
-        self._complaints.warn("shortage", "%s; the log is opened again when that ends: %s", error, ADVICE)
+        self._limited_log.warn("shortage", "%s; the log is opened again when that ends: %s", error, ADVICE)
         key = partition_of(path.name)
         if key is None or key not in self._logs or self._logs[key].directory != path:
             return
@@ -635,7 +635,7 @@ class LogManager:
             elif not is_shortage(failure[0]):
                 self._fail(directory, failure[0])
             elif self._loop is not None:
-                self._complaints.warn("retry", "%s; trying again: %s", failure[0], ADVICE)
+                self._limited_log.warn("retry", "%s; trying again: %s", failure[0], ADVICE)
                 self._loop.call_later(_RETRY_S, retry)
 
         def retry() -> None:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.messages.brokers import UpdateMetadataEndpoint, UpdateMetadataPartitionState
     from corral.kafka.security.authorizer import Authorizer
     from corral.kafka.server.requests.request import Request
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
 
 NOT_REQUESTED: Final = -(2**31)
 TOPIC_OPERATIONS: Final = sum(1 << each for each in (3, 4, 5, 6, 7, 8, 10, 11))
@@ -65,7 +65,7 @@ class MetadataHandlers:
 
     authorizer: Authorizer | None
     cluster_id: str
-    complaints: Complaints
+    limited_log: RateLimitedLog
     metadata: MetadataCache
     topics: Topics
 
@@ -162,7 +162,7 @@ class MetadataHandlers:
                 await creation.create_automatically(name)
             except TopicError as error:
                 if error.code in (ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_PARTITIONS):
-                    self.complaints.warn("auto-creation", "cannot create the topic %s: %s", name, error)
+                    self.limited_log.warn("auto-creation", "cannot create the topic %s: %s", name, error)
                 return None
             return name
 

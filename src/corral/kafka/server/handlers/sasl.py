@@ -8,7 +8,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.security import (
     SaslHandshakeResponse,
 )
-from corral.kafka.server.network.authentication import already_logged_in
+from corral.kafka.server.network.authentication import already_authenticated
 from corral.kafka.server.network.connection import Connection
 
 if TYPE_CHECKING:
@@ -32,4 +32,4 @@ class SaslHandlers:
         if isinstance(connection, Connection) and connection.login is not None:
             connection.login.prove(request)
         else:
-            request.reply(already_logged_in())
+            request.reply(already_authenticated())

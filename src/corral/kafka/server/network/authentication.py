@@ -1,4 +1,4 @@
-"""Logins at listeners with SASL. Until a client has logged in, the broker answers nothing else.
+"""SASL authentication (KIP-43, KIP-152). Until a client has authenticated, the broker serves no other request.
 
 A client chooses a mechanism with SaslHandshake. Its tokens follow in SaslAuthenticate requests, or without any header
 if the version of SaslHandshake was 0.
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from corral.sasl.oauthbearer import BearerToken
     from corral.sasl.scram import ScramCredential, TokenCredential
     from corral.system.host import Machine
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
 
 log: Final = logging.getLogger(__name__)
 
@@ -55,8 +55,8 @@ _REASON_MAX: Final = 200
 """Characters of a reason in the log. It may contain names that clients have sent, of any length."""
 
 
-class Logins:
-    """The logins at one listener."""
+class ListenerAuthentication:
+    """The SASL mechanisms and credentials of one listener."""
 
     def __init__(
         self,
@@ -64,16 +64,16 @@ class Logins:
         settings: AuthenticationSettings,
         configs: EntityConfigs,
         dispatch: Handle,
-        complaints: Complaints,
+        limited_log: RateLimitedLog,
         machine: Machine,
         tokens: DelegationTokens | None,
     ) -> None:
-        """``configs`` has the users of SCRAM. ``dispatch`` handles the requests that belong to a login."""
+        """``configs`` has the users of SCRAM. ``dispatch`` handles the requests that belong to authentication."""
         self._tokens = tokens
         self.mechanisms = mechanisms
         self.settings = settings
         self.dispatch = dispatch
-        self.complaints = complaints
+        self.limited_log = limited_log
         self._configs = configs
         self._machine = machine
         self._token_keys: TokenKeys | None = None
@@ -120,7 +120,7 @@ class Logins:
             await self._token_keys.stop()
 
     def user_of(self, exchange: ServerExchange) -> str:
-        """The user who has logged in. Raises AuthenticationError if no rule is for its principal."""
+        """The authenticated user. Raises AuthenticationError if no rule is for its principal."""
         if not isinstance(exchange, KerberosServer):
             return exchange.user
         name = self._local_name(exchange.user)
@@ -129,7 +129,7 @@ class Logins:
         return name
 
     def lifetime_ms(self, mechanism: str, exchange: ServerExchange) -> int:
-        """How long a login that has just succeeded counts; 0: as long as the connection lasts."""
+        """The lifetime of a new session (KIP-368); 0: as long as the connection lasts."""
         longest = self.mechanisms[mechanism].session_max_ms
         if not exchange.expires_ms:
             return longest
@@ -138,7 +138,7 @@ class Logins:
 
     def begin(self, connection: Connection) -> None:
         """Let a new client do nothing but log in."""
-        connection.login = Login(connection, self)
+        connection.login = ConnectionAuthentication(connection, self)
 
     def exchange(self, name: str) -> ServerExchange:
         """The broker's side of a mechanism."""
@@ -170,19 +170,19 @@ def _decode(stored: str, user: str) -> ScramCredential:
         raise AuthenticationError(f"what ZooKeeper has of the password of user {user!r} is damaged") from None
 
 
-class Login:
-    """The login of one connection, and its later ones if they count only for some time."""
+class ConnectionAuthentication:
+    """Authenticates one connection, and re-authenticates it if its session has a lifetime (KIP-368)."""
 
-    def __init__(self, connection: Connection, place: Logins) -> None:
+    def __init__(self, connection: Connection, listener: ListenerAuthentication) -> None:
         self._connection = connection
-        self._place = place
+        self._listener = listener
         self._mechanism = ""
         self._exchange: ServerExchange | None = None
         """What goes on now. Without one the client has not chosen a mechanism, or has logged in."""
         self._has_headers = True
         """Whether tokens come in requests."""
         self._user = ""
-        """Who has logged in."""
+        """The authenticated user."""
         self.is_by_token = False
         """Whether that was by a delegation token."""
         self._lifetime_ms = 0
@@ -190,7 +190,7 @@ class Login:
         self._require()
 
     def _require(self) -> None:
-        self._connection.guard(self._handle, self._place.settings.sasl_server_max_receive_size)
+        self._connection.guard(self._handle, self._listener.settings.sasl_server_max_receive_size)
 
     def end(self) -> None:
         """The connection is closed."""
@@ -204,7 +204,7 @@ class Login:
             return
         key = int.from_bytes(data[start : start + 2])
         if end - start >= 2 and key in (_CHOOSING if self._exchange is None else _PROVING):
-            self._place.dispatch(answer, data, start, end)
+            self._listener.dispatch(answer, data, start, end)
         else:
             self._complain("it has sent another request before it has logged in")
             self._connection.close()
@@ -212,31 +212,31 @@ class Login:
     # What the client asks
 
     def choose(self, request: Request) -> None:
-        """Answer a SaslHandshake."""
+        """Respond to a SaslHandshake."""
         message = request.message
         assert isinstance(message, SaslHandshakeRequest)
         if self._user and self._timer is None:
             # A login that counts as long as the connection lasts cannot be repeated.
             request.reply(SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE))
             return
-        response = SaslHandshakeResponse(mechanisms=list(self._place.mechanisms))
-        if message.mechanism not in self._place.mechanisms:
+        response = SaslHandshakeResponse(mechanisms=list(self._listener.mechanisms))
+        if message.mechanism not in self._listener.mechanisms:
             response.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
             self._refuse(f"there is no mechanism {message.mechanism[:40]!r} here", lambda: request.reply(response))
             return
         self._mechanism = message.mechanism
-        self._exchange = self._place.exchange(message.mechanism)
+        self._exchange = self._listener.exchange(message.mechanism)
         self._has_headers = request.version > 0
         self._require()
         request.reply(response)
 
     def prove(self, request: Request) -> None:
-        """Answer a SaslAuthenticate."""
+        """Respond to a SaslAuthenticate."""
         message = request.message
         assert isinstance(message, SaslAuthenticateRequest)
         exchange = self._exchange
         if exchange is None:
-            request.reply(already_logged_in())
+            request.reply(already_authenticated())
             return
         try:
             token = self._advance(exchange, message.auth_bytes)
@@ -260,7 +260,7 @@ class Login:
         """Take a token, and let the client in if it was the last one. Raises AuthenticationError."""
         reply = exchange.answer(token)
         if exchange.user:
-            user = self._place.user_of(exchange)
+            user = self._listener.user_of(exchange)
             if self._user not in ("", user):
                 raise AuthenticationError(f"user {self._user!r} cannot become {user!r} on one connection")
             self._let_in(user, exchange)
@@ -272,7 +272,7 @@ class Login:
         self._exchange = None
         self._connection.admit(f"User:{user}")
         self.end()
-        self._lifetime_ms = self._place.lifetime_ms(self._mechanism, exchange)
+        self._lifetime_ms = self._listener.lifetime_ms(self._mechanism, exchange)
         if self._lifetime_ms:
             self._timer = asyncio.get_running_loop().call_later(self._lifetime_ms / 1000, self._require)
 
@@ -283,7 +283,7 @@ class Login:
         self._complain(reason)
         connection = self._connection
         connection.mute()
-        delay_s = self._place.settings.connection_failed_authentication_delay_ms / 1000
+        delay_s = self._listener.settings.connection_failed_authentication_delay_ms / 1000
         loop = asyncio.get_running_loop()
 
         def finish() -> None:
@@ -296,7 +296,7 @@ class Login:
     def _complain(self, reason: str) -> None:
         connection = self._connection
         note_refused_client(connection.client_host, connection.listener, reason[:_REASON_MAX])
-        self._place.complaints.warn(
+        self._listener.limited_log.warn(
             f"logins {connection.client_host} {reason[:_REASON_MAX]}",
             "refused a client at %s, listener %s: %s",
             connection.client_host,
@@ -312,8 +312,8 @@ def _refusal(mechanism: str) -> str:
     return f"Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
 
 
-def already_logged_in() -> SaslAuthenticateResponse:
-    """The answer to a token that no login waits for."""
+def already_authenticated() -> SaslAuthenticateResponse:
+    """The response to a token that no SASL exchange waits for."""
     return SaslAuthenticateResponse(
         error_code=ErrorCode.ILLEGAL_SASL_STATE,
         error_message="SaslAuthenticate request received after successful authentication",

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from corral.kafka.server.metrics.requests import RequestTimes
-    from corral.kafka.server.network.authentication import Login
+    from corral.kafka.server.network.authentication import ConnectionAuthentication
     from corral.kafka.server.produce.codec import Pattern
 
 log = logging.getLogger(__name__)
@@ -123,7 +123,7 @@ class Connection(asyncio.BufferedProtocol):
         self.raw_client_id = b""
         """What ``client_id`` was decoded from."""
         self.is_closed = False
-        self.login: Login | None = None
+        self.login: ConnectionAuthentication | None = None
         """How the client logs in; None if the listener demands no login."""
         self.gate: Handle | None = None
         """Handles requests instead of the broker, as long as the client has to log in."""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.config.model import ListenerLimits, NetworkSettings
     from corral.kafka.server.network.connection import Connection
     from corral.kafka.server.network.connection_rates import ConnectionRates
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
 
 log = logging.getLogger(__name__)
 
@@ -32,10 +32,12 @@ class Connections:
     A connection over a limit of the broker or its listener waits. One over a limit of its address is closed.
     """
 
-    def __init__(self, settings: NetworkSettings, complaints: Complaints, rates: ConnectionRates | None = None) -> None:
+    def __init__(
+        self, settings: NetworkSettings, limited_log: RateLimitedLog, rates: ConnectionRates | None = None
+    ) -> None:
         self._max_idle_ms = settings.connections_max_idle_ms
         self._waiting_max = settings.socket_listen_backlog_size
-        self._complaints = complaints
+        self._limited_log = limited_log
         self._rates = rates
         self._protected = settings.inter_broker_listener if len(settings.addresses) > 1 else None
         """Clients must not use up what brokers need, so the limits of the broker do not hold here (KIP-402)."""
@@ -72,7 +74,7 @@ class Connections:
         count = self._per_host.get(host, 0) + 1
         limit = self._max_of_hosts.get(host, self._max_per_host)
         if count > limit:
-            self._complaints.warn(
+            self._limited_log.warn(
                 "connections of a host",
                 "refused a connection of %s, which has %d already; see max.connections.per.ip",
                 host,
@@ -86,7 +88,7 @@ class Connections:
             is_full = self._is_full(connection.listener)
             if len(waiting) >= (self._waiting_max if is_full else max(self._waiting_max, _DELAYED_MAX)):
                 key = "max.connections" if is_full else "max.connection.creation.rate"
-                self._complaints.warn("connections", "refused a connection of %s: too many wait; see %s", host, key)
+                self._limited_log.warn("connections", "refused a connection of %s: too many wait; see %s", host, key)
                 return False
             waiting.append(connection)
             connection.mute()
@@ -96,7 +98,7 @@ class Connections:
         return True
 
     def _reject(self, connection: Connection, delay_ms: int) -> bool:
-        self._complaints.warn(
+        self._limited_log.warn(
             "connection rate of a host",
             "refused a connection of %s, which is over its quota connection_creation_rate",
             connection.client_host,

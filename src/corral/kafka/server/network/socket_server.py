@@ -12,7 +12,7 @@ from corral.kafka.security.authorizer import RefusedHandshakes, note_refused_cli
 from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
 from corral.kafka.server.config.tls import principal_rules_of
-from corral.kafka.server.network.authentication import Logins
+from corral.kafka.server.network.authentication import ListenerAuthentication
 from corral.kafka.server.network.connection import Connection, Handle, PendingResponse, ProduceAgain, ProduceRun
 from corral.kafka.server.network.listener_security import ListenerSecurity
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.config.model import BrokerConfig
     from corral.kafka.server.network.connections import Connections
     from corral.system.host import Machine
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
     from corral.system.tls.handshakes import Handshakes
 
 _BACKLOG_MIN: Final = 1024
@@ -50,7 +50,7 @@ class SocketServer:
         self,
         config: BrokerConfig,
         machine: Machine,
-        complaints: Complaints,
+        limited_log: RateLimitedLog,
         connections: Connections,
         entity_configs: EntityConfigs,
         tokens: DelegationTokens | None,
@@ -63,7 +63,7 @@ class SocketServer:
         """The addresses that Metadata responses contain, once the ports are bound."""
         self._network = config.network
         self._machine = machine
-        self._complaints = complaints
+        self._limited_log = limited_log
         self._advertised = config.network.advertised_addresses
         self._on_endpoints: Callable[[tuple[Endpoint, ...]], None] | None = None
         self._refused_handshakes = RefusedHandshakes(machine.clock)
@@ -75,12 +75,12 @@ class SocketServer:
             for address in config.network.addresses
         }
         self._logins = {
-            address.listener: Logins(
+            address.listener: ListenerAuthentication(
                 mechanisms,
                 config.authentication,
                 entity_configs,
                 self._handle_login,
-                complaints,
+                limited_log,
                 machine,
                 tokens,
             )
@@ -166,7 +166,7 @@ class SocketServer:
         max_idle_s = max_idle_ms / 1000 if max_idle_ms >= 0 else None
         return Handshakes(
             contexts,
-            self._complaints,
+            self._limited_log,
             max_idle_s=max_idle_s,
             note_refusal=lambda host, reason: self._refused_handshakes.note(host, listener, reason),
         )
@@ -184,7 +184,7 @@ class SocketServer:
             name = map_name(self._principal_rules[connection.listener], owner)
             if name is None:
                 host = connection.client_host
-                self._complaints.warn("principal", "%s is disconnected: no rule of %s matches %s", host, KEY, owner)
+                self._limited_log.warn("principal", "%s is disconnected: no rule of %s matches %s", host, KEY, owner)
                 note_refused_client(host, connection.listener, f"no rule of {KEY} matches {owner}")
                 return False
             connection.principal = f"User:{name}"

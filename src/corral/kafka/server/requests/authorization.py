@@ -1,8 +1,8 @@
-"""Which rights each request needs. Without an authorizer none of this is used.
+"""Which ACLs each request needs. Without an authorizer none of this is used.
 
 A request is checked before its handler sees it. What the client may not ask for is taken out, and the response gets the
-errors for it, so that handlers need not know of rights. These check for themselves: Produce and Fetch, whose messages
-are cut by hand; Metadata, which remembers answers; and ShareFetch, whose sessions remember partitions.
+errors for it, so that handlers need not know of ACLs. These check for themselves: Produce and Fetch, whose messages
+are parsed by hand; Metadata, which caches responses; and ShareFetch, whose sessions remember partitions.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ _BROKERS_ADD_SINCE: Final = 4
 """From this version on, only brokers send AddPartitionsToTxn."""
 
 
-class Need(NamedTuple):
-    """A right without which the whole request is refused."""
+class RequestAcl(NamedTuple):
+    """An operation that the client must be authorized for, or the whole request is refused."""
 
     operation: Operation
     resource_type: ResourceType = CLUSTER
@@ -63,8 +63,8 @@ class Need(NamedTuple):
     """The field of the request that names the resource."""
 
 
-class Parts(NamedTuple):
-    """A list in a request, of which each part needs a right of its own."""
+class ItemAcl(NamedTuple):
+    """A list in a request, whose items are authorized one by one."""
 
     field: str
     operation: Operation
@@ -72,14 +72,14 @@ class Parts(NamedTuple):
     results: str
     """The list in the response."""
     name: str = "name"
-    """The field of a part that names the resource, if it is not the part itself."""
+    """The field of an item that names the resource, unless the item is the name."""
 
 
-_BROKERS_ONLY: Final = (Need(Operation.CLUSTER_ACTION),)
-_MEMBERS: Final = (Need(Operation.READ, GROUP, "group_id"),)
-_PRODUCER: Final = Need(Operation.WRITE, TRANSACTIONAL_ID, "transactional_id")
+_BROKERS_ONLY: Final = (RequestAcl(Operation.CLUSTER_ACTION),)
+_MEMBERS: Final = (RequestAcl(Operation.READ, GROUP, "group_id"),)
+_PRODUCER: Final = RequestAcl(Operation.WRITE, TRANSACTIONAL_ID, "transactional_id")
 
-NEEDS: Final[Mapping[type[Message], tuple[Need, ...]]] = {
+REQUEST_ACLS: Final[Mapping[type[Message], tuple[RequestAcl, ...]]] = {
     brokers.LeaderAndIsrRequest: _BROKERS_ONLY,
     brokers.StopReplicaRequest: _BROKERS_ONLY,
     brokers.UpdateMetadataRequest: _BROKERS_ONLY,
@@ -101,44 +101,44 @@ NEEDS: Final[Mapping[type[Message], tuple[Need, ...]]] = {
     share_groups.ShareFetchRequest: _MEMBERS,
     share_groups.ShareAcknowledgeRequest: _MEMBERS,
     share_groups.AlterShareGroupOffsetsRequest: _MEMBERS,
-    share_groups.DeleteShareGroupOffsetsRequest: (Need(Operation.DELETE, GROUP, "group_id"),),
+    share_groups.DeleteShareGroupOffsetsRequest: (RequestAcl(Operation.DELETE, GROUP, "group_id"),),
     offsets.OffsetCommitRequest: _MEMBERS,
-    offsets.OffsetDeleteRequest: (Need(Operation.DELETE, GROUP, "group_id"),),
+    offsets.OffsetDeleteRequest: (RequestAcl(Operation.DELETE, GROUP, "group_id"),),
     transactions.AddOffsetsToTxnRequest: (_PRODUCER, *_MEMBERS),
     transactions.TxnOffsetCommitRequest: (_PRODUCER, *_MEMBERS),
     transactions.EndTxnRequest: (_PRODUCER,),
-    security.DescribeAclsRequest: (Need(Operation.DESCRIBE),),
-    security.CreateAclsRequest: (Need(Operation.ALTER),),
-    security.DeleteAclsRequest: (Need(Operation.ALTER),),
-    security.DescribeUserScramCredentialsRequest: (Need(Operation.DESCRIBE),),
-    security.AlterUserScramCredentialsRequest: (Need(Operation.ALTER),),
-    configs.DescribeClientQuotasRequest: (Need(Operation.DESCRIBE_CONFIGS),),
-    configs.AlterClientQuotasRequest: (Need(Operation.ALTER_CONFIGS),),
-    configs.ListConfigResourcesRequest: (Need(Operation.DESCRIBE_CONFIGS),),
-    topics.ElectLeadersRequest: (Need(Operation.ALTER),),
-    topics.AlterPartitionReassignmentsRequest: (Need(Operation.ALTER),),
-    topics.ListPartitionReassignmentsRequest: (Need(Operation.DESCRIBE),),
-    cluster.UpdateFeaturesRequest: (Need(Operation.ALTER),),
-    cluster.DescribeLogDirsRequest: (Need(Operation.DESCRIBE),),
-    cluster.AlterReplicaLogDirsRequest: (Need(Operation.ALTER),),
+    security.DescribeAclsRequest: (RequestAcl(Operation.DESCRIBE),),
+    security.CreateAclsRequest: (RequestAcl(Operation.ALTER),),
+    security.DeleteAclsRequest: (RequestAcl(Operation.ALTER),),
+    security.DescribeUserScramCredentialsRequest: (RequestAcl(Operation.DESCRIBE),),
+    security.AlterUserScramCredentialsRequest: (RequestAcl(Operation.ALTER),),
+    configs.DescribeClientQuotasRequest: (RequestAcl(Operation.DESCRIBE_CONFIGS),),
+    configs.AlterClientQuotasRequest: (RequestAcl(Operation.ALTER_CONFIGS),),
+    configs.ListConfigResourcesRequest: (RequestAcl(Operation.DESCRIBE_CONFIGS),),
+    topics.ElectLeadersRequest: (RequestAcl(Operation.ALTER),),
+    topics.AlterPartitionReassignmentsRequest: (RequestAcl(Operation.ALTER),),
+    topics.ListPartitionReassignmentsRequest: (RequestAcl(Operation.DESCRIBE),),
+    cluster.UpdateFeaturesRequest: (RequestAcl(Operation.ALTER),),
+    cluster.DescribeLogDirsRequest: (RequestAcl(Operation.DESCRIBE),),
+    cluster.AlterReplicaLogDirsRequest: (RequestAcl(Operation.ALTER),),
 }
 
-PARTS: Final[Mapping[type[Message], Parts]] = {
-    data.DeleteRecordsRequest: Parts("topics", Operation.DELETE, TOPIC, "topics"),
-    transactions.DescribeProducersRequest: Parts("topics", Operation.READ, TOPIC, "topics"),
-    topics.CreatePartitionsRequest: Parts("topics", Operation.ALTER, TOPIC, "results"),
-    offsets.OffsetCommitRequest: Parts("topics", Operation.READ, TOPIC, "topics"),
-    offsets.OffsetDeleteRequest: Parts("topics", Operation.READ, TOPIC, "topics"),
-    transactions.TxnOffsetCommitRequest: Parts("topics", Operation.READ, TOPIC, "topics"),
-    groups.DescribeGroupsRequest: Parts("groups", Operation.DESCRIBE, GROUP, "groups"),
-    groups.DeleteGroupsRequest: Parts("groups_names", Operation.DELETE, GROUP, "results"),
-    consumer_groups.ConsumerGroupDescribeRequest: Parts("group_ids", Operation.DESCRIBE, GROUP, "groups"),
-    streams_groups.StreamsGroupDescribeRequest: Parts("group_ids", Operation.DESCRIBE, GROUP, "groups"),
-    share_groups.ShareGroupDescribeRequest: Parts("group_ids", Operation.DESCRIBE, GROUP, "groups"),
-    share_groups.DescribeShareGroupOffsetsRequest: Parts("groups", Operation.DESCRIBE, GROUP, "groups", "group_id"),
-    share_groups.AlterShareGroupOffsetsRequest: Parts("topics", Operation.READ, TOPIC, "responses", "topic_name"),
-    share_groups.DeleteShareGroupOffsetsRequest: Parts("topics", Operation.READ, TOPIC, "responses", "topic_name"),
-    transactions.DescribeTransactionsRequest: Parts(
+ITEM_ACLS: Final[Mapping[type[Message], ItemAcl]] = {
+    data.DeleteRecordsRequest: ItemAcl("topics", Operation.DELETE, TOPIC, "topics"),
+    transactions.DescribeProducersRequest: ItemAcl("topics", Operation.READ, TOPIC, "topics"),
+    topics.CreatePartitionsRequest: ItemAcl("topics", Operation.ALTER, TOPIC, "results"),
+    offsets.OffsetCommitRequest: ItemAcl("topics", Operation.READ, TOPIC, "topics"),
+    offsets.OffsetDeleteRequest: ItemAcl("topics", Operation.READ, TOPIC, "topics"),
+    transactions.TxnOffsetCommitRequest: ItemAcl("topics", Operation.READ, TOPIC, "topics"),
+    groups.DescribeGroupsRequest: ItemAcl("groups", Operation.DESCRIBE, GROUP, "groups"),
+    groups.DeleteGroupsRequest: ItemAcl("groups_names", Operation.DELETE, GROUP, "results"),
+    consumer_groups.ConsumerGroupDescribeRequest: ItemAcl("group_ids", Operation.DESCRIBE, GROUP, "groups"),
+    streams_groups.StreamsGroupDescribeRequest: ItemAcl("group_ids", Operation.DESCRIBE, GROUP, "groups"),
+    share_groups.ShareGroupDescribeRequest: ItemAcl("group_ids", Operation.DESCRIBE, GROUP, "groups"),
+    share_groups.DescribeShareGroupOffsetsRequest: ItemAcl("groups", Operation.DESCRIBE, GROUP, "groups", "group_id"),
+    share_groups.AlterShareGroupOffsetsRequest: ItemAcl("topics", Operation.READ, TOPIC, "responses", "topic_name"),
+    share_groups.DeleteShareGroupOffsetsRequest: ItemAcl("topics", Operation.READ, TOPIC, "responses", "topic_name"),
+    transactions.DescribeTransactionsRequest: ItemAcl(
         "transactional_ids", Operation.DESCRIBE, TRANSACTIONAL_ID, "transaction_states"
     ),
 }
@@ -155,24 +155,24 @@ OPEN: Final = frozenset(
         security.DescribeDelegationTokenRequest,
     }
 )
-"""Requests that everybody may make, or whose handlers check the rights."""
+"""Requests that everybody may make, or whose handlers check the ACLs."""
 
 
 def admit(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Remove the resources that the client is not authorized for. If none is left, respond here and return False."""
     message = request.message
     kind = type(message)
-    for need in NEEDS.get(kind, ()):
+    for need in REQUEST_ACLS.get(kind, ()):
         name = (getattr(message, need.field) or "") if need.field else CLUSTER_NAME
         if not _demand(authorizer, request, need.operation, need.resource_type, name):
             return _refuse(request, ERRORS[need.resource_type])
-    parts = PARTS.get(kind)
-    if parts is not None and not _admit_parts(metadata, authorizer, request, parts):
+    parts = ITEM_ACLS.get(kind)
+    if parts is not None and not _admit_items(metadata, authorizer, request, parts):
         return False
     check = CHECKS.get(kind)
     if check is not None:
         return check(metadata, authorizer, request)
-    if kind in NEEDS or parts is not None or kind in OPEN:
+    if kind in REQUEST_ACLS or parts is not None or kind in OPEN:
         return True
     # Nobody has said who may make this request.
     return _demand(authorizer, request, Operation.CLUSTER_ACTION) or _refuse(request, ERRORS[CLUSTER])
@@ -193,7 +193,7 @@ def _refuse(request: Request, code: ErrorCode) -> bool:
     return False
 
 
-def _admit_parts(metadata: MetadataCache, authorizer: Authorizer, request: Request, parts: Parts) -> bool:
+def _admit_items(metadata: MetadataCache, authorizer: Authorizer, request: Request, parts: ItemAcl) -> bool:
     def judge(part: Any) -> ErrorCode:
         name = part if isinstance(part, str) else getattr(part, parts.name)
         if not name and getattr(part, "topic_id", NO_UUID) != NO_UUID:
@@ -229,8 +229,7 @@ def _keep(request: Request, field: str, results: str, judge: Callable[[Any], Err
 
 
 def _create_topics(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
-    """The right to create topics can also be given for the cluster. Settings are left out of the answer if the client
-    may not describe them."""
+    """CREATE on the cluster allows every topic. The response omits configs that the client may not describe."""
 
     def judge(topic: topics.CreatableTopic) -> ErrorCode:
         is_allowed = authorizer.allows(request, Operation.CREATE, CLUSTER) or _demand(
@@ -253,7 +252,7 @@ def _create_topics(_: MetadataCache, authorizer: Authorizer, request: Request) -
 
 
 def _delete_topics(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
-    """Who names a topic by its id learns its name only with the right to see it."""
+    """A client that gives a topic id learns the name only if it may describe the topic."""
     message = request.message
     assert isinstance(message, topics.DeleteTopicsRequest)
     field = "topics" if message.topics else "topic_names"
@@ -273,7 +272,7 @@ def _delete_topics(metadata: MetadataCache, authorizer: Authorizer, request: Req
 
 
 def _change_configs(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
-    """Settings of topics and groups have rights of their own, all others are the cluster's."""
+    """Configs of topics and groups are authorized on these resources, all others on the cluster."""
     is_question = isinstance(request.message, configs.DescribeConfigsRequest)
     operation = Operation.DESCRIBE_CONFIGS if is_question else Operation.ALTER_CONFIGS
 
@@ -356,11 +355,11 @@ def _fetch_offsets(metadata: MetadataCache, authorizer: Authorizer, request: Req
 
 
 def _find_offsets(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
-    """Brokers ask with their own right, consumers with that for the topic."""
+    """Brokers need CLUSTER_ACTION, and consumers DESCRIBE on the topic."""
     name = "name" if isinstance(request.message, data.ListOffsetsRequest) else "topic"
-    parts = Parts("topics", Operation.DESCRIBE, TOPIC, "topics", name)
+    parts = ItemAcl("topics", Operation.DESCRIBE, TOPIC, "topics", name)
     is_broker = authorizer.allows(request, Operation.CLUSTER_ACTION, CLUSTER)
-    return is_broker or _admit_parts(metadata, authorizer, request, parts)
+    return is_broker or _admit_items(metadata, authorizer, request, parts)
 
 
 def _write_markers(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:

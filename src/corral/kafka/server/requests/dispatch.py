@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.network.connection import PendingResponse
     from corral.kafka.server.produce.context import ProduceContext
     from corral.kafka.server.requests.request import Handler
-    from corral.kafka.server.self_fencing import Isolation
+    from corral.kafka.server.self_fencing import SelfFencing
     from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)
@@ -94,7 +94,7 @@ class Dispatcher:
         fetch_context: FetchContext,
         authorizer: Authorizer | None,
         clock: Clock,
-        isolation: Isolation,
+        self_fencing: SelfFencing,
         metadata: MetadataCache,
         request_times: RequestMetrics,
         throttling: Throttling,
@@ -103,7 +103,7 @@ class Dispatcher:
         self._fetch_context = fetch_context
         self._authorizer = authorizer
         self._clock = clock
-        self._isolation = isolation
+        self._self_fencing = self_fencing
         self._metadata = metadata
         self._request_times = request_times
         self._throttling = throttling
@@ -176,7 +176,7 @@ class Dispatcher:
         if key == _PRODUCE:
             produce(self._produce_context, answer, data, position, version, head)
             return
-        if key == _METADATA and self._isolation.is_cut_off:
+        if key == _METADATA and self._self_fencing.is_cut_off:
             # Clients then turn to another broker. With any answer, some would ask this one again and again.
             connection.close()
             return

@@ -1,8 +1,8 @@
-"""How long a leader lets a batch of writes grow while no other batch is in flight.
+"""Group commit: how long a leader lets a batch of writes grow while no other batch is in flight.
 
 A batch costs each member the same packets, wake-ups and syncs, whether it has one write or many. Clients that wait for
-answers often write again at once. So the leader holds a batch back until most of these writes have arrived. If they do
-not arrive in time, it expects fewer for the next batches, so that slow clients do not delay the others.
+responses often write again at once. So the leader holds a batch back until most of these writes have arrived. If they
+do not arrive in time, it expects fewer for the next batches, so that slow clients do not delay the others.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _CAREFUL: Final = 0.8
 _STEP: Final = 0.02
 
 
-class Gathering:
+class GroupCommit:
     """Decides how many writes the next batch should have."""
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class Gathering:
         """The share of the answered clients that is expected to write again at once."""
 
     def __repr__(self) -> str:
-        return f"Gathering(target={self.target})"
+        return f"GroupCommit(target={self.target})"
 
     def answered(self, population: int, took_ms: int) -> None:
         """A batch was answered after ``took_ms``.

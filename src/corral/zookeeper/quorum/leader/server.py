@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import CLOSE_SESSION, CREATE_SESSION, DELETE_CONTAINER
 from corral.jute.primitives import JuteError
-from corral.zookeeper.quorum.leader.group_commit import Gathering
+from corral.zookeeper.quorum.leader.group_commit import GroupCommit
 from corral.zookeeper.quorum.member_server import CREATE_SESSION_TIMEOUT, MemberServer
 from corral.zookeeper.quorum.monitoring import leader_figures, proposals_text
 from corral.zookeeper.server.pipeline import WritePipeline
@@ -49,7 +49,7 @@ class LeaderPipeline(WritePipeline):
         self.confirmation: Confirmation
         """Proves that this member still leads."""
         self.later: Callable[[float, Callable[[], None]], asyncio.TimerHandle]
-        self._gathering = Gathering()
+        self._group_commit = GroupCommit()
         self._held: asyncio.TimerHandle | None = None
         self._began_ms: deque[int] = deque()
         """When each batch in flight was proposed."""
@@ -61,11 +61,11 @@ class LeaderPipeline(WritePipeline):
             self._held.cancel()
 
     def _is_held_back(self, gathered: int) -> bool:
-        if not self._under_way and gathered < self._gathering.target:
+        if not self._under_way and gathered < self._group_commit.target:
             if self._held is None:
-                self._held = self.later(self._gathering.hold_s, self._hold_no_longer)
+                self._held = self.later(self._group_commit.hold_s, self._hold_no_longer)
             return True
-        self._gathering.filled()
+        self._group_commit.filled()
         if self._held is not None:
             self._held.cancel()
             self._held = None
@@ -74,12 +74,12 @@ class LeaderPipeline(WritePipeline):
 
     def _hold_no_longer(self) -> None:
         self._held = None
-        self._gathering.timed_out()
+        self._group_commit.timed_out()
         self._commit_soon()
 
     def _committed(self) -> None:
         super()._committed()
-        self._gathering.answered(self._population, self.clock.monotonic_ms() - self._began_ms.popleft())
+        self._group_commit.answered(self._population, self.clock.monotonic_ms() - self._began_ms.popleft())
 
     @property
     def is_settled(self) -> bool:

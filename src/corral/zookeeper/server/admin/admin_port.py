@@ -69,7 +69,7 @@ class AdminPorts:
         if not self._is_secured:
             return None
         # Imported here because ports without TLS start sooner without them.
-        from corral.system.repeated_warnings import Complaints
+        from corral.system.repeated_warnings import RateLimitedLog
         from corral.system.tls.contexts import Contexts
         from corral.system.tls.handshakes import Handshakes
 
@@ -84,7 +84,7 @@ class AdminPorts:
         )
         return Handshakes(
             Contexts(tls),
-            Complaints(machine.clock),
+            RateLimitedLog(machine.clock),
             takes_plain_text=not admin.force_https,
             checks_addresses=clients.checks_host_names and clients.checks_names_of_clients,
             allows_reverse_lookup=clients.allows_reverse_lookup,
@@ -155,7 +155,7 @@ class AdminPorts:
         try:
             return identify(self._config, words.server if words.is_serving else None, request)
         except AuthenticationError as error:
-            words.server.complaints.warn(
+            words.server.limited_log.warn(
                 "admin", "%s failed to authenticate at the admin port: %s", request.peer, error
             )
             raise

@@ -106,10 +106,10 @@ class Transfers:
                 raise AuthenticationError("unknown scheme")  # noqa: TRY301
             caller = identify(self._config, server, request)
         except AuthenticationError:
-            server.complaints.warn("admin", "%s failed to authenticate for the command %s", request.peer, name)
+            server.limited_log.warn("admin", "%s failed to authenticate for the command %s", request.peer, name)
             raise _RefusedError(HTTPStatus.UNAUTHORIZED, "Not authenticated") from None
         if not caller.permits_everywhere(server, _ALL if name == "restore" else _READ_ALL):
-            server.complaints.warn(
+            server.limited_log.warn(
                 "admin",
                 "%s may not use the command %s: it needs a super user, or permissions on every znode",
                 request.peer,

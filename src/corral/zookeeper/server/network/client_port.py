@@ -8,7 +8,7 @@ import logging
 from typing import TYPE_CHECKING, Final, cast
 
 from corral.system.net.listeners import close_listeners, listen
-from corral.system.repeated_warnings import Complaints
+from corral.system.repeated_warnings import RateLimitedLog
 from corral.zookeeper.server.network.client_security import ClientSecurity
 from corral.zookeeper.server.words import TELNET_BREAK, WORDS, FourLetterWords
 
@@ -48,7 +48,7 @@ class ClientPort:
     async def open(self) -> None:
         """Listen. Raises OSError, and ConfigError if the certificates cannot be used."""
         self._loop = asyncio.get_running_loop()
-        self._security = ClientSecurity(self.config, Complaints(self._machine.clock))
+        self._security = ClientSecurity(self.config, RateLimitedLog(self._machine.clock))
         await self._listen(self._host, self.port)
         self._secure_listener = await self._security.open_secure_port(self._machine)
         if self._secure_listener is not None:

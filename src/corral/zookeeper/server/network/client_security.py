@@ -10,7 +10,7 @@ from corral.system.net.listeners import listen
 if TYPE_CHECKING:
     from corral.system.host import Machine
     from corral.system.net.listeners import Listener
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
     from corral.system.tls.handshakes import Handshakes
     from corral.zookeeper.server.config import ServerConfig
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 class ClientSecurity:
     """The handshakes of both ports; None where there is only plain text."""
 
-    def __init__(self, config: ServerConfig, complaints: Complaints) -> None:
+    def __init__(self, config: ServerConfig, limited_log: RateLimitedLog) -> None:
         """Raises ConfigError if the certificates cannot be used."""
         self._config = config
         self.client_port: Handshakes | None = None
@@ -39,7 +39,7 @@ class ClientSecurity:
         secured = partial(
             Handshakes,
             contexts,
-            complaints,
+            limited_log,
             checks_addresses=secure.checks_host_names and secure.checks_names_of_clients,
             allows_reverse_lookup=secure.allows_reverse_lookup,
             note_refusal=note_refusal,

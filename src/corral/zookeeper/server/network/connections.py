@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.system.clock import Clock
-    from corral.system.repeated_warnings import Complaints
+    from corral.system.repeated_warnings import RateLimitedLog
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.connection import Connection
     from corral.zookeeper.server.stats import ServerStats
@@ -26,11 +26,11 @@ _FAREWELL_LIMIT_MS: Final = 10_000
 class Connections:
     """All connections, in the order in which they were made."""
 
-    def __init__(self, config: ServerConfig, clock: Clock, stats: ServerStats, complaints: Complaints) -> None:
+    def __init__(self, config: ServerConfig, clock: Clock, stats: ServerStats, limited_log: RateLimitedLog) -> None:
         self._config = config
         self._clock = clock
         self._stats = stats
-        self._complaints = complaints
+        self._limited_log = limited_log
         self._all: dict[Connection, None] = {}
         self._by_address: dict[str, int] = {}
         self._without_session: dict[Connection, int] = {}
@@ -61,14 +61,14 @@ class Connections:
         transport = connection.transport
         connected = transport.get_extra_info("socket") if transport is not None else None
         if (0 < limits.max_client_connections <= held) or (0 < limits.max_connections < len(self._all)):
-            self._complaints.warn(
+            self._limited_log.warn(
                 "too many connections",
                 "%s has %d connections, the server %d: one more is refused",
                 *(address, held, len(self._all) - 1),
             )
             self._refuse(connection)
         elif connected is not None and is_reserved(connected.fileno()):
-            self._complaints.warn(
+            self._limited_log.warn(
                 "too many open files",
                 "a connection of %s is refused, because the process may open few more files (%d connections):"
                 " raise its limit (ulimit -n, LimitNOFILE= of systemd)",

@@ -141,6 +141,21 @@ def test_records_are_trimmed(broker: Broker) -> None:
     assert rows("topic list") == [{"topic": "t", "partitions": 1, "replicas": 1, "records": 1}]
 
 
+def test_a_time_in_milliseconds_trims_nothing(broker: Broker) -> None:
+    run("topic create t -p 2")
+    run("topic produce t -p 0", given=b"a\nb\nc\n")
+    run("topic produce t -p 1", given=b"d\n")
+    for options in ("--before 1797560000000", "--before 4 --dry-run", "--before 2 -p 1"):
+        assert "is read as an offset, but t ends at" in failure(f"topic trim t {options}")
+    assert len(broker.records("t")) == 4
+    assert [row["deleted"] for row in rows("topic trim t --before 3")] == [3, 1]
+
+
+def test_a_record_that_never_fits_the_queue_is_an_error(broker: Broker) -> None:
+    message = failure("topic produce t -X queue.buffering.max.kbytes=1", given=b"a\n" + b"b" * 2000)
+    assert "1 record written; then: line 2 is larger than the producer's queue" in message
+
+
 def test_groups_are_moved_and_deleted_once_their_members_have_left(broker: Broker) -> None:
     broker.create_topic("t")
     run("topic produce t", given=b"a\nb\nc\n")

@@ -185,6 +185,11 @@ def produce(
                     producer.produce(name, record.value, record.key, on_delivery=delivered, **given)
                     break
                 except BufferError:
+                    if len(producer) == 0:
+                        raise click.ClickException(
+                            f"{_counted(written)} written; then: line {number} is larger than the producer's queue;"
+                            " raise it with -X queue.buffering.max.kbytes"
+                        ) from None
                     producer.poll(0.1)
             if number % _POLL_EVERY == 0:
                 producer.poll(0)

@@ -225,6 +225,13 @@ def trim(
     """Delete the records of a topic before a POSITION: an offset, a time, an age such as 2d, or end (all records)."""
     partitions = cluster.partitions_of(name, chosen)
     ranges = require(cluster.run(offset_ranges, partitions), "read the offsets of")
+    last = max(end for _, end in ranges.values())
+    if position.offset is not None and position.offset > last:
+        # Most often it is a time in milliseconds, and the nearest offset would delete every record.
+        raise click.ClickException(
+            f"nothing was deleted: {position.text} is read as an offset, but {name} ends at {last}; write a time as"
+            " 2026-01-31T12:00:00+01:00, or use --before end to delete all records"
+        )
     offsets = find_offsets(cluster, partitions, position, {})
     if not dry_run:
         require(cluster.run(delete_records, offsets), "trim")

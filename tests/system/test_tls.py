@@ -169,3 +169,14 @@ def test_changed_certificates_are_used_and_broken_ones_are_not(tmp_path, caplog)
     assert handshake(contexts.current(), client) is None
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(first, client)
+
+
+def test_a_jks_trust_store_needs_no_password(tmp_path: Path) -> None:
+    assert read_trusted(store(DATA / "trusted.jks")) == read_trusted(
+        store(DATA / "trusted.jks", password="storesecret")
+    )
+    with pytest.raises(ConfigError, match="the password is wrong"):
+        read_trusted(store(DATA / "trusted.jks", password="wrong"))
+    (tmp_path / "cut.jks").write_bytes((DATA / "trusted.jks").read_bytes()[:40])
+    with pytest.raises(ConfigError, match="damaged"):
+        read_trusted(store(tmp_path / "cut.jks"))

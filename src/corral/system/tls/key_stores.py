@@ -109,7 +109,11 @@ def read_trusted(store: StoreFile) -> list[bytes]:
             if each is not None
         ]
     else:
-        entries = _read_jks(store, content, password)
+        try:
+            # As in Java, the password of a trust store is optional: it only serves to check the store's integrity.
+            entries = _read_jks(store, content, password or None)
+        except struct.error:
+            raise store.error("the store is damaged") from None
         certificates = [each.certificates[0] for each in entries if each.protected_key is None]
     if not certificates:
         raise store.error("has no certificate to trust")
@@ -155,11 +159,11 @@ class _JksEntry(NamedTuple):
     certificates: list[bytes]
 
 
-def _read_jks(store: StoreFile, content: bytes, password: str) -> list[_JksEntry]:
+def _read_jks(store: StoreFile, content: bytes, password: str | None) -> list[_JksEntry]:
     """The entries of Java's own format (source: sun.security.provider.JavaKeyStore)."""
     body, seal = content[:-_SHA1_BYTES], content[-_SHA1_BYTES:]
     # The format has no other digest.
-    if hashlib.sha1(password.encode("utf-16-be") + _JKS_PEPPER + body).digest() != seal:
+    if password is not None and hashlib.sha1(password.encode("utf-16-be") + _JKS_PEPPER + body).digest() != seal:
         raise store.error("the password is wrong, or the store is damaged")
     position = 4
 

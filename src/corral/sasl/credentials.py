@@ -19,9 +19,11 @@ class Credentials:
     mechanism: str
     user: str
     password: str = field(repr=False)
+    is_token: bool = False
+    """Whether they are those of a delegation token, which only SCRAM takes."""
 
     def begin(self, nonce: str) -> ClientExchange:
         """Begin a login. ``nonce`` is printable text without commas that nobody can guess."""
         if self.mechanism in HASHES:
-            return ScramClient(self.mechanism, self.user, self.password, nonce)
+            return ScramClient(self.mechanism, self.user, self.password, nonce, is_token=self.is_token)
         return PlainClient(self.user, self.password)

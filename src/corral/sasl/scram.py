@@ -136,13 +136,18 @@ class ScramServer:
 class ScramClient:
     """See :class:`~corral.sasl.exchange.ClientExchange`."""
 
-    def __init__(self, mechanism: str, user: str, password: str, nonce: str) -> None:
-        """``nonce`` is printable text without commas that nobody can guess."""
+    def __init__(self, mechanism: str, user: str, password: str, nonce: str, *, is_token: bool = False) -> None:
+        """``nonce`` is printable text without commas that nobody can guess.
+
+        With ``is_token``, user and password are the id and the HMAC of a delegation token (KIP-48).
+        """
         self.is_done = False
         self._mechanism = mechanism
         self._password = password
         self._nonce = nonce
         self._first = f"n={user.replace('=', '=3D').replace(',', '=2C')},r={nonce}"
+        if is_token:
+            self._first += f",{_BY_TOKEN}"
         self._has_begun = False
         self._expected = b""
         """The last message of a server that knows the user."""

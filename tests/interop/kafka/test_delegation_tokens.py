@@ -54,9 +54,8 @@ async def log_in(
     """The connection is closed with ``stack``."""
     streams = await asyncio.open_connection(broker.host, broker.port)
     client = await stack.enter_async_context(KafkaConnection(*streams))
-    exchange: Any = ScramClient("SCRAM-SHA-256", user, password, "nonce") if by_token else PlainClient(user, password)
-    if by_token:
-        exchange._first += ",tokenauth=true"
+    scram = ScramClient("SCRAM-SHA-256", user, password, "nonce", is_token=True)
+    exchange: Any = scram if by_token else PlainClient(user, password)
     await client.ask(SaslHandshakeRequest(mechanism="SCRAM-SHA-256" if by_token else "PLAIN"), 1)
     token = exchange.answer(b"")
     while not exchange.is_done:

@@ -117,9 +117,12 @@ def serve(home: Path, place: Place, port: int, limits: Limits, shared: ClientPro
 
 
 def _submitted_properties(given: Specification, shared: ClientProperties | None) -> ClientProperties:
+    from corral.kafka.client.properties import LIBRARY_KEYS
     from corral.timeline.errors import SpecificationError
 
     place = Path("consumerProperties")
+    if loading := LIBRARY_KEYS & given.client.keys():
+        raise SpecificationError(str(place), f"{min(loading)} loads a library, which a submitted task may not do")
     # A submitted specification must not send this process's credentials to a host of its choice.
     if shared is not None and given.client.get("bootstrap.servers") != shared.bootstrap_servers:
         shared = None

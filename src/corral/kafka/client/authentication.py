@@ -11,15 +11,18 @@ from urllib.parse import unquote, urlencode, urlsplit
 
 from corral.kafka.client.connection import KERBEROS, Authenticator, PasswordAuthenticator
 from corral.kafka.client.tls_properties import read_store
+from corral.kafka.client.token_grants import JWT_BEARER, make_assertion
 from corral.sasl.credentials import Credentials
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.jaas import LoginModule
 from corral.sasl.kerberos import KerberosClient, KerberosError, Keys
 from corral.sasl.oauthbearer import OAuthBearerClient
+from corral.sasl.scram import HASHES
 from corral.system.http.client import basic_authorization, fetch
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_url
 from corral.system.tls.contexts import client_context
+from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
     import ssl
@@ -27,13 +30,14 @@ if TYPE_CHECKING:
 
     from corral.sasl.exchange import ClientExchange
     from corral.system.host import Machine
-    from corral.system.tls.key_stores import StoreFile
 
 BEARER: Final = "OAUTHBEARER"
 UNSECURED_SUBJECT: Final = "unsecuredLoginStringClaim_sub"
 """The option that names the user of an unsigned token, which the client writes itself."""
 EXTENSION: Final = "extension_"
 """The prefix of options that are SASL extensions (KIP-342)."""
+TRUSTED_PEM: Final = "ssl.truststore.certificates"
+"""The option with the CAs of the OAuth server as PEM text."""
 _TOKEN_TIMEOUT_S: Final = 10.0
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 _UNSECURED_LIFETIME_S: Final = 3600
@@ -49,6 +53,16 @@ class SaslSettings:
     options: Mapping[str, str] = field(repr=False)
     """Named as the options of Java's login modules."""
     token_url: str | None = field(default=None, repr=False)
+    assertion: Mapping[str, str] | None = field(default=None, repr=False)
+    """How to make the assertion that replaces the client secret."""
+    asks_metadata_service: bool = False
+    """Whether ``token_url`` is Azure's metadata service, which needs no credentials."""
+    subject_claim: str = ""
+    """The claim that names the user, if it is not ``sub``."""
+
+    @property
+    def is_delegation_token(self) -> bool:
+        return self.mechanism in HASHES and self.options.get("tokenauth", "").lower() == "true"
 
     @property
     def extensions(self) -> dict[str, str]:
@@ -62,12 +76,15 @@ def make_authenticator(settings: SaslSettings, machine: Machine) -> Authenticato
         return BearerAuthenticator(settings, machine)
     if settings.mechanism == KERBEROS:
         return KerberosAuthenticator(settings)
-    credentials = Credentials(settings.mechanism, settings.options["username"], settings.options["password"])
+    user, password = settings.options["username"], settings.options["password"]
+    credentials = Credentials(settings.mechanism, user, password, settings.is_delegation_token)
     return PasswordAuthenticator(credentials, machine.nonce)
 
 
 def token_server_store(options: Mapping[str, str]) -> StoreFile | None:
     """The trust store for the OAuth server, if a login module names one."""
+    if TRUSTED_PEM in options:
+        return StoreFile(setting=f"https.ca or {TRUSTED_PEM}", path=None, text=options[TRUSTED_PEM])
     store = read_store(dict(options), "ssl.truststore")
     return store and replace(store, setting=f"{store.setting} in sasl.jaas.config")
 
@@ -106,24 +123,35 @@ class BearerAuthenticator:
             elif urlsplit(url).scheme == "file":
                 token = Path(unquote(urlsplit(url).path)).read_text("ascii").strip()
             else:
-                token = self._request_token(url)
+                token = self._request_token(url, now_ms // 1000)
             expires_s = int(_decode(token)["exp"])
             self._token, self._refresh_ms = token, now_ms + int((expires_s * 1000 - now_ms) * _REFRESH_AFTER)
         except (OSError, ValueError, KeyError, TypeError, OverflowError) as error:
             raise AuthenticationError(f"there is no token from {redact_url(url or '')}: {error}") from None
         return token, expires_s
 
-    def _request_token(self, url: str) -> str:
-        options = self._settings.options
+    def _request_token(self, url: str, now_s: int) -> str:
+        settings, options = self._settings, self._settings.options
         form = {"grant_type": "client_credentials"} | ({"scope": options["scope"]} if "scope" in options else {})
-        headers = {
-            "Authorization": basic_authorization(options.get("clientId", ""), options.get("clientSecret", "")),
-            "Accept": "application/json",
-            "Content-Type": "application/x-www-form-urlencoded",
-        }
-        body, context = urlencode(form).encode(), token_server_context(options)
-        response = fetch(url, body, headers, timeout_s=_TOKEN_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX, context=context)
-        return str(json.loads(response.successful_body())["access_token"])
+        headers = {"Accept": "application/json", "Content-Type": "application/x-www-form-urlencoded"}
+        if settings.asks_metadata_service:
+            headers["Metadata"] = "true"
+        elif settings.assertion is not None:
+            form |= {"grant_type": JWT_BEARER, "assertion": make_assertion(settings.assertion, now_s)}
+        else:
+            headers["Authorization"] = basic_authorization(options.get("clientId", ""), options.get("clientSecret", ""))
+        response = fetch(
+            url,
+            None if settings.asks_metadata_service else urlencode(form).encode(),
+            headers,
+            timeout_s=_TOKEN_TIMEOUT_S,
+            max_bytes=_RESPONSE_BYTES_MAX,
+            context=token_server_context(options),
+            uses_proxy=not settings.asks_metadata_service,
+        )
+        tokens = json.loads(response.successful_body())
+        # Google responds to an assertion with an ID token only.
+        return str(tokens["id_token" if "access_token" not in tokens and "id_token" in tokens else "access_token"])
 
 
 class KerberosAuthenticator:

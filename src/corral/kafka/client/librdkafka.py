@@ -147,6 +147,8 @@ def _sasl(properties: ClientProperties) -> dict[str, Any]:
     sasl, authenticator = properties.sasl_settings, properties.authenticator
     if sasl is None:
         return {}
+    if sasl.is_delegation_token:
+        raise ConfigError("librdkafka, which produces and consumes here, cannot use a delegation token (tokenauth)")
     names = {"sasl.username": "username", "sasl.password": "password"}
     settings: dict[str, Any] = {"sasl.mechanism": sasl.mechanism}
     if sasl.mechanism == KERBEROS:
@@ -159,7 +161,9 @@ def _sasl(properties: ClientProperties) -> dict[str, Any]:
             # The tickets come from the user's kinit.
             settings["sasl.kerberos.min.time.before.relogin"] = 0
     elif isinstance(authenticator, BearerAuthenticator):
-        if not (sasl.token_url or "").startswith("http"):
+        # Older versions of librdkafka can only get a token for a client secret.
+        is_special = sasl.assertion is not None or sasl.asks_metadata_service or sasl.subject_claim
+        if is_special or not (sasl.token_url or "").startswith("http"):
             return settings | {
                 "oauth_cb": lambda _: (*authenticator.fetch_token(), authenticator.user, sasl.extensions)
             }

@@ -12,9 +12,10 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.client.authentication import make_authenticator
+from corral.kafka.client.authentication import BEARER, make_authenticator
 from corral.kafka.client.sasl_properties import TOKEN_URL, read_sasl
 from corral.kafka.client.tls_properties import ClientContexts, read_tls
+from corral.kafka.client.token_grants import MACHINE_KEYS
 from corral.system.host import Machine
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import printable_key
@@ -39,6 +40,20 @@ _JAVA_INTERNALS: Final = re.compile(
     r"|sasl\.oauthbearer\.(scope|sub)\.claim\.name"
 )
 """These tune Java's implementation or are for servers. They decide neither who the client is nor whom it trusts."""
+_BEARER_KEY: Final = re.compile(r"(enable\.)?sasl\.oauthbearer\..+|https\.ca\..+")
+_BROKER_KEY: Final = re.compile(
+    r"security\.inter\.broker\.protocol|ssl\.principal\.mapping\.rules"
+    r"|sasl\.(enabled\.mechanisms|mechanism\.(inter\.broker|controller)\.protocol|server\..+)"
+    r"|sasl\.kerberos\.principal\.to\.local\.rules|sasl\.oauthbearer\.(jwks\..+|expected\..+|clock\.skew\.seconds)"
+)
+"""Some users have one file for brokers and tools."""
+_OPENSSL_KEY: Final = re.compile(
+    r"ssl\.((curves|sigalgs)\.list|providers|engine\.(id|location)|ca\.certificate\.stores)"
+)
+"""librdkafka follows these. Python's ssl module has no way to."""
+LIBRARY_KEYS: Final = frozenset({"plugin.library.paths", "ssl.providers", "ssl.engine.id", "ssl.engine.location"})
+"""With these librdkafka loads a shared library into this process."""
+_ALIASES: Final = ({"bootstrap.servers", "metadata.broker.list"}, {"sasl.mechanism", "sasl.mechanisms"})
 _UTF_8_KEY: Final = re.compile(r"sasl\.(username|password)|ssl\.(ca|certificate|key|crl)\.location")
 """Only librdkafka has these names, and its files are in UTF-8. Java reads ISO 8859-1."""
 
@@ -79,6 +94,9 @@ def read_client_properties(path: Path | None, overrides: Mapping[str, str] | Non
         with contextlib.suppress(UnicodeError):
             entries[key] = entries[key].encode("iso-8859-1").decode()
     overrides = overrides or {}
+    for names in _ALIASES:
+        if names & overrides.keys():
+            entries = {key: value for key, value in entries.items() if key not in names}
     return _parse({**entries, **overrides}, f"{path}: " if path else "", set(overrides), os.environ)
 
 
@@ -95,6 +113,9 @@ def parse_client_properties(entries: Mapping[str, str], source: str, *, has_tuni
         raise ConfigError(f"{source}: {error}", *error.keys) from None
     if entries.get(TOKEN_URL, "").lstrip().lower().startswith("file:"):
         raise ConfigError(f"{source}: a token file works only in a file of client properties", TOKEN_URL)
+    for key in MACHINE_KEYS:
+        if entries.get(key, "").lower() not in ("", "none"):
+            raise ConfigError(f"{source}: {key} works only in a file of client properties", key)
     return _parse(entries, f"{source}: ", set(entries) if has_tuning else set(), {})
 
 
@@ -139,6 +160,13 @@ def _with_rest(known: ClientProperties, unread: dict[str, str], prefix: str, tun
             continue
         if (is_tls and known.tls_settings is None) or (is_sasl and known.sasl_settings is None):
             warnings.append(f"{prefix}{name} has no effect, because security.protocol is {known.security_protocol}")
+        elif _BROKER_KEY.fullmatch(key):
+            warnings.append(f"{prefix}{name} has no effect, because it is a setting of brokers")
+        elif _BEARER_KEY.fullmatch(key) and known.sasl_settings and known.sasl_settings.mechanism != BEARER:
+            warnings.append(f"{prefix}{name} has no effect, because sasl.mechanism is not {BEARER}")
+        elif _OPENSSL_KEY.fullmatch(key) and key in tuning_keys:
+            tuning[key] = value
+            warnings.append(f"{name} applies only to the connections that produce and consume")
         elif is_tls or is_sasl or key.startswith("security."):
             if value:
                 raise ConfigError(f"{name} is not supported; check its spelling, or remove it", key)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.client.authentication import BEARER, EXTENSION, UNSECURED_SUBJECT, SaslSettings
+from corral.kafka.client.authentication import BEARER, EXTENSION, TRUSTED_PEM, UNSECURED_SUBJECT, SaslSettings
 from corral.kafka.client.connection import KERBEROS
+from corral.kafka.client.tls_properties import read_pem
+from corral.kafka.client.token_grants import read_assertion, read_metadata_url
 from corral.sasl.jaas import JaasError, parse_jaas_file, parse_jaas_setting
 from corral.sasl.scram import HASHES
 from corral.system.settings.errors import ConfigError
@@ -45,15 +47,11 @@ def read_sasl(unread: dict[str, str], environment: Mapping[str, str]) -> SaslSet
     options |= {option: value for key, option in _OPTIONS.items() if (value := unread.pop(key, ""))}
     url = unread.pop(TOKEN_URL, "") or None
     if mechanism == BEARER:
-        options |= _bearer_options(unread)
-        if url is None and UNSECURED_SUBJECT not in options:
-            raise ConfigError(f"{BEARER} needs {TOKEN_URL}", TOKEN_URL)
-    elif mechanism == KERBEROS:
+        return _read_bearer(unread, options, url)
+    if mechanism == KERBEROS:
         if "username" in options:
             raise ConfigError("a username needs sasl.mechanism=PLAIN or SCRAM; the default is GSSAPI", "sasl.mechanism")
         options.setdefault("serviceName", "kafka")
-    elif options.get("tokenauth", "").lower() == "true":
-        raise ConfigError(f"{_JAAS}: delegation tokens (tokenauth) are not supported; use a SCRAM user", _JAAS)
     elif missing := [option for option in ("username", "password") if option not in options]:
         raise ConfigError(f"{_JAAS} has no {' and '.join(missing)}, which {mechanism} needs", _JAAS)
     return SaslSettings(mechanism, options, url)
@@ -73,7 +71,23 @@ def _login_options(setting: str, environment: Mapping[str, str]) -> dict[str, st
     return {}
 
 
-def _bearer_options(unread: dict[str, str]) -> dict[str, str]:
+def _read_bearer(unread: dict[str, str], options: dict[str, str], url: str | None) -> SaslSettings:
+    config = unread.pop("sasl.oauthbearer.config", "")
+    options = options | _bearer_options(unread, config)
+    metadata_url = read_metadata_url(unread, url, config)
+    if not (url or metadata_url) and UNSECURED_SUBJECT not in options:
+        raise ConfigError(f"{BEARER} needs {TOKEN_URL}", TOKEN_URL)
+    return SaslSettings(
+        BEARER,
+        options,
+        metadata_url or url,
+        assertion=read_assertion(unread),
+        asks_metadata_service=metadata_url is not None,
+        subject_claim=unread.pop("sasl.oauthbearer.sub.claim.name", ""),
+    )
+
+
+def _bearer_options(unread: dict[str, str], config: str) -> dict[str, str]:
     """librdkafka's settings for OAUTHBEARER, as options of Java's login module."""
     # The token URL already says where tokens come from.
     unread.pop("sasl.oauthbearer.method", None)
@@ -81,10 +95,10 @@ def _bearer_options(unread: dict[str, str]) -> dict[str, str]:
     for pair in filter(None, unread.pop("sasl.oauthbearer.extensions", "").split(",")):
         name, _, value = pair.strip().partition("=")
         options[EXTENSION + name] = value
-    if location := unread.pop("https.ca.location", ""):
-        options |= {"ssl.truststore.location": location, "ssl.truststore.type": "PEM"}
+    if trusted := read_pem(unread, "https.ca"):
+        options[TRUSTED_PEM] = trusted
     if unread.pop("enable.sasl.oauthbearer.unsecure.jwt", "").lower() in ("true", "1"):
-        for pair in unread.pop("sasl.oauthbearer.config", "").split():
+        for pair in config.split():
             name, _, value = pair.partition("=")
             options[UNSECURED_SUBJECT if name == "principal" else name] = value
     return options

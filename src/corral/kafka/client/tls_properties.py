@@ -99,28 +99,26 @@ def read_store(unread: dict[str, str], name: str, key_password: str | None = Non
 
 def _read_trust_store(unread: dict[str, str]) -> StoreFile | None:
     store = read_store(unread, "ssl.truststore")
-    # With "probe" librdkafka looks for the CAs of this machine, which is the default here.
-    if unread.get("ssl.ca.location") == "probe":
-        del unread["ssl.ca.location"]
-    text = _read_pem(unread, "ssl.ca", "ssl.truststore.certificates")
+    text = read_pem(unread, "ssl.ca", "ssl.truststore.certificates")
     return StoreFile(setting="ssl.truststore.certificates or ssl.ca", path=None, text=text) if text else store
 
 
 def _read_key_store(unread: dict[str, str]) -> StoreFile | None:
     password = unread.pop("ssl.key.password", "") or None
     store = read_store(unread, "ssl.keystore", password)
-    key = _read_pem(unread, "ssl.key", "ssl.keystore.key")
-    chain = _read_pem(unread, "ssl.certificate", "ssl.keystore.certificate.chain")
+    key = read_pem(unread, "ssl.key", "ssl.keystore.key")
+    chain = read_pem(unread, "ssl.certificate", "ssl.keystore.certificate.chain")
     if not key and not chain:
         return store
     text = key if key == chain else f"{key}\n{chain}"
     return StoreFile(setting="ssl.keystore.key or ssl.key", path=None, text=text, key_password=password)
 
 
-def _read_pem(unread: dict[str, str], name: str, java_key: str) -> str:
+def read_pem(unread: dict[str, str], name: str, java_key: str = "") -> str:
     """PEM text from ``NAME.location``, a file or directory, from ``NAME.pem``, or from Java's key (KIP-651)."""
     java_text, text, location = (unread.pop(key, "") for key in (java_key, f"{name}.pem", f"{name}.location"))
-    if not location:
+    # With "probe" librdkafka looks for the CAs of this machine, which is the default here.
+    if not location or (location == "probe" and name.endswith(".ca")):
         return _with_line_breaks(text or java_text)
     path = Path(location)
     try:

@@ -8,7 +8,7 @@ import click
 
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
-from corral.kafka.admin.replicas import elect_leaders
+from corral.kafka.admin.replicas import elect_leaders, new_leaders
 
 if TYPE_CHECKING:
     from corral.kafka.admin.cluster import PartitionState
@@ -41,8 +41,11 @@ def elect(cluster: Cluster, names: tuple[str, ...], unclean: bool, as_json: bool
         print_rows(("TOPIC", "PARTITION", "LEADER", "WOULD BE"), rows, as_json=as_json)
         return
     results = cluster.run(elect_leaders, [each.topic_partition for each in chosen], unclean=unclean)
-    leaders = {each.topic_partition: each.leader for each in cluster.partition_states(())}
-    rows = [(*each.topic_partition, each.leader, leaders.get(each.topic_partition)) for each in chosen]
+    elected = results.split()[0]
+    leaders = cluster.run(
+        new_leaders, {each.topic_partition: each.leader for each in chosen if each.topic_partition in elected}
+    )
+    rows = [(*each.topic_partition, each.leader, leaders.get(each.topic_partition, each.leader)) for each in chosen]
     print_rows(("TOPIC", "PARTITION", "LEADER", "NOW"), rows, as_json=as_json)
     require(results, "elect a leader of")
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+import asyncio
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.admin.results import broker_timeout_ms, outcome, scatter, to_controller
 from corral.kafka.client.errors import check
 from corral.kafka.protocol.errors import ErrorCode
@@ -27,6 +29,8 @@ if TYPE_CHECKING:
     from corral.kafka.client.client import KafkaClient
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.errors import ClientError
+
+_PROPAGATION_S: Final = 10.0
 
 
 class Reassignment(NamedTuple):
@@ -104,3 +108,15 @@ async def elect_leaders(
         }
 
     return await scatter(client, partitions, to_controller(client), send)
+
+
+async def new_leaders(
+    client: KafkaClient, before: Mapping[TopicPartition, int | None]
+) -> dict[TopicPartition, int | None]:
+    """The leaders after an election. A broker learns of it later than the controller, so this waits for a change."""
+    backoff = client.backoff(_PROPAGATION_S)
+    while True:
+        leaders = {state.topic_partition: state.leader for state in (await describe_cluster(client)).partitions}
+        if backoff.expired or all(leaders.get(partition) != leader for partition, leader in before.items()):
+            return leaders
+        await asyncio.sleep(backoff.next())

@@ -99,10 +99,10 @@ def test_consumers_read_in_their_rack_and_replication_can_be_throttled(
 ) -> None:
     served: set[int] = set()
 
-    def read_and_note(broker: Broker, *arguments: Any, **options: Any) -> Any:
-        result = read_for_consumer(broker, *arguments, **options)
-        if result.records.size and result.topic_id == broker.metadata.topics["t"].topic_id:
-            served.add(broker.node_id)
+    def read_and_note(context: Any, *arguments: Any, **options: Any) -> Any:
+        result = read_for_consumer(context, *arguments, **options)
+        if result.records.size and result.topic_id == context.metadata.topics["t"].topic_id:
+            served.add(context.replicas.broker_id)
         return result
 
     read_for_consumer = fetch.read_for_consumer

@@ -15,7 +15,6 @@ from corral.jute.primitives import (
     write_boolean,
     write_buffer,
     write_int,
-    write_long,
     write_text,
 )
 
@@ -24,7 +23,7 @@ def test_numbers_are_big_endian_and_signed() -> None:
     out = bytearray()
     write_int(out, -2)
     write_int(out, 0x01020304)
-    write_long(out, -(2**63))
+    out += struct.pack(">q", -(2**63))
     write_boolean(out, True)
     write_boolean(out, False)
     assert out.hex() == "fffffffe" + "01020304" + "8000000000000000" + "01" + "00"
@@ -71,10 +70,9 @@ def test_the_end_bounds_every_read() -> None:
     for read in (reader.read_int, reader.read_long, lambda: reader.read_struct(struct.Struct(">i"))):
         with pytest.raises(JuteError, match="ends at byte 5"):
             read()
-    assert reader.read_rest() == bytes(3)
+    assert reader.read_struct(struct.Struct("3s")) == (bytes(3),)
     with pytest.raises(JuteError):
         reader.read_boolean()
-    assert reader.read_rest() == b""
     assert repr(reader) == "Reader(position=5, end=5)"
 
 

@@ -134,12 +134,6 @@ class Reader:
         raw = self.read_buffer()
         return None if raw is None else decode_text(raw)
 
-    def read_rest(self) -> bytes:
-        """Everything up to the end."""
-        start = self.position
-        self.position = self.end
-        return self.data[start : self.end]
-
 
 def write_boolean(out: bytearray, value: bool) -> None:
     out.append(1 if value else 0)
@@ -147,10 +141,6 @@ def write_boolean(out: bytearray, value: bool) -> None:
 
 def write_int(out: bytearray, value: int) -> None:
     out += _INT.pack(value)
-
-
-def write_long(out: bytearray, value: int) -> None:
-    out += _LONG.pack(value)
 
 
 def write_buffer(out: bytearray, value: bytes | None) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,7 +16,6 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
     from corral.system.tls.contexts import Contexts
 
-log = logging.getLogger(__name__)
 
 _RETRY_S: Final = 0.1
 _DRAIN_MAX_S: Final = 1.0

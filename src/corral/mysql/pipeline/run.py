@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -41,8 +40,6 @@ __all__ = ["Replication", "Status"]
 _CAREFUL_S: Final = 60.0
 _CHECK_S: Final = 30.0
 """How often a source without changes is asked whether it has become a replica."""
-
-log = logging.getLogger("corral.replicator")
 
 
 class _Closable(Protocol):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -19,8 +18,6 @@ if TYPE_CHECKING:
 
 _LOOK_AGAIN_S: Final = 30.0
 """A watch may be lost with a session."""
-
-log = logging.getLogger("corral.replicator")
 
 
 def fair_share(tasks: int, own: int | None, others: Sequence[int | None]) -> int:

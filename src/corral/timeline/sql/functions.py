@@ -145,15 +145,6 @@ def _native(function: str, fewest: int = 1, most: int | None = None, *rest: Cons
     return Function(translate, fewest, fewest if most is None else most)
 
 
-def _numbers(template: str, count: int, kind: ValueType) -> Function:
-    convert = as_long if kind is LONG else as_double
-
-    def translate(expressions: Expressions, arguments: Arguments) -> Value:
-        return Value(template.format(*(convert(expressions.value(each)) for each in arguments)), kind)
-
-    return Function(translate, count, count)
-
-
 # Numbers and text.
 
 

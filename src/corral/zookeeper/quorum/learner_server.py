@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import struct
 from typing import TYPE_CHECKING, Final
 
@@ -22,7 +21,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.sessions import Session
     from corral.zookeeper.server.write_target import Writes
 
-log = logging.getLogger(__name__)
 
 _SESSION: Final = struct.Struct(">qi")
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import logging
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.errors import ErrorCode
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.connection import Connection
     from corral.zookeeper.server.stats import ServerStats
 
-log = logging.getLogger(__name__)
 
 SUPER: Final = ("super", "")
 

@@ -58,7 +58,6 @@ MANY_PIECES: Final = 128
 """A reply has two pieces. Up to this many are joined for one write, however large they are."""
 _HEAD = struct.Struct(">iiii")
 _LENGTH = struct.Struct(">i")
-_REQUEST_HEADER = struct.Struct(">ii")
 _REPLY_HEADER = struct.Struct(">iiqi")
 _PING_XID: Final = int(Xid.PING)
 _EVENT_XID: Final = b"\xff\xff\xff\xff"

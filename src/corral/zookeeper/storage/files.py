@@ -25,8 +25,6 @@ from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.storage.errors import DirectoryLayoutError
 
 VERSION_DIRECTORY: Final = "version-2"
-MYID: Final = "myid"
-PID_FILE: Final = "zookeeper_server.pid"
 INITIALIZE: Final = "initialize"
 CURRENT_EPOCH: Final = "currentEpoch"
 ACCEPTED_EPOCH: Final = "acceptedEpoch"

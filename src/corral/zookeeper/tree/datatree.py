@@ -65,7 +65,6 @@ _pack_stat: Final = STAT.pack
 _pack_for_digest: Final = STAT_FOR_DIGEST.pack
 _MULTI_HEADER = struct.Struct(">i?i")
 _MULTI_END: Final = _MULTI_HEADER.pack(-1, True, -1)
-_STAT_HEAD = struct.Struct(">qqqqi")
 _RESULT_TYPE: Final = {
     OpCode.CREATE: OpCode.CREATE,
     OpCode.CREATE2: OpCode.CREATE2,

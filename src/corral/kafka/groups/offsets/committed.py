@@ -115,7 +115,3 @@ class CommittedOffsets:
             self._count_stable((topic, partition))
             if is_committed:
                 self.put(topic, partition, committed)
-
-    def open_transactions(self) -> list[int]:
-        """Producer ids of transactions that have offsets here."""
-        return list(self._open)

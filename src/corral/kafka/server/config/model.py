@@ -52,7 +52,6 @@ from corral.system.tls.contexts import TlsSettings
 
 _COUNT: Final = Whole(1, decimal_only=True)
 _SIZE: Final = Whole(0, decimal_only=True)
-_TIME: Final = Whole(0, LONG_MAX, decimal_only=True)
 _HOST_LIMITS: Final = "max.connections.per.ip.overrides"
 
 CORDONED: Final = "cordoned.log.dirs"

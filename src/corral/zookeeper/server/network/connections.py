@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import socket
 from typing import TYPE_CHECKING, Final
 
@@ -17,7 +16,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.connection import Connection
     from corral.zookeeper.server.stats import ServerStats
 
-log = logging.getLogger(__name__)
 
 _FAREWELL_LIMIT_MS: Final = 10_000
 """A client that is sent its last replies has this long to read them."""

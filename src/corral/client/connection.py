@@ -6,7 +6,6 @@ A connection does not know about other connections. It reports events and its en
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import logging
 import os
 import socket
@@ -22,6 +21,7 @@ from corral.jute.ops import OpCode, Xid
 from corral.jute.primitives import JuteError, Reader, write_boolean
 from corral.jute.records import ConnectRequest, ConnectResponse, GetSaslRequest, SetSaslResponse, WatcherEvent
 from corral.sasl.exchange import AuthenticationError
+from corral.system.net.address import is_ip_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -474,12 +474,10 @@ def _is_after(xid: int, earlier: int) -> bool:
 
 async def resolve(address: Address) -> list[str]:
     """The IP addresses of a server's name. Raises OSError, and UnicodeError if it is not a valid name."""
-    try:
-        ipaddress.ip_address(address.host)
-    except ValueError:
-        found = await asyncio.get_running_loop().getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
-        return list(dict.fromkeys(str(place[0]) for *_, place in found))
-    return [address.host]
+    if is_ip_address(address.host):
+        return [address.host]
+    found = await asyncio.get_running_loop().getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+    return list(dict.fromkeys(str(place[0]) for *_, place in found))
 
 
 async def dial(

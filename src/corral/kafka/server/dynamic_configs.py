@@ -13,7 +13,6 @@ from corral.kafka.metadata.config_changes import Change, ChangeError, Operation,
 from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.metadata.znodes import DEFAULT_ENTITY
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.server.config.addresses import is_address
 from corral.kafka.server.config.key_checks import TOPIC_DEFAULTS, check_listener_key, split_listener_key
 from corral.kafka.server.config.key_support import NO_EFFECT, RESTRICTED, is_guarded
 from corral.kafka.server.config.known_keys import Scope, known_keys
@@ -22,6 +21,7 @@ from corral.kafka.server.config.model import CORDONED, LISTENER_LIMITS, parse_ho
 from corral.kafka.server.config.password_encoder import is_password
 from corral.kafka.server.config.reading import overridden
 from corral.kafka.server.config.tls import TLS_KEYS
+from corral.system.net.address import is_ip_address
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.providers import ALLOWED_CLASSES, Providers, has_reference, is_provider_key
 from corral.system.settings.redaction import redact_text
@@ -209,7 +209,7 @@ class DynamicConfigs:
     def _check_effect(self, entity: str, changed: Mapping[str, str]) -> None:
         """Raise ConfigError for a change that would be stored without an effect."""
         for key, text in changed.items():
-            if key == _HOST_LIMITS and not has_reference(text) and not all(map(is_address, parse_host_limits(text))):
+            if key == _HOST_LIMITS and not has_reference(text) and not all(map(is_ip_address, parse_host_limits(text))):
                 # A look-up in DNS would stall the event loop.
                 raise ConfigError(f"{key} takes host names only in server.properties; use IP addresses", key)
             if self._takes_effect(key, entity) or self._asks_for_nothing(key, text):

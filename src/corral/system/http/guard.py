@@ -6,12 +6,12 @@ public: by DNS rebinding (the ``Host`` is the page's own name) or by a cross-sit
 
 from __future__ import annotations
 
-import ipaddress
 import socket
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
+from corral.system.net.address import is_ip_address
 from corral.system.net.urls import is_loopback
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class HttpGuard:
 
     def _accepts_host(self, name: str, path: str, peer: str) -> bool:
         # DNS rebinding needs a name in the public DNS. An IP address is none, nor is a name without a dot.
-        if name in self._names or "." not in name or is_loopback(name) or _is_ip_address(name):
+        if name in self._names or "." not in name or is_loopback(name) or is_ip_address(name):
             return True
         is_probe = path.rstrip("/") in self._policy.probe_paths
         if self._is_private:
@@ -106,11 +106,3 @@ def _host_name(authority: str) -> str:
         return (urlsplit(f"//{authority}").hostname or "").rstrip(".")
     except ValueError:
         return authority
-
-
-def _is_ip_address(name: str) -> bool:
-    try:
-        ipaddress.ip_address(name)
-    except ValueError:
-        return False
-    return True

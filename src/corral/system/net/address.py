@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, ip_address
 from typing import Final, NamedTuple
 
 _LIKE_A_PORT: Final = re.compile(r"[1-9]\d{3}", re.ASCII)
@@ -65,6 +65,15 @@ def parse_bootstrap_servers(text: str, default_port: int = 9092) -> list[Address
     if not items:
         raise ValueError(f"{text!r} names no broker: write host:port,host:port")
     return [parse_address(item, default_port) for item in items]
+
+
+def is_ip_address(host: str) -> bool:
+    """Whether a host is an IP address, and not a name."""
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def _check_bare_ipv6(text: str) -> None:

@@ -382,10 +382,6 @@ def _letter(found: re.Match[str]) -> str:
     return chr(int(found[1] or found[2], 16))
 
 
-def _function(expressions: Expressions, node: exp.Expr) -> Value:
-    return translate_function(expressions, node)
-
-
 TRANSLATORS: Final[dict[type[exp.Expr], Callable[[Expressions, Any], Value]]] = {
     exp.Literal: _constant,
     exp.Null: lambda _expressions, _node: MISSING,
@@ -422,5 +418,5 @@ TRANSLATORS: Final[dict[type[exp.Expr], Callable[[Expressions, Any], Value]]] = 
     exp.JSONValue: _json_value,
     exp.JSONObject: _json_object,
     exp.BitwiseAnd: _bitwise_and,
-    **dict.fromkeys([exp.Anonymous, exp.Filter, exp.Window, exp.WithinGroup, exp.IgnoreNulls], _function),
+    **dict.fromkeys([exp.Anonymous, exp.Filter, exp.Window, exp.WithinGroup, exp.IgnoreNulls], translate_function),
 }

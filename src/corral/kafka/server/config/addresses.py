@@ -6,6 +6,7 @@ import ipaddress
 import re
 from typing import Final, NamedTuple
 
+from corral.system.net.address import is_ip_address
 from corral.system.settings.errors import ConfigError
 
 PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -43,18 +44,9 @@ def parse_addresses(key: str, text: str) -> tuple[Address, ...]:
     return tuple(addresses)
 
 
-def is_address(host: str) -> bool:
-    """Whether a host is an IP address, and not a name."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
-
-
 def canonical_address(host: str) -> str:
     """An IP address in the form that a connection has as its client's address. A name stays as it is."""
-    if not is_address(host):
+    if not is_ip_address(host):
         return host
     address = ipaddress.ip_address(host)
     return str(getattr(address, "ipv4_mapped", None) or address)

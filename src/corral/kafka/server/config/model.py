@@ -27,7 +27,6 @@ from corral.kafka.server.config.addresses import (
     ANY_HOSTS,
     Address,
     canonical_address,
-    is_address,
     parse_addresses,
     parse_protocols,
 )
@@ -44,6 +43,7 @@ from corral.kafka.server.config.zookeeper_client import ZooKeeperClientSettings
 from corral.kafka.server.metrics.settings import AdminSettings
 from corral.kafka.tiers.settings import TierSettings
 from corral.kafka.transactions.coordinator import TransactionSettings
+from corral.system.net.address import is_ip_address
 from corral.system.settings.console import ConsoleSettings
 from corral.system.settings.declarations import Declaration, admit, declarations, setting
 from corral.system.settings.errors import ConfigError
@@ -175,7 +175,7 @@ def parse_host_limits(text: str) -> dict[str, int]:
 @functools.cache
 def _addresses_of(host: str) -> frozenset[str]:
     """A connection is known by its address, so a name is looked up, once, as in Kafka. Raises ConfigError."""
-    if is_address(host):
+    if is_ip_address(host):
         return frozenset({canonical_address(host)})
     try:
         return frozenset(canonical_address(str(info[4][0])) for info in socket.getaddrinfo(host, None))

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest
-from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
+from corral.kafka.server.handlers.groups import allow_all_operations, caller
 
 if TYPE_CHECKING:
     from corral.kafka.groups.coordinator import GroupCoordinator
@@ -36,7 +36,5 @@ class ConsumerGroupHandlers:
         assert isinstance(request.message, ConsumerGroupDescribeRequest)
         response = self.groups.describe_consumer_groups(request.message)
         if request.message.include_authorized_operations:
-            for group in response.groups:
-                if not group.error_code:
-                    group.authorized_operations = GROUP_OPERATIONS
+            allow_all_operations(response.groups)
         request.reply(response)

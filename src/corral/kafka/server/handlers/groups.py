@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.groups.group import RequestError
 from corral.kafka.groups.ports import Caller
@@ -23,10 +23,22 @@ from corral.kafka.protocol.messages.groups import (
 from corral.system.turns import gather_in_turns
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from corral.kafka.groups.coordinator import GroupCoordinator
     from corral.kafka.server.requests.request import Request
     from corral.kafka.server.share_state_store import ShareStateStore
     from corral.system.clock import Clock
+
+_GROUP_OPERATIONS: Final = sum(1 << operation for operation in (3, 6, 8, 10, 11))
+"""Read, delete, describe, and describing and altering the configuration."""
+
+
+def allow_all_operations(groups: Iterable[Any]) -> None:
+    """Fill in the authorized operations of described groups (KIP-430). An authorizer narrows them afterwards."""
+    for group in groups:
+        if not group.error_code:
+            group.authorized_operations = _GROUP_OPERATIONS
 
 
 def caller(request: Request) -> Caller:
@@ -67,9 +79,7 @@ class GroupHandlers:
         assert isinstance(request.message, DescribeGroupsRequest)
         response = self.groups.describe_groups(request.message, caller(request))
         if request.message.include_authorized_operations:
-            for group in response.groups:
-                if not group.error_code:
-                    group.authorized_operations = GROUP_OPERATIONS
+            allow_all_operations(response.groups)
         request.reply(response)
 
     async def list_groups(self, request: Request) -> None:
@@ -101,7 +111,3 @@ class GroupHandlers:
             request.reply(response)
 
         self.groups.delete_groups(message, deleted)
-
-
-GROUP_OPERATIONS = sum(1 << operation for operation in (3, 6, 8, 10, 11))
-"""Read, delete, describe, and describing and altering the configuration."""

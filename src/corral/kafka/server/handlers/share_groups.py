@@ -30,7 +30,7 @@ from corral.kafka.protocol.messages.share_groups import (
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
 )
-from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
+from corral.kafka.server.handlers.groups import allow_all_operations, caller
 from corral.kafka.server.handlers.log_offsets import Time
 from corral.system.turns import gather_in_turns
 
@@ -80,9 +80,7 @@ class ShareGroupHandlers:
         assert isinstance(request.message, ShareGroupDescribeRequest)
         response = self.groups.describe_share_groups(request.message)
         if request.message.include_authorized_operations:
-            for group in response.groups:
-                if not group.error_code:
-                    group.authorized_operations = GROUP_OPERATIONS
+            allow_all_operations(response.groups)
         request.reply(response)
 
     async def describe_offsets(self, request: Request) -> None:

@@ -17,7 +17,7 @@ from corral.kafka.protocol.messages.streams_groups import (
 )
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.security.acls import Operation, ResourceType
-from corral.kafka.server.handlers.groups import GROUP_OPERATIONS, caller
+from corral.kafka.server.handlers.groups import allow_all_operations, caller
 
 if TYPE_CHECKING:
     from corral.kafka.controller.topics import Topics
@@ -82,9 +82,9 @@ class StreamsGroupHandlers:
         """State, topology, epochs and members of streams groups."""
         assert isinstance(request.message, StreamsGroupDescribeRequest)
         response = self.groups.describe_streams_groups(request.message)
-        for group in response.groups:
-            if request.message.include_authorized_operations and not group.error_code:
-                group.authorized_operations = GROUP_OPERATIONS
-            if request.message.include_topology_description:
+        if request.message.include_authorized_operations:
+            allow_all_operations(response.groups)
+        if request.message.include_topology_description:
+            for group in response.groups:
                 group.topology_description_status = _NOT_STORED
         request.reply(response)

@@ -8,12 +8,7 @@ import pymysql
 from pymysql.constants import COMMAND
 from pymysql.protocol import MysqlPacket
 
-from corral.mysql.pymysql_internals import (
-    force_close,
-    read_packet,
-    reader_of,
-    send_command,
-)
+from corral.mysql.pymysql_internals import force_close, read_packet, reader_of, send_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

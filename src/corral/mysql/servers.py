@@ -12,11 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 from pymysql.constants import CR
 
-from corral.mysql.pymysql_internals import (
-    StrictTlsConnection,
-    force_close,
-    socket_of,
-)
+from corral.mysql.pymysql_internals import StrictTlsConnection, force_close, socket_of
 from corral.system.settings.errors import ConfigError
 from corral.system.tls.contexts import client_context
 from corral.system.tls.key_stores import StoreFile

@@ -15,13 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from uuid import uuid4
 
 from corral.client import OPEN
-from corral.client.errors import (
-    BadVersionError,
-    KeeperError,
-    NodeExistsError,
-    NoNodeError,
-    TransactionError,
-)
+from corral.client.errors import BadVersionError, KeeperError, NodeExistsError, NoNodeError, TransactionError
 from corral.recipes.retry import delete_own, retry
 
 if TYPE_CHECKING:

@@ -12,13 +12,7 @@ import functools
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.client import NULL, BadArgumentsError, ConnectionLoss, SessionExpired, Stat, Znode
-from corral.client.errors import (
-    BadVersionError,
-    NodeExistsError,
-    NoNodeError,
-    NotEmptyError,
-    TransactionError,
-)
+from corral.client.errors import BadVersionError, NodeExistsError, NoNodeError, NotEmptyError, TransactionError
 from corral.client.lifetimes import Closable
 from corral.jute.owner import OwnerKind
 from corral.recipes.receipts import Receipts

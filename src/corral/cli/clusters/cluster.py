@@ -18,12 +18,7 @@ from corral.cli.messaging.output import print_rows
 from corral.cli.reporter import TERMINAL
 from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
 from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster
-from corral.ops.cluster.control import (
-    ask_all,
-    restart_in_turn,
-    start_all,
-    stop_all,
-)
+from corral.ops.cluster.control import ask_all, restart_in_turn, start_all, stop_all
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members
 from corral.ops.cluster.inspection import inspect_cluster
 from corral.ops.cluster.members import Remote, members_of

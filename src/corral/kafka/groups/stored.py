@@ -2,18 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    binary,
-    int8,
-    int32,
-    int64,
-    string,
-    structure,
-    uuid,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, binary, int8, int32, int64, string, structure, uuid
 
 
 class OffsetCommitKey(Message, key=1, versions="0"):

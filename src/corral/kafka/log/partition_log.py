@@ -12,14 +12,7 @@ from corral.kafka.log import checked_times
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
-from corral.kafka.log.files import (
-    LOG,
-    PRODUCER_SNAPSHOT,
-    TRANSACTION_INDEX,
-    OpenFile,
-    OpenFiles,
-    file_name,
-)
+from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, OpenFile, OpenFiles, file_name
 from corral.kafka.log.flushing import Flush, SyncState
 from corral.kafka.log.indexes import IndexFile
 from corral.kafka.log.leader_epochs import LeaderEpochs

@@ -35,13 +35,7 @@ from corral.kafka.records.batch import (
     with_deltas,
 )
 from corral.kafka.records.budget import Budget
-from corral.kafka.records.compression import (
-    Codec,
-    check_lz4_frame,
-    compress,
-    compression_cost_ns,
-    decompress_view,
-)
+from corral.kafka.records.compression import Codec, check_lz4_frame, compress, compression_cost_ns, decompress_view
 from corral.kafka.records.summary import summarize
 from corral.system.disk.filesystem import Data
 

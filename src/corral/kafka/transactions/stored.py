@@ -2,16 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    int8,
-    int16,
-    int32,
-    int64,
-    string,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, int8, int16, int32, int64, string
 
 
 class TransactionLogKey(Message, key=0, versions="0"):

@@ -12,11 +12,7 @@ from pymysql.protocol import MysqlPacket
 from corral.mysql.binlog.decoder import Decoder
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.errors import BinlogError
-from corral.mysql.pymysql_internals import (
-    read_ok_packet,
-    send_command,
-    socket_of,
-)
+from corral.mysql.pymysql_internals import read_ok_packet, send_command, socket_of
 from corral.mysql.servers import connect, disconnect, identify, query, text_literal
 
 if TYPE_CHECKING:

@@ -6,11 +6,7 @@ import base64
 from typing import Any
 
 from corral.ops.datadir.log_text import acl_object
-from corral.ops.datadir.snapshot_text import (
-    MASK_64,
-    Node,
-    Snapshot,
-)
+from corral.ops.datadir.snapshot_text import MASK_64, Node, Snapshot
 
 
 def node_object(node: Node, with_data: bool) -> dict[str, Any]:

@@ -7,12 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.data import (
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from corral.kafka.records.batch import Record, build_batch
 from corral.simulation.kafka.client import KafkaClient
 from corral.simulation.kafka.invariants import Invariant

@@ -9,12 +9,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.client import CoordinatorType
 from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.data import (
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from corral.kafka.protocol.messages.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,

@@ -9,14 +9,7 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final
 
-from corral.jute.errors import (
-    BadArgumentsError,
-    ErrorCode,
-    KeeperError,
-    MarshallingError,
-    NoNodeError,
-    NoWatcherError,
-)
+from corral.jute.errors import BadArgumentsError, ErrorCode, KeeperError, MarshallingError, NoNodeError, NoWatcherError
 from corral.jute.ops import AddWatchMode, EventType, OpCode, Permission, WatcherType
 from corral.jute.primitives import JuteError, Reader
 from corral.jute.records import (

@@ -6,17 +6,7 @@ import struct
 from typing import Final
 
 from corral.jute.errors import KeeperError, MarshallingError, UndecodableError
-from corral.jute.ops import (
-    CHECK,
-    CREATE,
-    CREATE2,
-    CREATE_CONTAINER,
-    CREATE_TTL,
-    DELETE,
-    MULTI,
-    SET_DATA,
-    CreateMode,
-)
+from corral.jute.ops import CHECK, CREATE, CREATE2, CREATE_CONTAINER, CREATE_TTL, DELETE, MULTI, SET_DATA, CreateMode
 from corral.jute.primitives import JuteError, Reader
 from corral.jute.records import Acl, CreateRequest, MultiHeader
 from corral.zookeeper.tree.znode import LENGTH

@@ -8,11 +8,7 @@ from typing import Final
 
 from corral.kafka.groups.classic.subscriptions import CONSUMER_PROTOCOL
 from corral.kafka.groups.consumer.assignors import ASSIGNORS, NOTHING, Assignment, Subscriber, TopicIdPartition
-from corral.kafka.groups.consumer.member import (
-    ConsumerMember,
-    as_topic_partitions,
-    read_topic_partitions,
-)
+from corral.kafka.groups.consumer.member import ConsumerMember, as_topic_partitions, read_topic_partitions
 from corral.kafka.groups.group import GroupContext, deletion
 from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.ports import TopicFilter

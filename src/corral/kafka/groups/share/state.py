@@ -14,12 +14,7 @@ from typing import Final, NamedTuple
 from corral.kafka.groups.ports import Topics
 from corral.kafka.groups.share.offset_ranges import OffsetRanges
 from corral.kafka.groups.share.partition import RecordState, StateBatch
-from corral.kafka.groups.share.stored import (
-    ShareSnapshotKey,
-    ShareSnapshotValue,
-    ShareUpdateKey,
-    ShareUpdateValue,
-)
+from corral.kafka.groups.share.stored import ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue
 from corral.kafka.groups.share.stored import StateBatch as StoredBatch
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.share_state import StateBatch as SentBatch

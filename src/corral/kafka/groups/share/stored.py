@@ -2,17 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    int8,
-    int16,
-    int32,
-    int64,
-    string,
-    uuid,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, int8, int16, int32, int64, string, uuid
 
 
 class ShareSnapshotKey(Message, key=0, versions="0"):

@@ -2,17 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    boolean,
-    float64,
-    int8,
-    int16,
-    int32,
-    string,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, boolean, float64, int8, int16, int32, string
 
 
 class DescribeConfigsResource(Struct):

@@ -2,14 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    binary,
-    int32,
-    string,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, binary, int32, string
 
 
 class ConsumerProtocolSubscriptionTopicPartition(Struct):

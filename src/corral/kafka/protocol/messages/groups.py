@@ -2,17 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    binary,
-    boolean,
-    int8,
-    int16,
-    int32,
-    string,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, binary, boolean, int8, int16, int32, string
 
 
 class FindCoordinatorRequest(Message, key=10, versions="0-6", flexible="3+"):

@@ -2,17 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    binary,
-    int8,
-    int16,
-    int32,
-    int64,
-    string,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, binary, int8, int16, int32, int64, string
 
 
 class SaslHandshakeRequest(Message, key=17, versions="0-1"):

@@ -2,17 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    boolean,
-    int8,
-    int16,
-    int32,
-    string,
-    uuid,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, boolean, int8, int16, int32, string, uuid
 
 
 class CreatableReplicaAssignment(Struct):

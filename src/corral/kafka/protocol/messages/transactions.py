@@ -2,18 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import (
-    Message,
-    Struct,
-    array,
-    boolean,
-    int8,
-    int16,
-    int32,
-    int64,
-    string,
-    uuid,
-)
+from corral.kafka.protocol.schema import Message, Struct, array, boolean, int8, int16, int32, int64, string, uuid
 
 
 class InitProducerIdRequest(Message, key=22, versions="0-5", flexible="2+"):

@@ -23,13 +23,7 @@ from corral.kafka.replication.quotas import ReplicationQuotaSettings
 from corral.kafka.replication.settings import ReplicationSettings
 from corral.kafka.security.authorizer import AuthorizerSettings
 from corral.kafka.security.delegation_tokens import TokenSettings
-from corral.kafka.server.config.addresses import (
-    ANY_HOSTS,
-    Address,
-    canonical_address,
-    parse_addresses,
-    parse_protocols,
-)
+from corral.kafka.server.config.addresses import ANY_HOSTS, Address, canonical_address, parse_addresses, parse_protocols
 from corral.kafka.server.config.authentication import (
     AuthenticationSettings,
     Mechanism,

@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.security import (
-    SaslHandshakeResponse,
-)
+from corral.kafka.protocol.messages.security import SaslHandshakeResponse
 from corral.kafka.server.network.authentication import already_authenticated
 from corral.kafka.server.network.connection import Connection
 

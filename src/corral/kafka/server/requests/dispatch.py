@@ -22,10 +22,7 @@ from corral.kafka.protocol.messages.brokers import (
     StopReplicaRequest,
     UpdateMetadataRequest,
 )
-from corral.kafka.protocol.messages.cluster import (
-    ApiVersion,
-    ApiVersionsResponse,
-)
+from corral.kafka.protocol.messages.cluster import ApiVersion, ApiVersionsResponse
 from corral.kafka.protocol.messages.transactions import WriteTxnMarkersRequest
 from corral.kafka.protocol.primitives import LimitError, ProtocolError, Reader, skip_tags
 from corral.kafka.quotas.throttling import HANDLING_TIME

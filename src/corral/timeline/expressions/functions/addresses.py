@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.timeline.expressions.functions.signature import BOOLEAN, LONG, STRING, Function
 from corral.timeline.expressions.scope import Value
-from corral.timeline.expressions.values import (
-    as_long,
-)
+from corral.timeline.expressions.values import as_long
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.language import Arguments

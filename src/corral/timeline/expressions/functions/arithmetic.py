@@ -6,13 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.timeline.expressions.functions.signature import DOUBLE, LONG, Function
 from corral.timeline.expressions.scope import Value
-from corral.timeline.expressions.values import (
-    as_double,
-    as_long,
-    as_number,
-    cast,
-    common_type,
-)
+from corral.timeline.expressions.values import as_double, as_long, as_number, cast, common_type
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.language import Arguments

@@ -6,11 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.timeline.expressions.functions.signature import DOUBLE, LONG, STRING, Function, of_texts
 from corral.timeline.expressions.scope import Value, ValueType
-from corral.timeline.expressions.values import (
-    as_string,
-    cast,
-    plain,
-)
+from corral.timeline.expressions.values import as_string, cast, plain
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.language import Arguments

@@ -6,15 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.timeline.expressions.functions.signature import ANY, BOOLEAN, DOUBLE, LONG, STRING, Function
 from corral.timeline.expressions.scope import MISSING, Value, ValueType
-from corral.timeline.expressions.values import (
-    ARRAYS,
-    as_condition,
-    as_number,
-    as_string,
-    cast,
-    common_type,
-    plain,
-)
+from corral.timeline.expressions.values import ARRAYS, as_condition, as_number, as_string, cast, common_type, plain
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.language import Arguments

@@ -6,10 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.timeline.expressions.functions.signature import ANY, BOOLEAN, LONG, STRING, Function, of_texts
 from corral.timeline.expressions.scope import Value
-from corral.timeline.expressions.values import (
-    as_long,
-    as_string,
-)
+from corral.timeline.expressions.values import as_long, as_string
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.language import Arguments

@@ -32,13 +32,7 @@ from corral.system.settings.values import (
     Text,
     Whole,
 )
-from corral.zookeeper.server.config.membership import (
-    Member,
-    Membership,
-    PeerAddress,
-    check_addresses,
-    check_members,
-)
+from corral.zookeeper.server.config.membership import Member, Membership, PeerAddress, check_addresses, check_members
 from corral.zookeeper.server.config.sasl import FILE_KEY, MemberSaslConfig, SaslConfig
 from corral.zookeeper.server.config.security import QuorumTlsConfig, SecureClientConfig
 from corral.zookeeper.server.config.sources import Source, setting

@@ -180,3 +180,14 @@ def test_compaction_and_search_find_the_same(tmp_path: Path, monkeypatch: pytest
     in_python = run(tmp_path / "python")
     for index, (one, other) in enumerate(zip(compiled, in_python, strict=True)):
         assert one == other, index
+
+
+def test_key_offsets_are_kept_while_their_table_grows() -> None:
+    """Enough keys to reach the last slots of each size of the table, where the sanitizer sees an overflow."""
+    offsets = NATIVE.KeyOffsets(bytes(16))
+    keys = [b"%d" % number * (1 + number % 7) for number in range(30_000)]
+    last = {key: offset for offset, key in enumerate(keys)}
+    for offset, key in enumerate(keys):
+        offsets.set(key, offset)
+    assert len(offsets) == len(last)
+    assert all(offsets.is_older(key, offset - 1) and not offsets.is_older(key, offset) for key, offset in last.items())

@@ -1,4 +1,4 @@
-"""Questions to the database that changes come from."""
+"""Queries to the source database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A small HTTP server for answers about a running program. The parser is h11's."""
+"""A small HTTP server for the status of a running program. The parser is h11's."""
 
 from __future__ import annotations
 

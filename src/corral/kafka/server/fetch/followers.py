@@ -1,4 +1,4 @@
-"""What followers fetch: they get all that the leader has, and with it they say how far they are."""
+"""What followers fetch: all records up to the log end offset. The fetch offset says how far they are."""
 
 from __future__ import annotations
 

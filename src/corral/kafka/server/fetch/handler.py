@@ -1,4 +1,4 @@
-"""Fetch requests: answered when enough records are there, or the client's time is over."""
+"""Fetch requests: respond when ``min_bytes`` are there, or after ``max_wait_ms``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Produce requests: append each batch, and answer when it is replicated as far as the producer asks."""
+"""Produce requests: append each batch, and respond when it is replicated as far as ``acks`` demands."""
 
 from __future__ import annotations
 

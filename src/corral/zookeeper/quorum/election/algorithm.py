@@ -1,4 +1,4 @@
-"""Fast leader election. This module only computes: it does no I/O and gets the time as an argument.
+"""Fast leader election. This module does no I/O and gets the time as an argument.
 
 Messages come in; messages to send come out, and in the end the leader. A server that has a leader still answers servers
 that look for one. Source: FastLeaderElection.

@@ -51,6 +51,10 @@ async def delete_records(
     ranges = (await admin_offsets.offset_ranges(brokers, partitions)).complete("nothing can be deleted from {}")
     rows = []
     for (_, number), bounds in ranges.items():
+        if offsets[number] > bounds.end:
+            raise ConsoleError(
+                f"nothing was deleted: partition {number} ends at {bounds.end}, before {offsets[number]}"
+            )
         before = bounds.clamp(offsets[number])
         rows.append({"partition": number, "first": bounds.first, "before": before, "records": before - bounds.first})
     if not only_check:

@@ -68,7 +68,7 @@ def _python_names() -> Iterator[str]:
 
 def _describe(name: str, thing: object) -> Iterator[str]:
     if not inspect.isclass(thing):
-        yield f"name {name}{_signature(thing) if inspect.isroutine(thing) else ''}"
+        yield from _describe_value(name, thing)
         return
     has_constructor = not issubclass(thing, enum.Enum) and (_is_corrals(thing.__init__) or issubclass(thing, tuple))
     yield f"name {name}{_signature(thing) if has_constructor else ''}"
@@ -79,8 +79,13 @@ def _describe(name: str, thing: object) -> Iterator[str]:
     for owner in filter(_is_corrals, thing.__mro__):
         for member in vars(owner):
             if not member.startswith("_") or member in _PROTOCOLS:
-                value = getattr(thing, member, None)
-                yield f"name {name}.{member}{_signature(value) if inspect.isroutine(value) else ''}"
+                yield from _describe_value(f"{name}.{member}", getattr(thing, member, None))
+
+
+def _describe_value(name: str, value: object) -> Iterator[str]:
+    yield f"name {name}{_signature(value) if inspect.isroutine(value) else ''}"
+    if inspect.iscoroutinefunction(value):
+        yield f"coroutine {name}"
 
 
 def _signature(function) -> str:
@@ -112,6 +117,8 @@ def _commands(command: click.Command | None = None, words: str = "corral") -> It
     yield f"command {words}"
     arguments = [parameter for parameter in command.params if isinstance(parameter, click.Argument)]
     yield from (f"command {words} ARGUMENT{number}" for number in range(1, len(arguments) + 1))
+    if count := sum(parameter.required for parameter in command.params):
+        yield f"requires {words} {count}"
     for option in command.params:
         if isinstance(option, click.Option):
             for flag in (*option.opts, *option.secondary_opts):

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import urllib.request
 from pathlib import Path
 
 import pytest
 
 import corral
 from corral.client.watches import Lasting
-from corral.testing import Server
+from corral.testing import Broker, Server
 from tests.released.interface import interface
+from tests.support.interop.peers import free_port
 
 RELEASES = ("9f77803", "d506e1c")
 NEVER_WORKED = {
@@ -66,7 +68,28 @@ def broken(recorded: list[str], current: list[str]) -> list[str]:
 def test_the_interface_is_kept(release):
     recorded = (Path(__file__).parent / release / "interface.txt").read_text("utf-8").splitlines()
     assert len(recorded) > 2000
-    assert set(broken(recorded, interface())) - NEVER_WORKED == set()
+    current = interface()
+    was, now = (
+        {
+            line.removeprefix("requires ").rpartition(" ")[0]: int(line.split()[-1])
+            for line in lines
+            if line.startswith("requires ")
+        }
+        for lines in (recorded, current)
+    )
+    assert [words for words, count in now.items() if f"command {words}" in recorded and count > was.get(words, 0)] == []
+    kept = [line for line in recorded if not line.startswith("requires ")]
+    assert set(broken(kept, current)) - NEVER_WORKED == set()
+
+
+def test_probes_and_metrics_keep_their_paths():
+    server_port, broker_port = free_port(), free_port()
+    of_server = {"admin.serverPort": str(server_port), "admin.serverAddress": "127.0.0.1"}
+    with Server(properties=of_server), Broker(properties={"admin.server.port": str(broker_port)}):
+        for port in (server_port, broker_port):
+            for path in ("/metrics", "/livez", "/readyz"):
+                with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=60) as response:
+                    assert response.read()
 
 
 @pytest.mark.parametrize(

@@ -60,6 +60,28 @@ print(max(examined) / YOUNG_OBJECTS)
 """
 
 
+DELETING_SERVER = """
+import asyncio, gc
+from corral.system.collector import shorten_pauses
+
+async def main():
+    old = [[] for _ in range(100_000)]
+    shorten_pauses(asyncio.get_running_loop())
+    new = []
+    while old:
+        del old[-2:]
+        new.append([])
+    while len(gc.get_objects(0)) > 10_000:
+        await asyncio.sleep(0.01)
+
+asyncio.run(asyncio.wait_for(main(), 60))
+"""
+
+
+def test_young_objects_do_not_pile_up_while_old_ones_are_deleted() -> None:
+    subprocess.run([sys.executable, "-c", DELETING_SERVER], check=True)
+
+
 def test_no_collection_examines_the_state_of_a_growing_server() -> None:
     result = subprocess.run([sys.executable, "-c", GROWING_SERVER], capture_output=True, text=True, check=True)
     assert float(result.stdout) < 4

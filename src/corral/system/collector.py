@@ -6,6 +6,7 @@ The oldest one holds the server's state, so it is collected only when memory has
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import sys
 from typing import Final
@@ -14,6 +15,8 @@ YOUNG_OBJECTS: Final = 5000
 """Allocations between two collections of young objects."""
 _MIDDLE_OBJECTS: Final = 5000
 """Survivors of young collections after which the middle generation is collected."""
+_YOUNG_PERIOD_S: Final = 0.2
+"""Python counts allocations minus deallocations. While old state is deleted, young objects would pile up uncounted."""
 _YOUNG_COLLECTIONS: Final = 500
 """Young collections after which the middle generation is collected even if it is small."""
 _GROWTH_BLOCKS_MIN: Final = 5_000_000
@@ -22,15 +25,19 @@ _NEVER: Final = 1_000_000
 _OLDEST: Final = 2
 
 
-def shorten_pauses() -> None:
-    """Exempt all existing objects from collection, and keep later collections short."""
-    survivors = 0
+def shorten_pauses(loop: asyncio.AbstractEventLoop | None = None) -> None:
+    """Exempt all existing objects from collection, and keep later collections short.
+
+    With a loop, young objects are also collected at regular times.
+    """
+    survivors = young = 0
     blocks = sys.getallocatedblocks()
     has_grown = False
 
     def collected(phase: str, info: dict[str, int]) -> None:
-        nonlocal survivors, blocks, has_grown
-        if phase != "stop":
+        nonlocal survivors, young, blocks, has_grown
+        if phase == "start":
+            young = 0 if info["generation"] else len(gc.get_objects(0))
             return
         if info["generation"] == _OLDEST:
             blocks = sys.getallocatedblocks()
@@ -38,11 +45,17 @@ def shorten_pauses() -> None:
             survivors = 0
             has_grown = sys.getallocatedblocks() > blocks + max(blocks, _GROWTH_BLOCKS_MIN)
         else:
-            survivors += max(YOUNG_OBJECTS - info["collected"], 0)
+            survivors += max(young - info["collected"], 0)
         middle = 0 if survivors >= _MIDDLE_OBJECTS else _YOUNG_COLLECTIONS
         gc.set_threshold(YOUNG_OBJECTS, middle, 0 if has_grown else _NEVER)
+
+    def collect_young(loop: asyncio.AbstractEventLoop) -> None:
+        gc.collect(1 if survivors >= _MIDDLE_OBJECTS else 0)
+        loop.call_later(_YOUNG_PERIOD_S, collect_young, loop)
 
     gc.freeze()
     gc.set_threshold(YOUNG_OBJECTS, _YOUNG_COLLECTIONS, _NEVER)
     gc.callbacks.append(collected)
     gc.enable()
+    if loop is not None:
+        collect_young(loop)

@@ -103,7 +103,7 @@ async def _serve(make: Callable[[], P], ready: Callable[[P], None] | None) -> in
     except StorageError as error:
         log.critical("the server cannot start: %s", error)
         return 1
-    shorten_pauses()
+    shorten_pauses(asyncio.get_running_loop())
     if ready is not None:
         ready(program)
     supervision.started()

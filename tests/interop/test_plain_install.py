@@ -94,6 +94,7 @@ def build_wheel(directory: Path) -> Path:
     return next(directory.glob("corral-*.whl"))
 
 
+@pytest.mark.repeat_once("pip downloads the libraries from a registry")
 def test_each_command_group_and_the_writes_of_the_console(tmp_path):
     wheel = build_wheel(tmp_path)
     plain = Installation(tmp_path)

@@ -10,6 +10,7 @@ GOOD = "// @ts-check\n\n/** @param {number} value */\nexport function twice(valu
 
 
 @pytest.mark.interop
+@pytest.mark.repeat_once("npm downloads the checkers from a registry")
 def test_faults_are_found(tmp_path):
     cases = {
         GOOD: None,

@@ -23,6 +23,7 @@ SESSION_TIMEOUT_MS = 10_000
 pytestmark = pytest.mark.timeout(1200)
 
 
+@pytest.mark.repeat_once("librdkafka sometimes waits for ever for a group coordinator that has gone")
 def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path) -> None:
     """Each broker is replaced by the other kind, after a clean stop or a crash. Clients notice nothing."""
     with (

@@ -53,6 +53,8 @@ if TYPE_CHECKING:
 
 NOT_CONTROLLER_TEXT: Final = "This is not the correct controller for this cluster."
 
+_ELECTIONS_AT_ONCE: Final = 1000
+"""Other clients are served between two such batches."""
 _PREFERRED: Final = 0
 _UNCLEAN: Final = 1
 
@@ -147,10 +149,13 @@ class ControllerHandlers:
         if message.election_type == _UNCLEAN and self.controller.is_active:
             ends = await find_log_ends(self.metadata, self.links.ask, None if wanted is None else set(named))
 
+        remaining = None if wanted is None else list(dict.fromkeys(named))
+
         def elect(cluster: Cluster) -> dict[PartitionKey, ErrorCode]:
-            partitions = named
-            if wanted is None:
-                partitions = [(topic.name, index) for topic in cluster.topics.values() for index in topic.partitions]
+            nonlocal remaining
+            if remaining is None:
+                remaining = [(topic.name, index) for topic in cluster.topics.values() for index in topic.partitions]
+            partitions, remaining = remaining[:_ELECTIONS_AT_ONCE], remaining[_ELECTIONS_AT_ONCE:]
             if message.election_type == _PREFERRED:
                 codes = {partition: cluster.elect_preferred(*partition) for partition in partitions}
             else:
@@ -161,6 +166,8 @@ class ControllerHandlers:
 
         try:
             _, codes = await self.controller.submit(elect, is_election=True)
+            while remaining:
+                codes |= (await self.controller.submit(elect, is_election=True))[1]
         except NotControllerError:
             # Version 0 has no place for an error of the whole request.
             results = _election_results(dict.fromkeys(named, ErrorCode.NOT_CONTROLLER))

@@ -119,6 +119,9 @@ def test_each_command_group_and_the_writes_of_the_console(tmp_path):
             use_console(plain, Visitor(f"http://{LOOPBACK}:{console}"), brokers, services)
         plain.install(wheel, EXTRAS)
         use_extras(plain, brokers)
+        (tmp_path / "server.properties").write_text(f"zookeeper.connect={services}\n")
+        plain.corral("secure-znodes server.properties --open")
+    plain.corral(f"recover {second}")
     assert plain.used >= {name for section in SECTIONS.values() for name in section}
 
 
@@ -136,6 +139,9 @@ def use_messaging(plain, brokers, other, zookeeper):
     assert '{"size": 3}' in plain.corral(f"topic consume orders -b {other}")
     plain.corral(f"tiers list file://{plain.directory}/store")
     plain.corral("certs init certs")
+    plain.corral(f"acl add --allow-principal User:ada --producer --topic orders -b {brokers}")
+    plain.environment["CORRAL_PASSWORD"] = "secret"
+    plain.corral(f"user create ada -b {brokers}")
     assert plain.corral("simulate --kafka --seed 1 --minutes 0.01 --no-faults -q")
 
 

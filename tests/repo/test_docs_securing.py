@@ -189,6 +189,8 @@ def test_the_guide_shuts_out_a_user_without_acls(reader: Reader) -> None:
         for port in sorted(ports):
             await probes[port](port)
         assert await eve.state() == before
+        # Transports close their sockets in later iterations of the loop.
+        await asyncio.sleep(0.1)
 
     asyncio.run(try_all_ports())
     assert "Traceback" not in reader.log

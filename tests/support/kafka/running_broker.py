@@ -71,7 +71,11 @@ class KafkaConnection:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self.writer.close()
+        if self.writer.get_extra_info("sslcontext"):
+            # An orderly close of TLS waits for the other side, and the test's event loop may end first.
+            self.writer.transport.abort()
+        else:
+            self.writer.close()
 
     def send(self, request: Message, version: int) -> int:
         """Returns the correlation id."""

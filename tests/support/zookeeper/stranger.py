@@ -119,10 +119,12 @@ class Stranger:
                 reader, writer = await asyncio.open_connection(
                     "localhost", port, ssl=self.tls("eve") if uses_tls else None
                 )
-                with contextlib.closing(writer):
+                try:
                     writer.write(request)
                     while data := await reader.read(65536):
                         received += data
+                finally:
+                    writer.transport.abort()
         return received
 
     async def state(self) -> object:

@@ -50,6 +50,15 @@ def write_and_read(settings: dict[str, str]) -> None:
     consumer.close()
 
 
+async def expect_principal(broker, settings: dict[str, str], principal: str) -> None:
+    admin = AdminClient(settings)
+    async with asyncio.timeout(120):
+        await asyncio.to_thread(admin.list_topics, timeout=60)
+        # librdkafka closes its bootstrap connection after the first response. A later request opens a lasting one.
+        while principal not in {connection.principal for connection in broker.connections}:
+            await asyncio.to_thread(admin.list_topics, timeout=60)
+
+
 def test_listeners_with_tls(tmp_path, caplog):
     caplog.set_level(logging.WARNING)
     server = authority().issue("CN=server", ["127.0.0.1"])
@@ -77,24 +86,15 @@ def test_listeners_with_tls(tmp_path, caplog):
             places = {each.listener: f"127.0.0.1:{each.port}" for each in broker.endpoints}
             known = {"bootstrap.servers": places["SSL"], **security(tmp_path, alice)}
             await asyncio.to_thread(write_and_read, known)
-            admin = AdminClient(known)
-            await asyncio.to_thread(admin.list_topics, timeout=60)
-            assert "User:ALICE" in {connection.principal for connection in broker.connections}
-            del admin
+            await expect_principal(broker, known, "User:ALICE")
 
-            admin = AdminClient({**known, "bootstrap.servers": places["OWN"]})
-            await asyncio.to_thread(admin.list_topics, timeout=60)
-            assert "User:own-alice" in {connection.principal for connection in broker.connections}
+            await expect_principal(broker, {**known, "bootstrap.servers": places["OWN"]}, "User:own-alice")
 
             nameless = {**security(tmp_path, None), "bootstrap.servers": places["OPEN"]}
-            admin = AdminClient(nameless)
-            await asyncio.to_thread(admin.list_topics, timeout=60)
-            assert "User:ANONYMOUS" in {connection.principal for connection in broker.connections}
+            await expect_principal(broker, nameless, "User:ANONYMOUS")
             login = {"security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN", "sasl.username": "bob"}
             login = {**known, **login, "sasl.password": "bob-secret", "bootstrap.servers": places["LOGIN"]}
-            admin = AdminClient(login)
-            await asyncio.to_thread(admin.list_topics, timeout=60)
-            assert "User:bob" in {connection.principal for connection in broker.connections}
+            await expect_principal(broker, login, "User:bob")
             for allowed in (known, nameless, login):
                 await asyncio.to_thread(check_access, allowed)
             for refused, reason in (

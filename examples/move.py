@@ -2,7 +2,7 @@
 
 python examples/move.py
 
-No order is lost or billed twice. docs/moving.md explains the commands.
+No order is lost or billed twice. docs/kafka/moving.md explains the commands.
 """
 
 import subprocess
@@ -30,7 +30,7 @@ def bill(servers: str, count: int) -> list[int]:
             "bootstrap.servers": servers,
             "group.id": "billing",
             "auto.offset.reset": "earliest",
-            "enable.auto.offset.store": False,  # An order is billed when store_offsets says so: see docs/moving.md.
+            "enable.auto.offset.store": False,  # An order is billed once it is stored: see docs/kafka/moving.md.
         }
     )
     consumer.subscribe(["orders"])

@@ -1,6 +1,6 @@
 """A search index that follows a database: it takes the changes that the replicator sends.
 
-Start it, and then the replicator with the task in docs/replicator-webhook.md::
+Start it, and then the replicator with the task in docs/replicator/webhook.md::
 
     python examples/replicator_search.py search.db 8000
     corral replicator run tasks.toml

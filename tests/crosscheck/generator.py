@@ -1,6 +1,6 @@
 """Makes plans from seeds.
 
-What is left out on purpose, because it stops or corrupts Apache's server (see also the facts in `docs/divergence.md`):
+What is left out on purpose, because it stops or corrupts Apache's server (see `docs/reference/differences.md`):
 
 - createTTL with flags that are no TTL mode and a negative ttl: the server exits and its log can never be read again;
 - nodes named ``zookeeper_limits`` anywhere but at a quota's proper place, a quota on ``/`` itself, and limits or usage

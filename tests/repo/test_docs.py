@@ -18,12 +18,12 @@ def examples(page: str) -> list[str]:
 
 
 def test_ensembles_of_the_testing_page() -> None:
-    *_, example, _ = examples("testing.md")
+    *_, example, _ = examples("reference/testing.md")
     exec(example, {})
 
 
 def test_servers_of_the_testing_page(pytester: pytest.Pytester) -> None:
-    server, with_server, *_ = examples("testing.md")
+    server, with_server, *_ = examples("reference/testing.md")
     exec(server, {})
     pytester.makepyfile(with_server)
     pytester.runpytest("-p", "no:cacheprovider").assert_outcomes(passed=2)
@@ -31,13 +31,15 @@ def test_servers_of_the_testing_page(pytester: pytest.Pytester) -> None:
 
 @pytest.mark.slow
 def test_fixture_of_the_testing_page(pytester: pytest.Pytester) -> None:
-    *_, example = examples("testing.md")
+    *_, example = examples("reference/testing.md")
     pytester.makepyfile(example)
     pytester.runpytest("-p", "no:cacheprovider").assert_outcomes(passed=1)
 
 
 def test_brokers_of_the_testing_page(pytester: pytest.Pytester) -> None:
-    broker, with_broker, cluster, with_cluster = [each for each in examples("testing.md") if "confluent_kafka" in each]
+    broker, with_broker, cluster, with_cluster = [
+        each for each in examples("reference/testing.md") if "confluent_kafka" in each
+    ]
     exec(broker, {})
     exec(cluster, {})
     pytester.makepyfile(test_broker=with_broker, test_cluster=with_cluster)

@@ -16,7 +16,7 @@ from tests.support.paths import REPOSITORY
 if TYPE_CHECKING:
     from corral.testing import Address
 
-DOCS = REPOSITORY / "docs"
+DOCS = REPOSITORY / "docs" / "zookeeper"
 PATIENCE_S = 30.0
 
 PRINTED = {

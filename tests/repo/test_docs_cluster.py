@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.slow
 
 DOCS = REPOSITORY / "docs"
-PAGE = (DOCS / "cluster.md").read_text(encoding="utf-8")
+PAGE = (DOCS / "kafka" / "cluster.md").read_text(encoding="utf-8")
 PATIENCE_S = 120.0
 
 
@@ -85,7 +85,7 @@ def test_the_commands_of_the_page_on_topics(kafka_shared: BrokerAddress) -> None
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "CORRAL_BOOTSTRAP": kafka_shared,
     }
-    for command, expected in steps((DOCS / "topics.md").read_text(encoding="utf-8")):
+    for command, expected in steps((DOCS / "kafka" / "topics.md").read_text(encoding="utf-8")):
         done = subprocess.run(
             ["bash", "-c", command],
             env=environment,

@@ -24,7 +24,7 @@ from tests.support.zookeeper import stranger
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-PAGE: Final = (REPOSITORY / "docs" / "securing.md").read_text(encoding="utf-8")
+PAGE: Final = (REPOSITORY / "docs" / "operations" / "securing.md").read_text(encoding="utf-8")
 PATIENCE_S: Final = 90.0
 PORTS: Final = ("2181", "2281", "9092", "9093", "9094", "8080", "8081", "8090")
 SERVICES: Final = {"zoo.cfg": "server", "server.properties": "broker"}

@@ -221,7 +221,7 @@ DIVERGENT: Final = {
         ("unknown codec", "not gzip", "truncated zstd", "lz4 with linked blocks"), (_FAILS, ErrorCode.INVALID_RECORD)
     ),
 }
-"""Batches with other responses, Apache's first; docs/divergence.md has the reasons."""
+"""Batches with other responses, Apache's first; docs/reference/differences.md has the reasons."""
 
 
 def test_odd_batches_and_requests_agree(brokers: tuple[KafkaBroker, KafkaBroker]) -> None:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 def documented_file(source: Database, target: Database) -> str:
     """The first example of the manual, with the hosts and passwords of these databases."""
-    manual = (REPOSITORY / "docs" / "replicator.md").read_text()
+    manual = (REPOSITORY / "docs" / "replicator" / "replicator.md").read_text()
     example = re.search(r"```toml\n(.*?)```", manual, re.DOTALL)
     assert example is not None
     text = example[1]

@@ -23,7 +23,7 @@ WORDS: Final = (
 
 
 def monitored(answer: str) -> list[str]:
-    """`keys`, without the figures for each top-level path, which only Apache keeps: see docs/divergence.md."""
+    """`keys`, without the figures for each top-level path that only Apache keeps: docs/reference/differences.md."""
     return [key for key in keys(answer) if not key.endswith(("_read_per_namespace", "_write_per_namespace"))]
 
 

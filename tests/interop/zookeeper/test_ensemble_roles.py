@@ -37,7 +37,7 @@ COMPARED_BY: Final = {
 ONLY_APACHES: Final = re.compile(
     r"zk_(avg|min|max|cnt|sum|p\d+)_(\d+_ack_latency|\d+_learner_handler_qp_(size|time_ms)|[^_]+_(read|write)_per_namespace)"
 )
-"""Figures for each learner's queue and each top-level znode: see docs/divergence.md."""
+"""Figures for each learner's queue and each top-level znode: see docs/reference/differences.md."""
 SAME_FIGURES: Final = (
     "server_state",
     "peer_state",

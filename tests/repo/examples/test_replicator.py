@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_the_index_has_each_change_once(tmp_path: Path) -> None:
-    manual = (DOCS / "replicator-webhook.md").read_text()
+    manual = (DOCS / "replicator" / "webhook.md").read_text()
     body = re.search(r"```json\n(.*?)```", manual, re.DOTALL)
     assert body is not None
     request = json.loads(body[1])

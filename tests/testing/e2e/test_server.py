@@ -110,7 +110,7 @@ def has_ended(pid: int) -> bool:
 
 
 def test_manual_s_example_works() -> None:
-    manual = REPOSITORY / "docs" / "testing.md"
+    manual = REPOSITORY / "docs" / "reference" / "testing.md"
     example = manual.read_text("utf-8").split("```python\n")[1].split("```")[0]
     assert "expire_session" in example
     # kazoo warns in its log of what the example is about: that it was disconnected.

@@ -128,7 +128,7 @@ def broker(args: BrokerArguments, free_ports: bool, log_level: str) -> None:
     except client.NoAuthError as error:
         raise click.ClickException(
             f"ZooKeeper refuses this broker: {error}. All brokers need the identity that owns their znodes;"
-            " see docs/securing.md"
+            " see docs/operations/securing.md"
         ) from error
     except (MembershipError, ZnodeDataError, ConfigError) as error:
         raise click.ClickException(str(error)) from error

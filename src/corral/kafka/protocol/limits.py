@@ -1,4 +1,4 @@
-"""Limits on the counts and sizes in requests. docs/limits.md lists them for users.
+"""Limits on the counts and sizes in requests. docs/kafka/limits.md lists them for users.
 
 A few bytes of a request can ask for gigabytes of memory, so ``socket.request.max.bytes`` alone does not protect the
 broker. Each limit is checked before the work that it bounds.

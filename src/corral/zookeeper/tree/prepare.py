@@ -346,7 +346,7 @@ class Preparer:
         if cversion > _VERSION_MAX:
             cversion = -(2**31)
             self.states.unlike.add(parent_path)
-        # The operation decides the kind of znode, not the flags: see docs/divergence.md.
+        # The operation decides the kind of znode, not the flags: see docs/reference/differences.md.
         if op == CREATE_CONTAINER:
             owner = CONTAINER_OWNER
         elif op == CREATE_TTL:

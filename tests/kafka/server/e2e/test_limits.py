@@ -1,4 +1,4 @@
-"""Requests beyond the limits of docs/limits.md, to a broker process with little memory and CPU time."""
+"""Requests beyond the limits of docs/kafka/limits.md, to a broker process with little memory and CPU time."""
 
 from __future__ import annotations
 

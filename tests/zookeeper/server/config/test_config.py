@@ -497,11 +497,11 @@ class TestKeys:
 
     @pytest.mark.parametrize("key", sorted(PLACES) + sorted(OTHER_KEYS))
     def test_the_manual_has_every_key(self, key: str) -> None:
-        manual = REPOSITORY / "docs" / "configuration.md"
+        manual = REPOSITORY / "docs" / "zookeeper" / "configuration.md"
         assert f"`{key}`" in manual.read_text("utf-8")
 
     def test_the_manual_tells_the_support_of_every_other_key(self) -> None:
-        manual = (REPOSITORY / "docs" / "configuration.md").read_text("utf-8")
+        manual = (REPOSITORY / "docs" / "zookeeper" / "configuration.md").read_text("utf-8")
         sections = dict(section.partition("\n")[::2] for section in manual.split("\n## "))
         titles = {
             Support.NOT_SUPPORTED_YET: "Keys that are not supported yet",

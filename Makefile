@@ -17,7 +17,7 @@ export PYTHONDONTWRITEBYTECODE =
 # The first seed for `make soak`, different each time.
 SEED ?= $(shell date +%s)
 
-.PHONY: run test check sanitize slow soak endure bench wheels clean
+.PHONY: run test check sanitize slow control soak endure bench wheels clean
 
 run: $(INSTALLED)
 	@$(BIN)/corral broker --free-ports --console-port 8090 --data-dir $(DATA) $(if $(PORT),--zookeeper-port $(PORT)) || { status=$$?; \
@@ -38,7 +38,10 @@ sanitize: $(READY)
 	tools/sanitize.sh --numprocesses $(WORKERS) $(ARGS)
 
 slow: $(READY)
-	$(BIN)/pytest -m "slow or interop" --numprocesses $(SLOW_WORKERS) --dist loadgroup --no-loadscope-reorder $(ARGS)
+	$(BIN)/pytest -m "(slow or interop) and not control" --numprocesses $(SLOW_WORKERS) --dist loadgroup --no-loadscope-reorder $(ARGS)
+
+control: $(READY)
+	$(BIN)/pytest -m control --numprocesses $(WORKERS) --dist loadgroup $(ARGS)
 
 soak: MINUTES = 60
 soak: $(READY)

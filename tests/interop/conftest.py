@@ -21,6 +21,14 @@ if TYPE_CHECKING:
 HERE: Final = Path(__file__).resolve().parent
 LONG: Final = re.compile("broker|crosscheck|datadir|ensembles|kafka")
 """Files that begin first, so that several processes end at about the same time."""
+CONTROLLED: Final = frozenset(
+    {
+        *(f"zookeeper/test_{name}" for name in ("jvm_clients", "native_clients")),
+        *(f"zookeeper/test_{name}" for name in ("kazoo", "kazoo_recipes", "kazoo_sessions")),
+        *(f"kafka/test_{name}" for name in ("clients", "sasl_clients", "token_clients", "groups", "transactions")),
+    }
+)
+"""Files whose clients are all foreign. With Apache's server their tests check only their own expectations."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -28,7 +36,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if HERE in item.path.parents:
             item.add_marker(pytest.mark.interop)
+            if _is_control(item):
+                item.add_marker(pytest.mark.control)
     items.sort(key=_turn)
+
+
+def _is_control(item: pytest.Item) -> bool:
+    words = item.name.partition("[")[2].rstrip("]").split("-")
+    return f"{item.path.parent.name}/{item.path.stem}" in CONTROLLED and "apache" in words and "corral" not in words
 
 
 def _turn(item: pytest.Item) -> int:

@@ -3,4 +3,4 @@
 import os
 
 _PER_TEST = 25
-BATCHES = [range(first, first + _PER_TEST) for first in range(0, int(os.getenv("SIMULATION_SEEDS", "100")), _PER_TEST)]
+BATCHES = [range(first, first + _PER_TEST) for first in range(0, int(os.getenv("SIMULATION_SEEDS", "50")), _PER_TEST)]

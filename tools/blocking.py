@@ -51,6 +51,7 @@ IN_CALLER: Final = {
     "Session": {"__str__"},
     "Transaction": {"__len__", "check", "create", "delete", "set"},
 }
+SHARED_BASES: Final = {"Closable", "Startable", "Contender", "QueueContender", "TakingQueue"}
 IN_PLACE: Final = {"validate"}
 """Parameters for functions whose result the client needs at once. They are called in the loop's thread, and must not
 block."""
@@ -206,6 +207,10 @@ class Member:
     docstring: str | None = None
     line: int = 0
 
+    @property
+    def place(self) -> tuple[str, int]:
+        return self.source.path, self.line
+
 
 def own_classes(kind: type) -> list[type]:
     return [each for each in kind.__mro__ if each.__module__.startswith("corral.")]
@@ -312,6 +317,9 @@ class Twins:
         for package in ("corral.client", "corral.recipes"):
             module = importlib.import_module(package)
             candidates = {each for name in _exported(module) if _may_have_twin(each := getattr(module, name), package)}
+            # Twins of the bases, so that what several classes inherit is written once.
+            bases = {base for each in candidates for base in own_classes(each) if base.__name__ in SHARED_BASES}
+            candidates |= {each for each in bases if _may_have_twin(each, package)}
             # A twin needs others: those of classes that it returns, and those of classes that return it.
             while new := {each for each in candidates if each not in self.modules and self._needs_twin(each)}:
                 self.modules.update({each: module_for(each) for each in new})
@@ -643,7 +651,7 @@ class Writer:
         parts += filter(None, map(self._function, functions))
         exported = ",\n    ".join(f'"{each}"' for each in sorted([*self.module.own, *others]))
         variables = "\n".join(text for _, text in sorted(self.module.type_variables.items()))
-        original = self.module.name.replace("corral.sync.", "corral.")
+        original = kinds[0].__module__ if kinds else self.module.name.replace("corral.sync.", "corral.")
         return "\n\n".join(
             [
                 f'"""The blocking twins of :mod:`{original}`.\n\n{_GENERATED}\n"""',
@@ -679,6 +687,8 @@ class Writer:
         name = kind.__name__
         original = module.use(kind.__module__, name, running=True, alias=f"Async{name}")
         base = next((each for each in own_classes(kind)[1:] if each in self.twins.modules), None)
+        if any(owner == name for owner, _ in SPECIAL_BODIES):
+            base = None
         inherited = {} if base is None else members_of(base)
         variables = self._generic_variables(kind)
         suffix = f"[{', '.join(variables)}]" if variables else ""
@@ -688,8 +698,8 @@ class Writer:
             bases += self._given(kind, base)
         else:
             bases = f"{module.use('corral.sync.twin', 'Twin', running=True)}[{original}{suffix}]"
-            if variables:
-                bases += f", {module.use('typing', 'Generic', running=True)}{suffix}"
+        if variables and not bases.endswith(suffix):
+            bases += f", {module.use('typing', 'Generic', running=True)}{suffix}"
         header = f"class {name}({bases}, of={original}):"
         lines = [header]
         docstring = DOCSTRINGS.get(name) or translate_docstring(_docstring(definition_of(kind)))
@@ -697,10 +707,8 @@ class Writer:
         if base is not None:
             lines.append(f"    _original: {original}{suffix}")
         for each, member in sorted(members_of(kind).items(), key=lambda item: item[0] != "__init__"):
-            if each in inherited and (inherited[each].source.path, inherited[each].line) == (
-                member.source.path,
-                member.line,
-            ):
+            # A constructor names the original's class, so it cannot be inherited.
+            if each != "__init__" and each in inherited and inherited[each].place == member.place:
                 continue
             if _is_left_out(kind, each):
                 continue
@@ -756,7 +764,7 @@ class Writer:
     def _constructor(self, kind: type, member: Member) -> str:
         assert member.node is not None
         root = self._root(member, member.node)
-        if root is None or _is_made_by_client(kind):
+        if root is None or _is_made_by_client(kind) or kind.__name__ in SHARED_BASES:
             return ""
         signature, arguments = self._signature(member, member.node)
         original = f"Async{kind.__name__}"

@@ -46,7 +46,8 @@ def test_an_import_loads_only_the_recipe_that_is_named() -> None:
         "print(*sorted(name for name in sys.modules if name.startswith('corral.sync.recipes.')), 'Queue' in vars(r))"
     )
     done = subprocess.run([sys.executable, "-c", command], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["corral.sync.recipes.lock", "corral.sync.recipes.ownership", "False"]
+    loaded = [f"corral.sync.recipes.{name}" for name in ("acquisition", "lock", "ownership")]
+    assert done.stdout.split() == [*loaded, "False"]
 
 
 @pytest.mark.parametrize("package", ["corral.recipes", "corral.sync.recipes"])

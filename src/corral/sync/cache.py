@@ -1,4 +1,4 @@
-"""The blocking twins of :mod:`corral.cache`.
+"""The blocking twins of :mod:`corral.client.cache`.
 
 Written by tools/blocking.py: change the original, not this file.
 """
@@ -8,11 +8,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.client.cache import Cache as AsyncCache
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Startable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from types import TracebackType
     from typing import Self
 
     from corral.client.results import Znode
@@ -24,7 +23,7 @@ __all__ = [
 ]
 
 
-class Cache(Twin[AsyncCache], of=AsyncCache):
+class Cache(Startable, of=AsyncCache):
     """The znodes of a subtree by their paths. Reading needs no request.
 
         with zk.cache("/services") as cache:
@@ -37,14 +36,7 @@ class Cache(Twin[AsyncCache], of=AsyncCache):
     the cache.
     """
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
+    _original: AsyncCache
 
     @property
     def path(self) -> str:

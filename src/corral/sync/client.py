@@ -1,4 +1,4 @@
-"""The blocking twins of :mod:`corral.client`.
+"""The blocking twins of :mod:`corral.client.client`.
 
 Written by tools/blocking.py: change the original, not this file.
 """

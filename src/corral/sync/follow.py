@@ -1,4 +1,4 @@
-"""The blocking twins of :mod:`corral.follow`.
+"""The blocking twins of :mod:`corral.client.follow`.
 
 Written by tools/blocking.py: change the original, not this file.
 """
@@ -8,10 +8,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.client.follow import Follower as AsyncFollower
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Startable
 
 if TYPE_CHECKING:
-    from types import TracebackType
     from typing import Self
 
     from corral.client.subtree import Change
@@ -22,7 +21,7 @@ __all__ = [
 ]
 
 
-class Follower(Twin[AsyncFollower], of=AsyncFollower):
+class Follower(Startable, of=AsyncFollower):
     """Every change of a subtree, even after lost connections and sessions. An iterator of :class:`Change`.
 
         with zk.follow("/services") as changes:
@@ -40,14 +39,7 @@ class Follower(Twin[AsyncFollower], of=AsyncFollower):
     continue, for example NoAuthError.
     """
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
+    _original: AsyncFollower
 
     @property
     def path(self) -> str:

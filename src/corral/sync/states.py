@@ -1,4 +1,4 @@
-"""The blocking twins of :mod:`corral.states`.
+"""The blocking twins of :mod:`corral.client.states`.
 
 Written by tools/blocking.py: change the original, not this file.
 """

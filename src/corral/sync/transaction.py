@@ -1,4 +1,4 @@
-"""The blocking twins of :mod:`corral.transaction`.
+"""The blocking twins of :mod:`corral.client.transaction`.
 
 Written by tools/blocking.py: change the original, not this file.
 """

@@ -1,4 +1,4 @@
-"""The blocking twins of :mod:`corral.watch`.
+"""The blocking twins of :mod:`corral.client.watch`.
 
 Written by tools/blocking.py: change the original, not this file.
 """
@@ -8,10 +8,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.client.watch import Watch as AsyncWatch
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Startable
 
 if TYPE_CHECKING:
-    from types import TracebackType
     from typing import Self
 
     from corral.client.watches import WatchEvent
@@ -22,7 +21,7 @@ __all__ = [
 ]
 
 
-class Watch(Twin[AsyncWatch], of=AsyncWatch):
+class Watch(Startable, of=AsyncWatch):
     """Every event of a znode or a subtree, from start to close.
 
         with zk.watch("/services", recursive=True) as events:
@@ -36,14 +35,7 @@ class Watch(Twin[AsyncWatch], of=AsyncWatch):
     read again what has changed: use them if you need every state rather than every event.
     """
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
+    _original: AsyncWatch
 
     @property
     def path(self) -> str:

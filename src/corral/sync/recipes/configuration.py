@@ -11,11 +11,10 @@ from corral.client import OPEN
 from corral.recipes.configuration import HISTORY
 from corral.recipes.configuration import Configuration as AsyncConfiguration
 from corral.sync.client import Client
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Startable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
-    from types import TracebackType
     from typing import Self
 
     from corral.client import Acl
@@ -29,7 +28,7 @@ __all__ = [
 ]
 
 
-class Configuration(Twin[AsyncConfiguration[_T]], Generic[_T], of=AsyncConfiguration):
+class Configuration(Startable, Generic[_T], of=AsyncConfiguration):
     """A configuration object that every process has in memory, and that any process can publish.
 
         with Configuration(zk, "/config/web", DataclassCodec(Limits), validate=check) as limits:
@@ -45,6 +44,8 @@ class Configuration(Twin[AsyncConfiguration[_T]], Generic[_T], of=AsyncConfigura
     :meth:`publish`, :meth:`rollback` and :meth:`history` work without :meth:`start`, and continue after lost
     connections and sessions. If a publication is cancelled, it may or may not have been done.
     """
+
+    _original: AsyncConfiguration[_T]
 
     def __init__(
         self,
@@ -85,15 +86,6 @@ class Configuration(Twin[AsyncConfiguration[_T]], Generic[_T], of=AsyncConfigura
                 acl=acl,
             ),
         )
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
 
     @property
     def path(self) -> str:

@@ -13,12 +13,10 @@ from corral.recipes.counter import AtomicValue as AsyncAtomicValue
 from corral.recipes.counter import Counter as AsyncCounter
 from corral.recipes.counter import Layout
 from corral.sync.client import Client
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Closable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from types import TracebackType
-    from typing import Self
 
     from corral.recipes.counter import Change, Reading
 
@@ -32,7 +30,7 @@ __all__ = [
 ]
 
 
-class AtomicValue(Twin[AsyncAtomicValue[_T]], Generic[_T], of=AsyncAtomicValue):
+class AtomicValue(Closable, Generic[_T], of=AsyncAtomicValue):
     """A value that is changed by compare-and-set, with the version of its znode.
 
     All changes are made exactly once, even if the connection is lost. If the session ends while a request is in
@@ -40,19 +38,12 @@ class AtomicValue(Twin[AsyncAtomicValue[_T]], Generic[_T], of=AsyncAtomicValue):
     cancellation.
     """
 
+    _original: AsyncAtomicValue[_T]
+
     def __init__(self, zk: Client, path: str, start: _T) -> None:
         """Prepare it; nothing is sent. The first change creates the znode; until then the value is ``start``."""
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncAtomicValue, zk._original, path, start))
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
 
     @property
     def path(self) -> str:

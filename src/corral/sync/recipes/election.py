@@ -12,13 +12,12 @@ from corral.recipes.election import Election as AsyncElection
 from corral.recipes.election import LeaderLatch as AsyncLeaderLatch
 from corral.recipes.queue_of_claims import KAZOO
 from corral.sync.client import Client
+from corral.sync.lifetimes import Startable
+from corral.sync.recipes.lock import QueueContender
 from corral.sync.recipes.ownership import Held
-from corral.sync.twin import Twin
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-    from contextlib import AbstractContextManager
-    from types import TracebackType
     from typing import Self
 
     from corral.client import Acl
@@ -32,7 +31,7 @@ __all__ = [
 ]
 
 
-class Election(Twin[AsyncElection], of=AsyncElection):
+class Election(QueueContender, of=AsyncElection):
     """An election at ``path``, for a function that must run in only one place::
 
         def lead(held):
@@ -42,6 +41,8 @@ class Election(Twin[AsyncElection], of=AsyncElection):
 
     The arguments are those of :class:`~corral.sync.recipes.Lock`. An election can also be used like a lock.
     """
+
+    _original: AsyncElection
 
     def __init__(
         self,
@@ -54,74 +55,6 @@ class Election(Twin[AsyncElection], of=AsyncElection):
     ) -> None:
         portal = client._portal
         self._stand_for(portal, portal.run(AsyncElection, client._original, path, identifier, acl=acl, dialect=dialect))
-
-    @property
-    def client(self) -> Client:
-        return Client._of(self._portal, self._original.client)
-
-    @property
-    def path(self) -> str:
-        return self._original.path
-
-    @property
-    def identifier(self) -> str:
-        """The name that other clients see in the queue."""
-        return self._original.identifier
-
-    @property
-    def is_held(self) -> bool:
-        """Whether the last ownership that was acquired through this object still exists."""
-        return self._original.is_held
-
-    def acquire(self, *, timeout: float | None = None) -> Held:
-        """Wait for the ownership.
-
-        The wait continues after lost connections and lost sessions, without limit unless there is a ``timeout`` in
-        seconds. A cancelled or timed out call leaves nothing behind: its claim is removed in the background, as soon as
-        there is a connection.
-
-        Raises:
-            TimeoutError: the ``timeout`` is over.
-            RuntimeError: this object already holds it, or waits for it.
-            ClientClosedError: the client has been closed, or was never started.
-            KeeperError: the service refuses the claim, for example with NoAuthError.
-        """
-        return Held._of(self._portal, self._portal.call(self._original.acquire, timeout=timeout))
-
-    def try_acquire(self) -> Held | None:
-        """Acquire it without waiting for another client; None if another client has it or was first. Raises as
-        :meth:`acquire`.
-
-        Without a connection this waits for one.
-        """
-        return (
-            Held._of(self._portal, found)
-            if (found := self._portal.call(self._original.try_acquire)) is not None
-            else None
-        )
-
-    def hold(self, *, timeout: float | None = None, cancel_when_lost: bool = False) -> AbstractContextManager[Held]:
-        """Acquire it for a ``with`` block.
-
-        With ``cancel_when_lost`` the block is cancelled when the ownership is lost. Otherwise the block continues, and
-        can check ``held.is_held`` or wait for ``held.lost()``. In both cases the block then raises OwnershipLostError.
-        """
-        return self._portal.context(
-            lambda: self._original.hold(timeout=timeout, cancel_when_lost=cancel_when_lost),
-            lambda each: Held._of(self._portal, each),
-        )
-
-    def __enter__(self) -> Held:
-        return Held._of(self._portal, self._portal.enter(self._original))
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool | None:
-        return self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def contenders(self) -> list[str]:
-        """The identifiers of the owner and of the waiting clients, in order."""
-        return self._portal.call(self._original.contenders)
 
     def run(self, lead: Callable[[Held], _T]) -> _T:
         """Take part until ``lead(held)`` has returned as the leader. Returns its result.
@@ -142,7 +75,7 @@ class Election(Twin[AsyncElection], of=AsyncElection):
         return self._portal.call(self._original.leader)
 
 
-class LeaderLatch(Twin[AsyncLeaderLatch], of=AsyncLeaderLatch):
+class LeaderLatch(Startable, of=AsyncLeaderLatch):
     """Takes part in an election from start to close, and knows whether it leads::
 
         with LeaderLatch(zk, "/services/billing/leader") as latch:
@@ -153,6 +86,8 @@ class LeaderLatch(Twin[AsyncLeaderLatch], of=AsyncLeaderLatch):
     After a loss of the leadership it competes again. The arguments are those of :class:`~corral.sync.recipes.Lock`,
     with whose claims it competes. In CURATOR's dialect it competes with Curator's LeaderLatch.
     """
+
+    _original: AsyncLeaderLatch
 
     def __init__(
         self,
@@ -167,15 +102,6 @@ class LeaderLatch(Twin[AsyncLeaderLatch], of=AsyncLeaderLatch):
         self._stand_for(
             portal, portal.run(AsyncLeaderLatch, client._original, path, identifier, acl=acl, dialect=dialect)
         )
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
 
     @property
     def path(self) -> str:

@@ -11,15 +11,14 @@ from corral.recipes.locking_queue import ClaimedItem as AsyncClaimedItem
 from corral.recipes.locking_queue import LockingQueue as AsyncLockingQueue
 from corral.recipes.queue import DEFAULT_PRIORITY
 from corral.sync.client import Client
+from corral.sync.lifetimes import Closable
 from corral.sync.recipes.ownership import Held
 from corral.sync.states import Session
-from corral.sync.twin import Twin
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from random import Random
     from types import TracebackType
-    from typing import Self
 
     from corral.client import Created
 
@@ -30,7 +29,41 @@ __all__ = [
 ]
 
 
-class LockingQueue(Twin[AsyncLockingQueue], of=AsyncLockingQueue):
+class ClaimedItem(Held, of=AsyncClaimedItem):
+    """An item that is being processed. The end of the block acknowledges it; an exception returns it to the queue.
+
+    It is also a :class:`~corral.sync.recipes.Held`: it has a fencing token, and notices its loss. If the session
+    ends, another taker gets the item.
+    """
+
+    _original: AsyncClaimedItem
+
+    def __init__(self, zk: Client, session: Session, claim: Created, entry: str, data: bytes) -> None:
+        portal = zk._portal
+        self._stand_for(portal, portal.run(AsyncClaimedItem, zk._original, session._original, claim, entry, data))
+
+    @property
+    def data(self) -> bytes:
+        return self._original.data
+
+    def ack(self) -> None:
+        """Acknowledge the item, which deletes it. Returns when it is deleted.
+
+        Without a connection this waits for one until the session ends. If the call is cancelled, the acknowledgement
+        continues in the background.
+
+        Raises OwnershipLostError if the session has ended. The item will be delivered again, unless the session ended
+        during the acknowledgement.
+        """
+        self._portal.call(self._original.ack)
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._portal.end_block(self._original.__aexit__, kind, error, trace)
+
+
+class LockingQueue(Closable, of=AsyncLockingQueue):
     """Delivers each item until it has been processed::
 
         queue = corral.sync.recipes.LockingQueue(zk, "/jobs")
@@ -45,19 +78,12 @@ class LockingQueue(Twin[AsyncLockingQueue], of=AsyncLockingQueue):
     its place. Takers that try to take the same item choose among the first few of the same priority.
     """
 
+    _original: AsyncLockingQueue
+
     def __init__(self, zk: Client, path: str, *, name: str | None = None, random: Random | None = None) -> None:
         """Prepare it; nothing is sent. ``name`` is written into the claims, for people to read."""
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncLockingQueue, zk._original, path, name=name, random=random))
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
 
     @property
     def path(self) -> str:
@@ -98,37 +124,3 @@ class LockingQueue(Twin[AsyncLockingQueue], of=AsyncLockingQueue):
             if (found := self._portal.call(self._original.take_now)) is not None
             else None
         )
-
-
-class ClaimedItem(Held, of=AsyncClaimedItem):
-    """An item that is being processed. The end of the block acknowledges it; an exception returns it to the queue.
-
-    It is also a :class:`~corral.sync.recipes.Held`: it has a fencing token, and notices its loss. If the session
-    ends, another taker gets the item.
-    """
-
-    _original: AsyncClaimedItem
-
-    def __init__(self, zk: Client, session: Session, claim: Created, entry: str, data: bytes) -> None:
-        portal = zk._portal
-        self._stand_for(portal, portal.run(AsyncClaimedItem, zk._original, session._original, claim, entry, data))
-
-    @property
-    def data(self) -> bytes:
-        return self._original.data
-
-    def ack(self) -> None:
-        """Acknowledge the item, which deletes it. Returns when it is deleted.
-
-        Without a connection this waits for one until the session ends. If the call is cancelled, the acknowledgement
-        continues in the background.
-
-        Raises OwnershipLostError if the session has ended. The item will be delivered again, unless the session ended
-        during the acknowledgement.
-        """
-        self._portal.call(self._original.ack)
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)

@@ -11,11 +11,10 @@ from corral.client import OPEN
 from corral.recipes.membership import Members as AsyncMembers
 from corral.recipes.membership import Registration as AsyncRegistration
 from corral.sync.client import Client
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Startable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
-    from types import TracebackType
     from typing import Self
 
     from corral.client import Acl
@@ -28,7 +27,7 @@ __all__ = [
 ]
 
 
-class Members(Twin[AsyncMembers], of=AsyncMembers):
+class Members(Startable, of=AsyncMembers):
     """The members of a group, kept in memory. Reading needs no request.
 
         with Members(zk, "/services/web") as members:
@@ -41,18 +40,11 @@ class Members(Twin[AsyncMembers], of=AsyncMembers):
     the changes. Only ephemeral znodes are members. The order is by name.
     """
 
+    _original: AsyncMembers
+
     def __init__(self, zk: Client, group: str) -> None:
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncMembers, zk._original, group))
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
 
     @property
     def group(self) -> str:
@@ -112,7 +104,7 @@ class Members(Twin[AsyncMembers], of=AsyncMembers):
         self._portal.call(self._original.wait_for, self._portal.in_place(condition))
 
 
-class Registration(Twin[AsyncRegistration], of=AsyncRegistration):
+class Registration(Startable, of=AsyncRegistration):
     """Keeps a member registered, from start to close.
 
         with Registration(zk, "/services/web", "web-1", b"10.0.0.5:8080") as member:
@@ -124,19 +116,12 @@ class Registration(Twin[AsyncRegistration], of=AsyncRegistration):
     last session of the same process, until it expires.
     """
 
+    _original: AsyncRegistration
+
     def __init__(self, zk: Client, group: str, name: str, data: bytes = b"", *, acl: Sequence[Acl] = OPEN) -> None:
         """Prepare it; nothing is sent yet. A missing group is created with the same ``acl``."""
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncRegistration, zk._original, group, name, data, acl=acl))
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
 
     @property
     def path(self) -> str:

@@ -9,12 +9,9 @@ from typing import TYPE_CHECKING
 
 from corral.recipes.naming import Names as AsyncNames
 from corral.sync.client import Client
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Closable
 
 if TYPE_CHECKING:
-    from types import TracebackType
-    from typing import Self
-
     from corral.client import Znode
 
 
@@ -23,7 +20,7 @@ __all__ = [
 ]
 
 
-class Names(Twin[AsyncNames], of=AsyncNames):
+class Names(Closable, of=AsyncNames):
     """The names of one namespace::
 
         names = corral.sync.recipes.Names(zk, "/names")
@@ -34,19 +31,12 @@ class Names(Twin[AsyncNames], of=AsyncNames):
     ConnectionLoss is raised: the change may or may not have been made. The same is true after a cancellation.
     """
 
+    _original: AsyncNames
+
     def __init__(self, zk: Client, namespace: str) -> None:
         """Prepare it; nothing is sent."""
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncNames, zk._original, namespace))
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
 
     @property
     def namespace(self) -> str:

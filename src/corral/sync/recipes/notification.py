@@ -11,11 +11,10 @@ from corral.client import OPEN
 from corral.recipes.notification import Listener as AsyncListener
 from corral.recipes.notification import notify as async_notify
 from corral.sync.client import Client
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Startable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from types import TracebackType
     from typing import Self
 
     from corral.client import Acl
@@ -28,7 +27,7 @@ __all__ = [
 ]
 
 
-class Listener(Twin[AsyncListener], of=AsyncListener):
+class Listener(Startable, of=AsyncListener):
     """Receives notifications, even after lost connections and sessions::
 
         with Listener(zk, "/bells/reload") as listener:
@@ -39,18 +38,11 @@ class Listener(Twin[AsyncListener], of=AsyncListener):
     and the number of those it has missed. Use a :class:`~corral.sync.recipes.Topic` to get all messages.
     """
 
+    _original: AsyncListener
+
     def __init__(self, zk: Client, path: str) -> None:
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncListener, zk._original, path))
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
 
     @property
     def path(self) -> str:

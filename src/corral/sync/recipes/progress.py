@@ -12,12 +12,11 @@ from corral.recipes.progress import REPORT_INTERVAL_S
 from corral.recipes.progress import ProgressBoard as AsyncProgressBoard
 from corral.recipes.progress import ProgressReporter as AsyncProgressReporter
 from corral.sync.client import Client
+from corral.sync.lifetimes import Startable
 from corral.sync.recipes.membership import Members
-from corral.sync.twin import Twin
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
-    from types import TracebackType
     from typing import Self
 
     from corral.client import Acl
@@ -30,7 +29,7 @@ __all__ = [
 ]
 
 
-class ProgressBoard(Twin[AsyncProgressBoard], of=AsyncProgressBoard):
+class ProgressBoard(Startable, of=AsyncProgressBoard):
     """All connected workers and their progress, kept in memory::
 
     with ProgressBoard(zk, "/workers") as board:
@@ -40,18 +39,11 @@ class ProgressBoard(Twin[AsyncProgressBoard], of=AsyncProgressBoard):
             ...
     """
 
+    _original: AsyncProgressBoard
+
     def __init__(self, zk: Client, group: str) -> None:
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncProgressBoard, zk._original, group))
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
 
     @property
     def members(self) -> Members:
@@ -85,7 +77,7 @@ class ProgressBoard(Twin[AsyncProgressBoard], of=AsyncProgressBoard):
         self._portal.call(self._original.wait_for, self._portal.in_place(condition))
 
 
-class ProgressReporter(Twin[AsyncProgressReporter], of=AsyncProgressReporter):
+class ProgressReporter(Startable, of=AsyncProgressReporter):
     """Shows that a worker lives, and its progress, in an ephemeral znode::
 
         with ProgressReporter(zk, "/workers", "worker-7") as reporter:
@@ -97,6 +89,8 @@ class ProgressReporter(Twin[AsyncProgressReporter], of=AsyncProgressReporter):
     again. Only the newest report is written, at most once in ``interval`` seconds, and the last one before the end.
     """
 
+    _original: AsyncProgressReporter
+
     def __init__(
         self, zk: Client, group: str, name: str, *, interval: float = REPORT_INTERVAL_S, acl: Sequence[Acl] = OPEN
     ) -> None:
@@ -105,15 +99,6 @@ class ProgressReporter(Twin[AsyncProgressReporter], of=AsyncProgressReporter):
         self._stand_for(
             portal, portal.run(AsyncProgressReporter, zk._original, group, name, interval=interval, acl=acl)
         )
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
 
     def start(self) -> Self:
         """Register without progress. ``with`` calls this. Waits while another session has the name."""

@@ -12,11 +12,11 @@ from corral.recipes.pubsub import KEPT
 from corral.recipes.pubsub import Subscription as AsyncSubscription
 from corral.recipes.pubsub import Topic as AsyncTopic
 from corral.sync.client import Client
+from corral.sync.lifetimes import Startable
 from corral.sync.twin import Twin
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from types import TracebackType
     from typing import Self
 
     from corral.client import Acl
@@ -27,59 +27,6 @@ __all__ = [
     "Subscription",
     "Topic",
 ]
-
-
-class Subscription(Twin[AsyncSubscription], of=AsyncSubscription):
-    """The messages of a topic, as an iterator of :class:`Message` and :class:`Missed`. Made by a :class:`Topic`.
-
-    It continues after lost connections and sessions, without loss as long as the messages are kept. Waiting for the
-    next message can be cancelled and repeated. After a restart, a subscription with a name gets the messages again
-    that it has not acknowledged. The iteration ends when the subscription or the client is closed.
-    """
-
-    def __init__(self, zk: Client, topic: str, name: str | None, *, from_oldest: bool, acl: Sequence[Acl]) -> None:
-        portal = zk._portal
-        self._stand_for(
-            portal, portal.run(AsyncSubscription, zk._original, topic, name, from_oldest=from_oldest, acl=acl)
-        )
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
-
-    @property
-    def name(self) -> str | None:
-        return self._original.name
-
-    def start(self) -> Self:
-        """Begin. No later message is missed. ``with`` calls this."""
-        self._portal.call(self._original.start)
-        return self
-
-    def close(self) -> None:
-        """End the subscription. The position of a subscriber with a name stays in the service."""
-        self._portal.leave(self._original.close)
-
-    def __iter__(self) -> Self:
-        self._original.__aiter__()
-        return self
-
-    def __next__(self) -> Message | Missed:
-        with self._turn:
-            return self._portal.next(self._original.__anext__)
-
-    def acknowledge(self, message: Message) -> None:
-        """Store that this message and all earlier ones have been processed. For a subscription with a name.
-
-        Continues after lost connections and sessions. If the call is cancelled, the position may or may not have been
-        stored. Raises RuntimeError for a subscription without a name.
-        """
-        self._portal.call(self._original.acknowledge, message)
 
 
 class Topic(Twin[AsyncTopic], of=AsyncTopic):
@@ -127,3 +74,49 @@ class Topic(Twin[AsyncTopic], of=AsyncTopic):
     def forget(self, name: str) -> None:
         """Delete the position of a subscriber."""
         self._portal.call(self._original.forget, name)
+
+
+class Subscription(Startable, of=AsyncSubscription):
+    """The messages of a topic, as an iterator of :class:`Message` and :class:`Missed`. Made by a :class:`Topic`.
+
+    It continues after lost connections and sessions, without loss as long as the messages are kept. Waiting for the
+    next message can be cancelled and repeated. After a restart, a subscription with a name gets the messages again
+    that it has not acknowledged. The iteration ends when the subscription or the client is closed.
+    """
+
+    _original: AsyncSubscription
+
+    def __init__(self, zk: Client, topic: str, name: str | None, *, from_oldest: bool, acl: Sequence[Acl]) -> None:
+        portal = zk._portal
+        self._stand_for(
+            portal, portal.run(AsyncSubscription, zk._original, topic, name, from_oldest=from_oldest, acl=acl)
+        )
+
+    @property
+    def name(self) -> str | None:
+        return self._original.name
+
+    def start(self) -> Self:
+        """Begin. No later message is missed. ``with`` calls this."""
+        self._portal.call(self._original.start)
+        return self
+
+    def close(self) -> None:
+        """End the subscription. The position of a subscriber with a name stays in the service."""
+        self._portal.leave(self._original.close)
+
+    def __iter__(self) -> Self:
+        self._original.__aiter__()
+        return self
+
+    def __next__(self) -> Message | Missed:
+        with self._turn:
+            return self._portal.next(self._original.__anext__)
+
+    def acknowledge(self, message: Message) -> None:
+        """Store that this message and all earlier ones have been processed. For a subscription with a name.
+
+        Continues after lost connections and sessions. If the call is cancelled, the position may or may not have been
+        stored. Raises RuntimeError for a subscription without a name.
+        """
+        self._portal.call(self._original.acknowledge, message)

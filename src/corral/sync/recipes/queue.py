@@ -10,41 +10,26 @@ from typing import TYPE_CHECKING
 from corral.recipes.queue import DEFAULT_PRIORITY
 from corral.recipes.queue import PriorityQueue as AsyncPriorityQueue
 from corral.recipes.queue import Queue as AsyncQueue
+from corral.recipes.queue import TakingQueue as AsyncTakingQueue
 from corral.sync.client import Client
-from corral.sync.twin import Twin
+from corral.sync.lifetimes import Closable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from random import Random
-    from types import TracebackType
-    from typing import Self
 
 
 __all__ = [
     "PriorityQueue",
     "Queue",
+    "TakingQueue",
 ]
 
 
-class PriorityQueue(Twin[AsyncPriorityQueue], of=AsyncPriorityQueue):
-    """A queue in which the smallest priority comes first, and then the item that was added first.
+class TakingQueue(Closable, of=AsyncTakingQueue):
+    """A queue whose items are deleted when they are taken."""
 
-    Otherwise it is like :class:`Queue`.
-    """
-
-    def __init__(self, zk: Client, path: str, *, random: Random | None = None) -> None:
-        """Prepare it; nothing is sent. ``random`` spreads takers that try to take the same items."""
-        portal = zk._portal
-        self._stand_for(portal, portal.run(AsyncPriorityQueue, zk._original, path, random=random))
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
+    _original: AsyncTakingQueue
 
     @property
     def path(self) -> str:
@@ -81,6 +66,20 @@ class PriorityQueue(Twin[AsyncPriorityQueue], of=AsyncPriorityQueue):
         """Take 1 to ``at_most`` items in one transaction. Waits for the first. Raises as :meth:`take`."""
         return self._portal.call(self._original.take_many, at_most)
 
+
+class PriorityQueue(TakingQueue, of=AsyncPriorityQueue):
+    """A queue in which the smallest priority comes first, and then the item that was added first.
+
+    Otherwise it is like :class:`Queue`.
+    """
+
+    _original: AsyncPriorityQueue
+
+    def __init__(self, zk: Client, path: str, *, random: Random | None = None) -> None:
+        """Prepare it; nothing is sent. ``random`` spreads takers that try to take the same items."""
+        portal = zk._portal
+        self._stand_for(portal, portal.run(AsyncPriorityQueue, zk._original, path, random=random))
+
     def put(self, item: bytes, priority: int = DEFAULT_PRIORITY) -> None:
         """Add an item, as :meth:`Queue.put`. ``priority`` is from 0 (first) to 999. Raises ValueError for another
         one.
@@ -92,7 +91,7 @@ class PriorityQueue(Twin[AsyncPriorityQueue], of=AsyncPriorityQueue):
         self._portal.call(self._original.put_many, items, priority)
 
 
-class Queue(Twin[AsyncQueue], of=AsyncQueue):
+class Queue(TakingQueue, of=AsyncQueue):
     """A queue, first in, first out::
 
         queue = corral.sync.recipes.Queue(zk, "/jobs")
@@ -106,54 +105,12 @@ class Queue(Twin[AsyncQueue], of=AsyncQueue):
     end that.
     """
 
+    _original: AsyncQueue
+
     def __init__(self, zk: Client, path: str, *, random: Random | None = None) -> None:
         """Prepare it; nothing is sent. ``random`` spreads takers that try to take the same items."""
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncQueue, zk._original, path, random=random))
-
-    def __enter__(self) -> Self:
-        self._portal.enter(self._original)
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._portal.end_block(self._original.__aexit__, kind, error, trace)
-
-    @property
-    def path(self) -> str:
-        return self._original.path
-
-    def close(self) -> None:
-        """Remove this object's watches and receipts. The queue and its items stay. Without this call, they end with the
-        session.
-        """
-        self._portal.leave(self._original.close)
-
-    def size(self) -> int:
-        """The number of items that the client's server knows of, including those that are being processed."""
-        return self._portal.call(self._original.size)
-
-    def take(self) -> bytes:
-        """Take the next item. Waits for one.
-
-        The transaction that deletes the item also writes a receipt. So a lost connection neither loses nor
-        repeats an item. If the call is cancelled and an item has been taken by then, the item is put back at its place;
-        without a connection, that waits for one.
-
-        Raises:
-            ConnectionLoss: the session ended while the request was in flight. An item may have been taken, and is then
-                lost, because this queue delivers at most once.
-        """
-        return self._portal.call(self._original.take)
-
-    def take_now(self) -> bytes | None:
-        """Take the next item; None if the client's server knows of none. Raises as :meth:`take`."""
-        return self._portal.call(self._original.take_now)
-
-    def take_many(self, at_most: int) -> list[bytes]:
-        """Take 1 to ``at_most`` items in one transaction. Waits for the first. Raises as :meth:`take`."""
-        return self._portal.call(self._original.take_many, at_most)
 
     def put(self, item: bytes) -> None:
         """Add an item, exactly once, even if connections are lost.

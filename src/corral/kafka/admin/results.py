@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
-from corral.kafka.client.errors import BrokerError, ClientError
+from corral.kafka.client.errors import BrokerError, ClientError, DisconnectedError
 from corral.kafka.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -18,6 +18,15 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 ANY_BROKER: Final = -1
+_ALREADY_DONE: Final = frozenset(
+    {
+        ErrorCode.TOPIC_ALREADY_EXISTS,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.INVALID_PARTITIONS,
+        ErrorCode.GROUP_ID_NOT_FOUND,
+    }
+)
+"""What a broker responds to a repeated change."""
 Route = Callable[[list[K]], Awaitable[Mapping[K, int | ClientError]]]
 """Finds the broker id for each key."""
 Send = Callable[["BrokerConnection", list[K]], Awaitable[Mapping[K, V | ClientError]]]
@@ -98,6 +107,7 @@ async def scatter(
     outcomes: dict[K, V | ClientError] = dict.fromkeys(pending, ClientError("the response does not mention it"))
     backoff = client.backoff(retry_s)
     has_sent = False
+    unconfirmed: set[K] = set()
 
     async def send_to(broker_id: int, batch: list[K]) -> None:
         try:
@@ -105,6 +115,8 @@ async def scatter(
             responses = await send(connection, batch)
         except ClientError as error:
             responses = dict.fromkeys(batch, error)
+            if isinstance(error, DisconnectedError):
+                unconfirmed.update(batch)
         outcomes.update({key: responses[key] for key in batch if key in responses})
 
     while pending:
@@ -129,4 +141,7 @@ async def scatter(
         if not pending or backoff.expired:
             break
         await asyncio.sleep(backoff.next())
+    for key in unconfirmed:
+        if isinstance(conflict := outcomes[key], BrokerError) and conflict.code in _ALREADY_DONE:
+            outcomes[key] = conflict.about("", "; an earlier attempt got no response, and may have made this change")
     return Results(outcomes)

@@ -14,9 +14,11 @@ from corral.kafka.admin.groups import Group, GroupType
 from corral.kafka.admin.results import Results
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.client import KafkaClient
-from corral.kafka.client.errors import BrokerError, UnavailableError
+from corral.kafka.client.connection import BrokerConnection
+from corral.kafka.client.errors import BrokerError, DisconnectedError, UnavailableError
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.topics import CreateTopicsRequest
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.testing import Cluster
 
@@ -141,6 +143,26 @@ def test_a_broker_that_fails_is_part_of_the_result():
             assert list((await groups.list_groups(client, retry_s=0)).split()[1]) == [victim]
 
         run(cluster, test)
+
+
+def test_a_conflict_after_a_lost_response_names_its_possible_cause(cluster, monkeypatch):
+    request, lost = BrokerConnection.request, []
+
+    async def lose_first_response(connection, message, *arguments):
+        response = await request(connection, message, *arguments)
+        if isinstance(message, CreateTopicsRequest) and not lost:
+            lost.append(response)
+            raise DisconnectedError("the connection is lost")
+        return response
+
+    async def test(client):
+        for is_explained in (True, False):
+            error = (await topics.create_topics(client, {"twice": NewTopic()})).split()[1]["twice"]
+            assert error.code == ErrorCode.TOPIC_ALREADY_EXISTS
+            assert ("an earlier attempt" in str(error)) == is_explained
+
+    monkeypatch.setattr(BrokerConnection, "request", lose_first_response)
+    run(cluster, test)
 
 
 def test_errors_that_nobody_reads_give_a_warning():

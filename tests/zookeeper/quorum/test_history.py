@@ -19,12 +19,12 @@ from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.history import History, apply
 from corral.zookeeper.quorum.leader.sync_plan import SyncPlan, Way, plan_sync
 from corral.zookeeper.server.config import from_properties
-from corral.zookeeper.server.database import Database, is_whole
+from corral.zookeeper.server.database import Database
 from corral.zookeeper.server.stats import ServerStats
 from corral.zookeeper.storage.files import ACCEPTED_EPOCH, list_logs, list_snapshots
 from corral.zookeeper.storage.purge import plan_purge, purge
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
-from corral.zookeeper.storage.snapshot_file import write_snapshot
+from corral.zookeeper.storage.snapshot_file import find_damage, write_snapshot
 from corral.zookeeper.storage.txnlog.marks import SPACING_BYTES
 from corral.zookeeper.tree.datatree import DataTree
 from tests.support.faulty_disk import FailingFileSystem, disk_full, input_output_error
@@ -393,7 +393,7 @@ def test_zookeeper_2846_a_purge_that_stops_midway_leaves_no_such_log_without_its
             for counter in range(1, 4):
                 await history.append([entry(counter, 5 << 32)])
                 write_snapshot(directory, SnapshotEncoder(history.tree, digests=True, last_zxid_section=True))
-            plan = plan_purge(directory, history.database.log_directory, 3, is_whole)
+            plan = plan_purge(directory, history.database.log_directory, 3, lambda file: not find_damage(file))
             assert len(plan.paths) == 3
             disk = FailingFileSystem()
             disk.fail("unlink", input_output_error, after=removed)

@@ -10,12 +10,11 @@ import pytest
 from corral.jute.ops import OpCode
 from corral.jute.records import Acl, CreateTxn, DeleteTxn, ErrorTxn, Id
 from corral.system.errors import StorageError
-from corral.zookeeper.server.database import is_whole
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.purge import plan_purge, purge
 from corral.zookeeper.storage.recovery import Recovered, recover
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
-from corral.zookeeper.storage.snapshot_file import write_snapshot
+from corral.zookeeper.storage.snapshot_file import find_damage, write_snapshot
 from corral.zookeeper.storage.txnlog import TxnLogWriter
 from corral.zookeeper.tree.datatree import DataTree
 from tests.support.zookeeper.trees import (
@@ -181,7 +180,7 @@ def test_zookeeper_3231_purging_spares_the_last_snapshots_that_are_whole(disk: D
         snapshots.append(disk.write_snapshot())
     for path, kept_bytes in zip(snapshots[-3:], (0, 30, -1), strict=True):
         path.write_bytes(path.read_bytes()[:kept_bytes])
-    plan = plan_purge(disk.snapshots, disk.logs, 3, is_whole)
+    plan = plan_purge(disk.snapshots, disk.logs, 3, lambda file: not find_damage(file))
     assert plan.snapshots == tuple(snapshots[:2])
     purge(plan)
     recovered = disk.recover()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 from pathlib import Path
 from typing import Any
@@ -18,13 +17,13 @@ from corral.cli.files.options import (
     write_line,
 )
 from corral.jute.primitives import JuteError
+from corral.ops.datadir.log_check import check_log, logs_in, read_header
 from corral.ops.datadir.log_repair import LogRepair, truncate_log
 from corral.ops.datadir.log_text import decode_at, transaction_line, transaction_object
 from corral.ops.reporter import Reporter
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs, list_lookalikes
-from corral.zookeeper.storage.txnlog import Damage, EndKind, GoodRecord, decode_entry, read_from, scan_log
-from corral.zookeeper.storage.txnlog.format import HEADER, MAGIC
+from corral.zookeeper.storage.txnlog import EndKind, GoodRecord, decode_entry, read_from, scan_log
 
 
 @click.group()
@@ -45,7 +44,7 @@ def dump(paths: tuple[Path, ...], as_json: bool) -> None:
     damaged = False
     for path in paths:
         with report_storage_errors():
-            for file in _logs_in(path) if path.is_dir() else (path,):
+            for file in logs_in(path) if path.is_dir() else (path,):
                 damaged |= _dump_json(file) if as_json else _dump_text(file)
     if damaged:
         raise SystemExit(1)
@@ -116,7 +115,7 @@ def chop(file: Path, zxid: int, output: Path | None) -> None:
 
 
 def _dump_text(path: Path) -> bool:
-    version, database_id = _read_header(path)
+    version, database_id = read_header(path)
     write_line(f"ZooKeeper Transactional Log File with dbid {database_id} txnlog format version {version}")
     count, damaged = 0, False
     for item in scan_log(path):
@@ -137,7 +136,7 @@ def _dump_text(path: Path) -> bool:
 
 
 def _dump_json(path: Path) -> bool:
-    _read_header(path)
+    read_header(path)
     damaged = False
     for item in scan_log(path):
         place: dict[str, Any] = {"file": str(path), "offset": item.offset}
@@ -156,55 +155,32 @@ def _dump_json(path: Path) -> bool:
 
 
 def _verify_file(path: Path, as_json: bool) -> bool:
-    count = 0
-    first_zxid: int | None = None
-    last_zxid: int | None = None
-    damages: list[Damage] = []
-    undecodable: list[str] = []
-    for item in scan_log(path):
-        if isinstance(item, Damage):
-            damages.append(item)
-            continue
-        count += 1
-        last_zxid = item.zxid
-        first_zxid = item.zxid if first_zxid is None else first_zxid
-        try:
-            decode_entry(item.entry)
-        except JuteError as error:
-            undecodable.append(f"{path} at offset {item.offset}: the transaction cannot be decoded: {error}")
-    sound = not undecodable and all(damage.ending.kind is EndKind.TORN for damage in damages)
+    check = check_log(path)
+    first_zxid, last_zxid = check.first_zxid, check.last_zxid
     if as_json:
         print_json(
             {
                 "file": str(path),
-                "transactions": count,
+                "transactions": check.transactions,
                 "first_zxid": None if first_zxid is None else hex(first_zxid),
                 "last_zxid": None if last_zxid is None else hex(last_zxid),
-                "sound": sound,
+                "sound": check.is_sound,
                 "damage": [
                     {"offset": damage.offset, "kind": damage.ending.kind.value, "reason": damage.ending.reason}
-                    for damage in damages
+                    for damage in check.damage
                 ],
-                "undecodable": undecodable,
+                "undecodable": check.undecodable,
             }
         )
-        return sound
+        return check.is_sound
     span = "" if first_zxid is None or last_zxid is None else f", zxid {first_zxid:#x} to {last_zxid:#x}"
-    write_line(f"{path}: {count} transactions{span}")
-    for damage in damages:
+    write_line(f"{path}: {check.transactions} transactions{span}")
+    for damage in check.damage:
         kind = "torn by a crash" if damage.ending.kind is EndKind.TORN else "damaged"
         print_error(f"{path} at offset {damage.offset}: {kind}: {damage.ending.reason}")
-    for line in undecodable:
+    for line in check.undecodable:
         print_error(line)
-    return sound
-
-
-def _logs_in(directory: Path) -> list[Path]:
-    """The logs in a data directory, or in the ``version-2`` within it."""
-    logs = list_logs(directory) or list_logs(directory / VERSION_DIRECTORY)
-    if not logs:
-        raise StorageError("no transaction log here", directory)
-    return [each.path for each in logs]
+    return check.is_sound
 
 
 def _verify_directory(directory: Path, as_json: bool) -> bool:
@@ -229,14 +205,3 @@ def _verify_directory(directory: Path, as_json: bool) -> bool:
         print_error(f"a server would refuse these logs: {error}")
         return False
     return sound
-
-
-def _read_header(path: Path) -> tuple[int, int]:
-    """Format version and database id. Raises StorageError if the file does not begin like a log."""
-    with path.open("rb") as file:
-        head = file.read(len(HEADER))
-    if len(head) < len(HEADER):
-        raise StorageError(f"the file has only {len(head)} bytes, but the header of a log has {len(HEADER)}", path)
-    if int.from_bytes(head[:4], "big") != MAGIC:
-        raise StorageError(f"not a transaction log: it begins with {json.dumps(head[:4].hex())}", path, 0)
-    return int.from_bytes(head[4:8], "big", signed=True), int.from_bytes(head[8:], "big", signed=True)

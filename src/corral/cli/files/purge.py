@@ -11,8 +11,7 @@ from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, SnapshotFile
 from corral.zookeeper.storage.purge import FEWEST_KEPT, plan_purge
 from corral.zookeeper.storage.purge import purge as carry_out
-from corral.zookeeper.storage.snapshot import SnapshotError, SnapshotReader
-from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes
+from corral.zookeeper.storage.snapshot_file import find_damage
 
 _directory = click.Path(exists=True, file_okay=False, path_type=Path)
 
@@ -51,15 +50,9 @@ def purge(log_directory: Path, snapshot_directory: Path | None, count: int, dry_
 
 def is_valid(snapshot: SnapshotFile) -> bool:
     """Whether a snapshot is complete and undamaged. Prints the reason if it is not."""
-    try:
-        reader = SnapshotReader(read_snapshot_bytes(snapshot), snapshot.path)
-        for _ in reader.nodes():
-            pass
-        reader.check()
-    except SnapshotError as error:
-        print_error(f"does not count: {error}")
-        return False
-    return True
+    if damage := find_damage(snapshot):
+        print_error(f"does not count: {damage}")
+    return damage is None
 
 
 def _version_directory(directory: Path) -> Path:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import base64
-import json
 import sys
-import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
@@ -18,11 +16,13 @@ from corral.ops.datadir.snapshot_text import (
     Snapshot,
     Subtree,
     depth_of,
+    last_zxid,
+    ncdu_document,
     node_lines,
     padded_hex,
-    parent_of,
     read_snapshot,
     sum_subtrees,
+    summarize,
 )
 from corral.system.errors import StorageError
 
@@ -53,7 +53,7 @@ def dump(file: Path, with_data: bool, as_json: bool, ncdu: bool) -> None:
     if as_json:
         _dump_json(found, with_data)
     elif ncdu:
-        _dump_ncdu(found)
+        sys.stdout.writelines(ncdu_document(found))
     else:
         _dump_text(found, with_data)
 
@@ -74,7 +74,7 @@ def verify(files: tuple[Path, ...], as_json: bool) -> None:
             else:
                 print_error(str(error))
             continue
-        facts = _facts(found)
+        facts = summarize(found)
         if as_json:
             print_json({"file": str(path), "sound": True, **facts})
         else:
@@ -166,7 +166,7 @@ def _dump_text(found: Snapshot, with_data: bool) -> None:
     for session_id, timeout_ms in sorted(found.sessions.items()):
         write_line(f"{padded_hex(session_id)}, {timeout_ms}, {owned[session_id]}")
     write_line("----")
-    write_line(f"Last zxid: 0x{_last_zxid(found):x}")
+    write_line(f"Last zxid: 0x{last_zxid(found):x}")
 
 
 def _dump_json(found: Snapshot, with_data: bool) -> None:
@@ -174,53 +174,7 @@ def _dump_json(found: Snapshot, with_data: bool) -> None:
         print_json({"path": path, **node_object(node, with_data)})
     for session_id, timeout_ms in sorted(found.sessions.items()):
         print_json({"session": f"0x{session_id & MASK_64:x}", "timeout_ms": timeout_ms})
-    print_json({"file": str(found.file.path), **_facts(found)})
-
-
-def _dump_ncdu(found: Snapshot) -> None:
-    children: dict[str, list[str]] = {}
-    for name in found.nodes:
-        if name != "/":
-            children.setdefault(parent_of(name), []).append(name)
-    head = {"progname": "corral", "progver": "1", "timestamp": int(time.time() * 1000)}
-    sys.stdout.write(f"[1,0,{json.dumps(head, separators=(',', ':'))}")
-    number = 1000
-    # A stack instead of recursion, because trees can be deep. None is the end of a list.
-    pending: list[str | None] = ["/"]
-    while pending:
-        path = pending.pop()
-        if path is None:
-            sys.stdout.write("]")
-            continue
-        number += 1
-        size = found.nodes[path].data_length
-        label = path[path.rindex("/") + 1 :] or "/"
-        entry = {"name": label, "asize": size, "dsize": size, "dev": 0, "ino": number}
-        below = children.get(path)
-        sys.stdout.write(f",{'[' if below else ''}{json.dumps(entry, separators=(',', ':'))}")
-        if below:
-            pending.append(None)
-            pending.extend(reversed(below))
-    write_line("]")
-
-
-def _facts(found: Snapshot) -> dict[str, Any]:
-    trailer = found.trailer
-    return {
-        "zxid": f"0x{found.file.zxid:x}",
-        "znodes": len(found.nodes),
-        "data_bytes": sum(node.data_length for node in found.nodes.values()),
-        "sessions": len(found.sessions),
-        "digest": None if trailer.digest is None else f"0x{trailer.digest:x}",
-        "digest_zxid": None if trailer.digest_zxid is None else f"0x{trailer.digest_zxid:x}",
-        "last_zxid": f"0x{_last_zxid(found):x}",
-    }
-
-
-def _last_zxid(found: Snapshot) -> int:
-    """The last change in a snapshot, which can be later than the zxid in its name."""
-    changes = (max(node.stat.mzxid, node.stat.pzxid) for node in found.nodes.values())
-    return max(found.file.zxid, max(changes, default=0))
+    print_json({"file": str(found.file.path), **summarize(found)})
 
 
 def _difference_line(difference: dict[str, Any]) -> str:

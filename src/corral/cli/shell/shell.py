@@ -70,7 +70,6 @@ class Shell:
         self._dry_run = dry_run
         self._client: Client | None = None
         self._start: asyncio.Task[Client] | None = None
-        self._redoing = False
 
     @property
     def client(self) -> Client:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from corral.jute.primitives import Reader, decode_text
 from corral.jute.records import Acl, StatPersisted
@@ -139,3 +141,51 @@ def java_time(time_ms: int) -> str:
     months = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
     clock = f"{local.tm_hour:02}:{local.tm_min:02}:{local.tm_sec:02}"
     return f"{day} {months[local.tm_mon - 1]} {local.tm_mday:02} {clock} {local.tm_zone} {local.tm_year}"
+
+
+def summarize(snapshot: Snapshot) -> dict[str, Any]:
+    """Sizes, digest and zxids, as a JSON object."""
+    trailer = snapshot.trailer
+    return {
+        "zxid": f"0x{snapshot.file.zxid:x}",
+        "znodes": len(snapshot.nodes),
+        "data_bytes": sum(node.data_length for node in snapshot.nodes.values()),
+        "sessions": len(snapshot.sessions),
+        "digest": None if trailer.digest is None else f"0x{trailer.digest:x}",
+        "digest_zxid": None if trailer.digest_zxid is None else f"0x{trailer.digest_zxid:x}",
+        "last_zxid": f"0x{last_zxid(snapshot):x}",
+    }
+
+
+def last_zxid(snapshot: Snapshot) -> int:
+    """The last change in a snapshot, which can be later than the zxid in its name."""
+    changes = (max(node.stat.mzxid, node.stat.pzxid) for node in snapshot.nodes.values())
+    return max(snapshot.file.zxid, max(changes, default=0))
+
+
+def ncdu_document(snapshot: Snapshot) -> Iterator[str]:
+    """The sizes of all znodes in ncdu's export format, in pieces."""
+    children: dict[str, list[str]] = {}
+    for name in snapshot.nodes:
+        if name != "/":
+            children.setdefault(parent_of(name), []).append(name)
+    head = {"progname": "corral", "progver": "1", "timestamp": int(time.time() * 1000)}
+    yield f"[1,0,{json.dumps(head, separators=(',', ':'))}"
+    number = 1000
+    # A stack instead of recursion, because trees can be deep. None is the end of a list.
+    pending: list[str | None] = ["/"]
+    while pending:
+        path = pending.pop()
+        if path is None:
+            yield "]"
+            continue
+        number += 1
+        size = snapshot.nodes[path].data_length
+        label = path[path.rindex("/") + 1 :] or "/"
+        entry = {"name": label, "asize": size, "dsize": size, "dev": 0, "ino": number}
+        below = children.get(path)
+        yield f",{'[' if below else ''}{json.dumps(entry, separators=(',', ':'))}"
+        if below:
+            pending.append(None)
+            pending.extend(reversed(below))
+    yield "]\n"

@@ -19,7 +19,6 @@ from corral.zookeeper.server.snapshots import SnapshotSchedule, Snapshotter
 from corral.zookeeper.storage.files import (
     INITIALIZE,
     VERSION_DIRECTORY,
-    SnapshotFile,
     check_layout,
     list_logs,
     list_lookalikes,
@@ -28,8 +27,8 @@ from corral.zookeeper.storage.files import (
 )
 from corral.zookeeper.storage.purge import plan_purge, purge
 from corral.zookeeper.storage.recovery import Recovered, recover
-from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotError, SnapshotReader
-from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes, write_snapshot
+from corral.zookeeper.storage.snapshot import SnapshotEncoder
+from corral.zookeeper.storage.snapshot_file import find_damage, write_snapshot
 from corral.zookeeper.storage.txnlog import LogReplay, TxnLogWriter, entry_age_ms, read_from
 
 if TYPE_CHECKING:
@@ -308,7 +307,9 @@ class Database:
 
         def job() -> None:
             try:
-                plan = plan_purge(self.snapshot_directory, self.log_directory, keep, is_whole)
+                plan = plan_purge(
+                    self.snapshot_directory, self.log_directory, keep, lambda snapshot: not find_damage(snapshot)
+                )
                 purge(plan, self._filesystem)
             except StorageError as error:
                 log.warning("nothing could be purged: %s", error)
@@ -342,15 +343,3 @@ class Database:
         for lock in self._locks:
             lock.close()
         self._locks.clear()
-
-
-def is_whole(snapshot: SnapshotFile) -> bool:
-    """Whether a snapshot can be read to its end and its checksums hold."""
-    try:
-        reader = SnapshotReader(read_snapshot_bytes(snapshot), snapshot.path)
-        for _ in reader.nodes():
-            pass
-        reader.check()
-    except (SnapshotError, StorageError):
-        return False
-    return True

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.jute.checksums import adler32
 from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present, write_fully
-from corral.system.errors import DiskError
+from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.storage.files import SnapshotFile, snapshot_name
 from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotError, SnapshotReader, load_tree, seal
 
@@ -208,3 +208,15 @@ def load_snapshot(snapshot: SnapshotFile, owner_rules: OwnerRules, *, digests: b
     return load_tree(
         SnapshotReader(read_snapshot_bytes(snapshot), snapshot.path), snapshot.zxid, owner_rules, digests=digests
     )
+
+
+def find_damage(snapshot: SnapshotFile) -> StorageError | None:
+    """Read a snapshot to its end, and verify its checksums."""
+    try:
+        reader = SnapshotReader(read_snapshot_bytes(snapshot), snapshot.path)
+        for _ in reader.nodes():
+            pass
+        reader.check()
+    except StorageError as error:
+        return error
+    return None

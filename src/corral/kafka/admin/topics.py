@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
 from corral.kafka.admin.results import broker_timeout_ms, change_outcome, scatter, to_controller
 from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.messages.topics import (
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.errors import ClientError
 
+_HAS_DEFAULTS = 4
+"""The first version of CreateTopics in which -1 stands for the broker's default (KIP-464)."""
 _DELETES_BY_STATE = 6
 """The first version of DeleteTopics that takes names or ids (KIP-516)."""
 
@@ -47,11 +50,16 @@ async def create_topics(
     """Create topics. The values are their effective configs, if the cluster reports them (KIP-525)."""
 
     async def send(connection: BrokerConnection, names: list[str]) -> dict[str, dict[str, str] | ClientError]:
+        partitions, replicas = -1, -1
+        if connection.version(CreateTopicsRequest) < _HAS_DEFAULTS and any(-1 in topics[name][:2] for name in names):
+            partitions, replicas = await _broker_defaults(client)
         creatable = [
             CreatableTopic(
                 name=name,
-                num_partitions=topics[name].partitions,
-                replication_factor=topics[name].replication_factor,
+                num_partitions=partitions if topics[name].partitions == -1 else topics[name].partitions,
+                replication_factor=replicas
+                if topics[name].replication_factor == -1
+                else topics[name].replication_factor,
                 configs=[CreatableTopicConfig(name=key, value=value) for key, value in topics[name].configs.items()],
             )
             for name in names
@@ -67,6 +75,14 @@ async def create_topics(
         }
 
     return await scatter(client, topics, to_controller(client), send)
+
+
+async def _broker_defaults(client: KafkaClient) -> tuple[int, int]:
+    controller = ConfigResource(ConfigType.BROKER, str(await client.controller_id()))
+    keys = ("num.partitions", "default.replication.factor")
+    configs = (await describe_configs(client, [controller], keys)).complete("the defaults of {}")[controller]
+    partitions, replicas = (int(configs[key].value or -1) if key in configs else -1 for key in keys)
+    return partitions, replicas
 
 
 async def delete_topics(client: KafkaClient, names: Iterable[str]) -> Results[str, None]:

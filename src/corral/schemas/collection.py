@@ -5,24 +5,45 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections import OrderedDict
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, Protocol
 
-from corral.schemas.kinds import Schema, SchemaError, make_schema
-from corral.schemas.protobuf_fields import from_zigzag, read_fields, read_varint
+from corral.schemas.encoding import Encoder
+from corral.schemas.framing import (
+    Headers,
+    SchemaId,
+    frame_in_headers,
+    has_prefix,
+    header_name,
+    read_id,
+    read_message_path,
+    write_frame,
+)
+from corral.schemas.kinds import FIRST_MESSAGE, Schema, SchemaError, UnknownSchemaError, make_schema
+from corral.schemas.protobuf_fields import read_fields
 from corral.schemas.protobuf_values import View
-from corral.schemas.registry import load_schema
-
-Decoder = Callable[[bytes, str], "tuple[str, Any] | None"]
-"""Gets bytes and the format that a person has chosen. Returns what they are and their value, or None if there is no
-schema. Raises SchemaError."""
+from corral.schemas.registry import find_latest, load_schema
 
 _GIVEN_MAX: Final = 200
-_MAGIC: Final = 0
-"""Data of a registry's serializers begins with this byte and the number of the schema."""
-_ID_END: Final = 5
-_FIRST_MESSAGE: Final = (0,)
+
+
+class Decoder(Protocol):
+    """Decodes the keys or the values of a topic."""
+
+    def __call__(self, data: bytes, wanted: str, headers: Headers = (), /) -> tuple[str, Any] | None:
+        """What the data is and its value, or None if there is no schema. Raises SchemaError.
+
+        ``wanted`` is the format that a person has chosen. The record's headers may have the schema id.
+        """
+
+
+class Decoded(NamedTuple):
+    """A key or value, and how it was encoded."""
+
+    value: Any
+    encoder: Encoder
+    """It encodes another value in the same way."""
+    schema_id: SchemaId | None = None
 
 
 class Schemas:
@@ -34,7 +55,7 @@ class Schemas:
         self.registry = registry
         self.folder = folder
         self._given: OrderedDict[str, Schema] = OrderedDict()
-        self._by_id: dict[tuple[str, int], Schema | SchemaError] = {}
+        self._by_id: dict[tuple[str, SchemaId], Schema | SchemaError] = {}
         self._in_folder: dict[tuple[Path, int], Schema] = {}
         self._lock = threading.Lock()
         self._compiling = threading.Lock()
@@ -54,26 +75,12 @@ class Schemas:
 
     def decoder(self, topic: str, part: str, key: str | None) -> Decoder:
         """What decodes the keys or the values (``part``) of a topic. ``key`` names a schema that a person has given."""
-        given = None
-        if key:
-            with self._lock:
-                given = self._given.get(key)
-            if given is None:
-                raise SchemaError("the schema is not known any more: give it again")
+        given = self._find_given(key)
 
-        def decode(data: bytes, wanted: str) -> tuple[str, Any] | None:
-            if given is not None:
-                return given.kind, _decode(given, data)
-            if self.registry is not None and len(data) > _ID_END and data[0] == _MAGIC:
-                number = int.from_bytes(data[1:_ID_END], "big")
-                schema = self._find_by_id(self.registry, number)
-                if isinstance(schema, Schema):
-                    return f"{schema.kind}, schema {number}", _decode_after_header(schema, data)
-                if wanted in ("avro", "protobuf"):
-                    raise schema.with_traceback(None)
-            local = self._find_in_folder(topic, part)
-            if local is not None and wanted in ("auto", local.kind.lower()):
-                return local.kind, _decode(local, data)
+        def decode(data: bytes, wanted: str, headers: Headers = ()) -> tuple[str, Any] | None:
+            if (decoded := self.decode(topic, part, data, headers, given, wanted)) is not None:
+                kind = decoded.encoder.schema.kind
+                return kind if decoded.schema_id is None else f"{kind}, schema {decoded.schema_id}", decoded.value
             if wanted == "protobuf":
                 return "Protobuf without its schema", read_fields(data)
             if wanted == "avro":
@@ -82,7 +89,70 @@ class Schemas:
 
         return decode
 
-    def _find_by_id(self, registry: str, number: int) -> Schema | SchemaError:
+    def decode(
+        self, topic: str, part: str, data: bytes, headers: Headers, given: Schema | None = None, wanted: str = "auto"
+    ) -> Decoded | None:
+        """Decode with the given schema, the registry's or the folder's; None if there is none. Raises SchemaError.
+
+        With ``wanted`` "auto", data whose schema id the registry cannot resolve counts as having no id.
+        """
+        frame = frame_in_headers(part, headers)
+        if given is not None:
+            return _decode_with_own_schema(given, part, data, frame)
+        if self.registry is not None and (frame is not None or has_prefix(data)):
+            schema_id, _ = read_id(data if frame is None else frame)
+            schema = self._find_by_id(self.registry, schema_id)
+            if isinstance(schema, Schema):
+                return _decode_framed(schema, part, data, frame)._replace(schema_id=schema_id)
+            if wanted != "auto":
+                raise schema.with_traceback(None)
+        local = self._find_in_folder(topic, part)
+        if local is not None and (wanted not in ("avro", "protobuf") or wanted == local.kind.lower()):
+            return _decode_with_own_schema(local, part, data, frame)
+        return None
+
+    def encoder(
+        self, topic: str, part: str, key: str | None = None, original: bytes | None = None, headers: Headers = ()
+    ) -> Encoder | None:
+        """What encodes a key or value of a topic; None if it has no schema. Raises SchemaError.
+
+        An edited record is encoded like its ``original`` with these ``headers``. A new one gets the schema that ``key``
+        names, the latest of the registry's subject ``TOPIC-key`` or ``TOPIC-value``, or that of the folder.
+        """
+        given = self._find_given(key)
+        if original is not None:
+            decoded = self.decode(topic, part, original, headers, given, "schema")
+            return None if decoded is None else decoded.encoder
+        if given is None and self.registry is not None:
+            try:
+                schema_id = find_latest(self.registry, f"{topic}-{part}").id
+            except UnknownSchemaError:
+                pass
+            else:
+                return self.encoder_by_id(schema_id)
+        schema = given or self._find_in_folder(topic, part)
+        return None if schema is None else Encoder(schema)
+
+    def encoder_by_id(self, schema_id: int, message: str = "") -> Encoder:
+        """What encodes with a schema of the registry, and puts its id first. Raises SchemaError."""
+        if self.registry is None:
+            raise SchemaError(f"schema {schema_id} needs a schema registry")
+        schema = self._find_by_id(self.registry, schema_id)
+        if not isinstance(schema, Schema):
+            raise schema.with_traceback(None)
+        path = schema.find_message(message)
+        return Encoder(schema, path, write_frame(schema_id, schema.kind, path))
+
+    def _find_given(self, key: str | None) -> Schema | None:
+        if not key:
+            return None
+        with self._lock:
+            given = self._given.get(key)
+        if given is None:
+            raise SchemaError("the schema is not known any more: give it again")
+        return given
+
+    def _find_by_id(self, registry: str, number: SchemaId) -> Schema | SchemaError:
         with self._lock:
             found = self._by_id.get((registry, number))
             if found is None:
@@ -117,29 +187,21 @@ class Schemas:
         return None
 
 
-def _decode(schema: Schema, data: bytes) -> Any:
-    """The value of data that may or may not come from a registry's serializer. Raises SchemaError."""
-    has_header = len(data) > _ID_END and data[0] == _MAGIC
-    if schema.kind == "Protobuf":
-        return _decode_after_header(schema, data) if has_header else schema.decode(data, _FIRST_MESSAGE)
+def _decode_with_own_schema(schema: Schema, part: str, data: bytes, header: bytes | None) -> Decoded:
+    """The data may or may not come from a registry's serializer. No Protobuf message begins with byte 0."""
+    if header is not None or (schema.kind == "Protobuf" and has_prefix(data)):
+        return _decode_framed(schema, part, data, header)
     try:
-        return schema.decode(data, _FIRST_MESSAGE)
+        return Decoded(schema.decode(data, FIRST_MESSAGE), Encoder(schema))
     except SchemaError:
-        if not has_header:
+        if not has_prefix(data):
             raise
-        return _decode_after_header(schema, data)
+        return _decode_framed(schema, part, data, None)
 
 
-def _decode_after_header(schema: Schema, data: bytes) -> Any:
-    if schema.kind != "Protobuf":
-        return schema.decode(data[_ID_END:], _FIRST_MESSAGE)
-    # The number of numbers that say which message of the file this is; 0 stands for the first one.
-    count, position = read_varint(data, _ID_END)
-    count = from_zigzag(count)
-    if not 0 <= count < len(data):
-        raise SchemaError("the data does not say which message it is")
-    numbers = []
-    for _ in range(count):
-        number, position = read_varint(data, position)
-        numbers.append(from_zigzag(number))
-    return schema.decode(data[position:], tuple(numbers) or _FIRST_MESSAGE)
+def _decode_framed(schema: Schema, part: str, data: bytes, header: bytes | None) -> Decoded:
+    if header is not None:
+        path, _ = read_message_path(header, schema.kind)
+        return Decoded(schema.decode(data, path), Encoder(schema, path, headers=((header_name(part), header),)))
+    path, end = read_message_path(data, schema.kind)
+    return Decoded(schema.decode(data[end:], path), Encoder(schema, path, data[:end]))

@@ -1,4 +1,4 @@
-"""Schemas of Avro and Protobuf that decode data."""
+"""Schemas of Avro and Protobuf that decode and encode data."""
 
 from __future__ import annotations
 
@@ -7,14 +7,19 @@ import json
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from corral.schemas.avro_values import to_avro
+from corral.schemas.json_values import to_json
 from corral.schemas.protobuf_imports import CONFLUENT_FILES, google_type_folders
-from corral.schemas.protobuf_values import View, to_dict
+from corral.schemas.protobuf_values import View, from_dict, to_dict
 from corral.system.extras import install_hint
 
+FIRST_MESSAGE: Final = (0,)
+"""The path of a Protobuf message is its position in the file, and then those within other messages."""
 _COMPILE_S: Final = 30.0
 
 
@@ -35,12 +40,25 @@ class RegistryUnreachableError(SchemaUnavailableError):
 
 
 class Schema(NamedTuple):
-    """A schema that can decode."""
+    """A schema that can decode and encode."""
 
     kind: str
     """Avro, Protobuf or JSON."""
     decode: Callable[[bytes, tuple[int, ...]], Any]
     """Gets the bytes, and for Protobuf which message of the file they are. Raises SchemaError."""
+    encode: Callable[[Any, tuple[int, ...]], bytes]
+    """The reverse, for a value in the form of :mod:`corral.schemas.json_values`. Raises SchemaError."""
+    messages: Mapping[str, tuple[int, ...]] = MappingProxyType({})
+    """The paths of Protobuf messages by their full names."""
+    avro: Any = None
+    """The schema as fastavro has parsed it."""
+
+    def find_message(self, name: str) -> tuple[int, ...]:
+        """The path of a message, named with or without its package; empty: the first. Raises SchemaError."""
+        paths = [path for full, path in self.messages.items() if f".{full}".endswith(f".{name}")]
+        if name and not paths:
+            raise SchemaError(f"there is no message {name}; the schema has {', '.join(self.messages) or 'none'}")
+        return min(paths, key=len, default=FIRST_MESSAGE)
 
 
 def make_schema(kind: str, text: str, message: str = "", imports: Path | None = None) -> Schema:
@@ -58,9 +76,10 @@ def make_avro(text: str, named: dict[str, Any] | None = None) -> Schema:
         import fastavro
     except ImportError:
         raise SchemaError(f"Avro needs a library: {install_hint('schemas')}") from None
+    types = {} if named is None else named
     try:
         # Registries accept a default of the wrong type, and reading with the writer's schema uses no default.
-        parsed = fastavro.parse_schema(json.loads(text), named_schemas=named, _ignore_default_error=True)
+        parsed = fastavro.parse_schema(json.loads(text), named_schemas=types, _ignore_default_error=True)
     except Exception as error:
         raise SchemaError(f"this is not a schema of Avro: {error}") from None
 
@@ -74,7 +93,27 @@ def make_avro(text: str, named: dict[str, Any] | None = None) -> Schema:
             raise SchemaError("the data is longer than the schema says")
         return value
 
-    return Schema("Avro", decode)
+    def encode(value: Any, _: tuple[int, ...]) -> bytes:
+        stream = io.BytesIO()
+        try:
+            fastavro.schemaless_writer(stream, parsed, to_avro(value, parsed, types))
+        except (ValueError, TypeError, OverflowError, RecursionError) as error:
+            raise SchemaError(f"it does not fit the Avro schema: {error}") from None
+        return stream.getvalue()
+
+    return Schema("Avro", decode, encode, avro=parsed)
+
+
+def make_json() -> Schema:
+    """For data with a JSON Schema. It is not validated."""
+
+    def decode(data: bytes, _: tuple[int, ...]) -> Any:
+        try:
+            return json.loads(data)
+        except ValueError as error:
+            raise SchemaError(f"the data is not JSON: {error}") from None
+
+    return Schema("JSON", decode, lambda value, _: to_json(value).encode())
 
 
 def make_protobuf(files: dict[str, str], wanted: str, imports: Path | None, view: View = View.DISPLAY) -> Schema:
@@ -117,24 +156,35 @@ def make_protobuf_of_descriptors(
     if wanted and wanted not in names:
         raise SchemaError(f"there is no message {wanted}; there are {', '.join(names)}")
 
-    def find(numbers: tuple[int, ...]) -> str:
-        """The name of a message from its position in the file, and then those within other messages."""
-        found = file.message_type[numbers[0]]
-        path = [*filter(None, [file.package]), found.name]
-        for number in numbers[1:]:
-            found = found.nested_type[number]
-            path.append(found.name)
-        return ".".join(path)
+    by_path = dict(_list_messages(file.message_type, file.package, ()))
 
-    def decode(data: bytes, numbers: tuple[int, ...]) -> Any:
+    def message_class(path: tuple[int, ...]) -> Any:
+        name = by_path.get((names.index(wanted),) if wanted else path)
+        if name is None:
+            raise SchemaError("the data does not fit to the schema: it names a message that the schema does not have")
+        return message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
+
+    def decode(data: bytes, path: tuple[int, ...]) -> Any:
         try:
-            name = find((names.index(wanted),) if wanted else numbers)
-            message = message_factory.GetMessageClass(pool.FindMessageTypeByName(name)).FromString(data)
-        except (DecodeError, IndexError) as error:
+            message = message_class(path).FromString(data)
+        except DecodeError as error:
             raise SchemaError(f"the data does not fit to the schema: {error}") from None
         return to_dict(message, pool, view)
 
-    return Schema("Protobuf", decode)
+    def encode(value: Any, path: tuple[int, ...]) -> bytes:
+        try:
+            return from_dict(value, message_class(path)(), pool)
+        except ValueError as error:
+            raise SchemaError(f"it does not fit the Protobuf schema: {error}") from None
+
+    return Schema("Protobuf", decode, encode, {name: path for path, name in by_path.items()})
+
+
+def _list_messages(messages: Any, scope: str, parent: tuple[int, ...]) -> Iterator[tuple[tuple[int, ...], str]]:
+    for index, message in enumerate(messages):
+        name = f"{scope}.{message.name}".lstrip(".")
+        yield (*parent, index), name
+        yield from _list_messages(message.nested_type, name, (*parent, index))
 
 
 def _compile(files: dict[str, str], main: str, imports: Path | None) -> bytes:

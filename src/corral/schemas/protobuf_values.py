@@ -1,11 +1,13 @@
-"""Converts a Protobuf message to plain values."""
+"""Converts a Protobuf message to plain values, and back."""
 
 from __future__ import annotations
 
 import enum
+from decimal import Decimal
 from typing import Any
 
 from corral.schemas.decimals import decimal_text
+from corral.schemas.json_values import Cell, parse_json
 
 
 class View(enum.StrEnum):
@@ -55,3 +57,42 @@ def _restore_numbers(original: Any, mapped: Any, view: View) -> Any:
             if name in mapped:
                 mapped[name] = _restore_numbers(getattr(original, field.name), mapped[name], view)
     return mapped
+
+
+def from_dict(value: Any, message: Any, pool: Any) -> bytes:
+    """Fill an empty message from Protobuf's JSON mapping, and serialize it. Raises ValueError."""
+    from google.protobuf import json_format
+    from google.protobuf.message import EncodeError
+
+    if not isinstance(value, dict):
+        raise ValueError("a message is a JSON object")  # noqa: TRY004
+    fields = message.DESCRIPTOR.fields_by_name
+    try:
+        value = {
+            name: _read_cell(item, fields[name], message) if isinstance(item, Cell) and name in fields else item
+            for name, item in value.items()
+        }
+        json_format.ParseDict(_without_decimals(value), message, descriptor_pool=pool)
+        return bytes(message.SerializeToString(deterministic=True))
+    except (json_format.Error, EncodeError, TypeError, RecursionError) as error:
+        raise ValueError(" ".join(str(error).split())) from None
+
+
+def _read_cell(cell: Cell, field: Any, message: Any) -> Any:
+    is_repeated = hasattr(getattr(message, field.name), "append")
+    if field.type == field.TYPE_STRING and not is_repeated:
+        return str(cell)
+    if field.type == field.TYPE_BOOL and cell.lower() in ("true", "false"):
+        return cell.lower() == "true"
+    return parse_json(cell) if cell.startswith(("{", "[")) else str(cell) or None
+
+
+def _without_decimals(value: Any) -> Any:
+    """The library would truncate a Decimal to fit an integer field, and refuses a float that does not fit."""
+    if isinstance(value, dict):
+        return {name: _without_decimals(item) for name, item in value.items()}
+    if isinstance(value, list):
+        return [_without_decimals(item) for item in value]
+    if isinstance(value, Decimal):
+        return int(value) if value and value.adjusted() < 20 and value == int(value) else float(value)
+    return value

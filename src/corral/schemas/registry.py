@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import urllib.parse
+import uuid
 from http import HTTPStatus
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.schemas.kinds import (
     RegistryUnreachableError,
@@ -14,6 +15,7 @@ from corral.schemas.kinds import (
     SchemaUnavailableError,
     UnknownSchemaError,
     make_avro,
+    make_json,
     make_protobuf,
 )
 from corral.schemas.protobuf_values import View
@@ -21,18 +23,57 @@ from corral.system.http.client import fetch
 from corral.system.net.urls import parse_url
 from corral.system.settings.redaction import redact_url
 
+if TYPE_CHECKING:
+    from corral.schemas.framing import SchemaId
+
 _ANSWER_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 4 << 20
 _REFERENCES_MAX: Final = 500
 
 
-def load_schema(registry: str, number: int, view: View = View.DISPLAY) -> Schema:
-    """The schema with an id. Raises SchemaUnavailableError."""
-    response = _ask_registry(registry, f"schemas/ids/{number}", UnknownSchemaError)
+class Registered(NamedTuple):
+    """The names of a schema in a registry. Only newer registries have GUIDs."""
+
+    id: int
+    guid: uuid.UUID | None = None
+
+
+def find_latest(registry: str, subject: str) -> Registered:
+    """The latest version of a subject. Raises SchemaUnavailableError: UnknownSchemaError if there is none."""
+    path = f"subjects/{urllib.parse.quote(subject, safe='')}/versions/latest"
+    return _registered(_ask_registry(registry, path, UnknownSchemaError))
+
+
+def register(registry: str, subject: str, kind: str, text: str) -> Registered:
+    """Find a schema in a subject, which needs no permission to write, or else add it. Raises SchemaError."""
+    path = f"subjects/{urllib.parse.quote(subject, safe='')}"
+    body = {"schema": text} if kind == "Avro" else {"schema": text, "schemaType": kind.upper()}
+    try:
+        return _registered(_ask_registry(registry, path, UnknownSchemaError, body))
+    except UnknownSchemaError:
+        return _registered(_ask_registry(registry, f"{path}/versions", SchemaUnavailableError, body))
+
+
+def find_guid(registry: str, number: int) -> uuid.UUID | None:
+    """The GUID of the schema with an id. Raises SchemaUnavailableError."""
+    return _registered({**_ask_registry(registry, f"schemas/ids/{number}", UnknownSchemaError), "id": number}).guid
+
+
+def _registered(response: dict[str, Any]) -> Registered:
+    try:
+        return Registered(int(response["id"]), uuid.UUID(str(response["guid"])) if response.get("guid") else None)
+    except (KeyError, TypeError, ValueError):
+        raise SchemaUnavailableError("the schema registry has sent no valid schema id") from None
+
+
+def load_schema(registry: str, number: SchemaId, view: View = View.DISPLAY) -> Schema:
+    """The schema with an id or a GUID. Raises SchemaUnavailableError."""
+    path = f"schemas/{'ids' if isinstance(number, int) else 'guids'}/{number}"
+    response = _ask_registry(registry, path, UnknownSchemaError)
     kind = str(response.get("schemaType", "AVRO"))
     text = str(response.get("schema", ""))
     if kind == "JSON":
-        return Schema("JSON", lambda data, _: _load_json(data))
+        return make_json()
     if kind not in ("AVRO", "PROTOBUF"):
         raise SchemaUnavailableError(f"schema {number} of the registry has the type {kind}, which is not supported")
     try:
@@ -70,13 +111,6 @@ def _load_references(registry: str, schema: dict[str, Any], texts: dict[str, str
         texts[name] = str(response.get("schema", ""))
 
 
-def _load_json(data: bytes) -> Any:
-    try:
-        return json.loads(data)
-    except ValueError as error:
-        raise SchemaError(f"the data is not JSON: {error}") from None
-
-
 def check_registry(address: str) -> str:
     """The address of a registry as it is used. Raises SchemaError."""
     try:
@@ -94,12 +128,18 @@ def _escape_user_info(address: str) -> str:
     return f"{scheme}{separator}{urllib.parse.quote(user_info, safe='%:')}{at}{location}"
 
 
-def _ask_registry(registry: str, path: str, not_found: type[SchemaError]) -> dict[str, Any]:
-    """Raises ``not_found`` for status 404, and RegistryUnreachableError for any other failure."""
+def _ask_registry(
+    registry: str, path: str, not_found: type[SchemaError], body: dict[str, str] | None = None
+) -> dict[str, Any]:
+    """Raises ``not_found`` for status 404, SchemaError if it refuses the body, else RegistryUnreachableError."""
     name = f"the schema registry at {redact_url(registry)}"
     try:
         response = fetch(
-            f"{_escape_user_info(registry).rstrip('/')}/{path}", timeout_s=_ANSWER_S, max_bytes=_ANSWER_BYTES_MAX
+            f"{_escape_user_info(registry).rstrip('/')}/{path}",
+            None if body is None else json.dumps(body).encode(),
+            None if body is None else {"Content-Type": "application/vnd.schemaregistry.v1+json"},
+            timeout_s=_ANSWER_S,
+            max_bytes=_ANSWER_BYTES_MAX,
         )
         found = json.loads(response.body) if response.is_success else None
     except (OSError, ValueError) as error:
@@ -108,6 +148,8 @@ def _ask_registry(registry: str, path: str, not_found: type[SchemaError]) -> dic
         raise not_found(f"the schema registry does not have {path} ({response.status})")
     if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
         raise RegistryUnreachableError(f"{name} refuses access ({response.status}): check the user and the password")
+    if body is not None and response.status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):
+        raise SchemaError(f"{name} refuses the schema: {response.body[:500].decode(errors='replace')}")
     if not response.is_success:
         raise RegistryUnreachableError(f"{name} has an error ({response.status})")
     if not isinstance(found, dict):

@@ -1,0 +1,54 @@
+"""Finds the parts of JSON text without rewriting them, so that numbers keep their digits."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_SPACE: Final = re.compile(r"[ \t\r\n]*")
+_STRING_OR_SPACE: Final = re.compile(r'("(?:[^"\\]++|\\.)*+")|[ \t\r\n]+')
+# Only the end of a value matters here, and int() refuses thousands of digits.
+_SCANNER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
+
+
+def skip_space(text: str, position: int) -> int:
+    """The position of the next character that is not white space."""
+    space = _SPACE.match(text, position)
+    return space.end() if space else position
+
+
+def value_end(text: str, position: int) -> int:
+    """The end of the value that begins at a position. Raises json.JSONDecodeError."""
+    try:
+        return _SCANNER.raw_decode(text, position)[1]
+    except RecursionError:
+        raise json.JSONDecodeError("Nested too deeply", text, position) from None
+
+
+def members(text: str) -> Iterator[tuple[str, str]]:
+    """The name and the value's text of each member of a valid JSON object, with repeated names."""
+    position = skip_space(text, skip_space(text, 0) + 1)
+    while text[position : position + 1] == '"':
+        name, position = _SCANNER.raw_decode(text, position)
+        start = skip_space(text, skip_space(text, position) + 1)
+        end = value_end(text, start)
+        yield name, text[start:end]
+        position = skip_space(text, skip_space(text, end) + 1)
+
+
+def elements(text: str) -> Iterator[str]:
+    """The text of each element of a valid JSON array."""
+    position = skip_space(text, skip_space(text, 0) + 1)
+    while position < len(text) and text[position] != "]":
+        end = value_end(text, position)
+        yield text[position:end]
+        position = skip_space(text, skip_space(text, end) + 1)
+
+
+def on_one_line(text: str) -> str:
+    """Valid JSON text as it is, or without its white space if it has several lines."""
+    return _STRING_OR_SPACE.sub(r"\1", text) if "\n" in text or "\r" in text else text

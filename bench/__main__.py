@@ -12,14 +12,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench import tls
-from bench.harness import machine
+from bench.harness import brokers, machine
 from bench.harness.bench import PLACEMENTS, Bench, say
 from bench.harness.errors import BenchError
 from bench.harness.million import Million
 from bench.harness.processes import lift_file_limit
 from bench.harness.report import Section
 from bench.harness.sides import REPOSITORY, sides_named
-from bench.kafka import compaction, controller, messaging, messaging_cluster, messaging_size, moving, stalls
+from bench.kafka import compaction, controller, messaging, messaging_size, moving, stalls
 from bench.zookeeper import (
     children,
     clients,
@@ -55,8 +55,6 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "failover": lambda bench, _: failover.measure(bench),
     "resync": lambda bench, _: resync.measure(bench),
     "messaging": lambda bench, _: messaging.measure(bench),
-    "messaging-tls": lambda bench, _: tls.measure_brokers(bench),
-    "messaging-cluster": lambda bench, _: messaging_cluster.measure(bench),
     "messaging-size": lambda bench, _: messaging_size.measure(bench),
     "compaction": lambda bench, _: compaction.measure(bench),
     "moving": lambda bench, _: moving.measure(bench),
@@ -65,15 +63,12 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "failures": lambda bench, _: failures.measure(bench),
 }
 _ROUNDS = 3
-_FEWER_ROUNDS = {
-    "messaging": 2,
-    "messaging-tls": 2,
-    "messaging-cluster": 1,
+_OTHER_ROUNDS = {
+    "messaging": 5,
     "messaging-size": 1,
     "compaction": 1,
     "moving": 1,
 }
-"""So that each of them takes less than five minutes, apart from the last one."""
 _SPARE_FILES = 200
 
 
@@ -85,10 +80,18 @@ def _parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("measurements", nargs="*", metavar="MEASUREMENT", help=f"{', '.join(_MEASUREMENTS)} or all; else throughput")
-    add("--rounds", type=_positive, help="how often each side has its turn; else 3, or fewer where a turn takes long")
+    add(
+        "--rounds",
+        type=_positive,
+        help="how often each side has its turn; else 3, 5 for messaging, 1 where a turn takes long",
+    )
     add("-t", "--seconds", type=_positive, default=5, help="measured seconds of each load")
     add("--warm-up", type=_positive, default=5, help="seconds of the same load before")
-    add("--works", default="", help=f"only these of {','.join(work.name for work in throughput.WORKS)}")
+    add("--works", default="", help="only these loads, with commas: see bench/README.md")
+    add("--brokers", default=",".join(brokers.SIDES), help="for messaging, recovery, broker-failover: which to run")
+    add("--jvm-warm-up", type=int, default=60, help="for messaging: seconds of load for a new JVM broker")
+    add("--churn-seconds", type=_positive, default=1200, help="for churn")
+    add("--save", action="store_true", help="merge the figures into bench/results.json and update the pages")
     add("--znodes", type=_positive, default=1_000_000, help="for memory, restart, children, snapshot")
     add("--connections", type=_positive, default=10_000, help="for watchers and idle")
     add("--idle-seconds", type=_positive, default=30, help="for idle")
@@ -159,6 +162,10 @@ def _run(arguments: argparse.Namespace) -> int:
             plot=arguments.plot,
             placement=arguments.placement,
             works=tuple(filter(None, arguments.works.split(","))),
+            brokers=tuple(arguments.brokers.split(",")),
+            jvm_warm_up_s=arguments.jvm_warm_up,
+            churn_s=arguments.churn_seconds,
+            saves=arguments.save,
         )
         return _measure(bench, wanted, arguments)
     finally:
@@ -199,7 +206,7 @@ def _measure(bench: Bench, wanted: list[str], arguments: argparse.Namespace) -> 
     for name in wanted:
         say(f"== {name}")
         try:
-            rounds = arguments.rounds or _FEWER_ROUNDS.get(name, _ROUNDS)
+            rounds = arguments.rounds or _OTHER_ROUNDS.get(name, _ROUNDS)
             sections = _MEASUREMENTS[name](replace(bench, rounds=rounds), million)
         except BenchError as error:
             failed = True

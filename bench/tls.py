@@ -1,4 +1,4 @@
-"""The loads of throughput and of messaging over TLS: each server has a certificate, clients need none."""
+"""The loads of throughput over TLS: each server has a certificate, clients need none."""
 
 from pathlib import Path
 
@@ -7,7 +7,6 @@ from bench.harness.programs import Figures
 from bench.harness.report import Section
 from bench.harness.server import free_ports
 from bench.harness.sides import Side
-from bench.kafka import messaging
 from bench.zookeeper.throughput import WORKS, Work, compare, load
 from corral.system.tls.certificate_authority import CertificateAuthority
 
@@ -19,11 +18,6 @@ def _certificate(bench: Bench) -> Path:
     path = bench.base / _CERTIFICATE
     path.write_bytes(made.key_pem + made.certificate_pem)
     return path
-
-
-def measure_brokers(bench: Bench) -> list[Section]:
-    """The same tables for a broker as without TLS."""
-    return messaging.measure(bench, _certificate(bench))
 
 
 def measure(bench: Bench) -> list[Section]:

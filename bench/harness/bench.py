@@ -55,6 +55,13 @@ class Bench:
     """A name from PLACEMENTS."""
     works: tuple[str, ...]
     """Names of the works to measure; empty: all."""
+    brokers: tuple[str, ...]
+    """Names of the brokers to compare."""
+    jvm_warm_up_s: int
+    """Seconds of load that Apache's brokers get after their start."""
+    churn_s: int
+    saves: bool
+    """Whether figures go into the result file."""
 
     def turns(self) -> Iterator[tuple[int, int, Side]]:
         """Round number, side number and side of each turn, A B A B."""

@@ -1,4 +1,4 @@
-"""Three brokers as one cluster: where partitions are led, and how long none accepts a record after a kill."""
+"""Running brokers as one cluster: its topics, its CPU time and memory, and the loss of a leader."""
 
 import time
 from collections.abc import Iterator
@@ -6,83 +6,107 @@ from contextlib import contextmanager
 
 from bench.harness.bench import Bench
 from bench.harness.brokers import Broker, BrokerSide, ask, running_brokers, until
+from bench.harness.errors import BenchError
+from bench.harness.processes import compiler_cpu_seconds, cpu_seconds, resident_mib
 from corral.kafka.protocol.messages.cluster import (
     MetadataRequest,
     MetadataRequestTopic,
     MetadataResponse,
     MetadataResponsePartition,
-    MetadataResponseTopic,
 )
+from corral.kafka.protocol.messages.data import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from corral.kafka.protocol.messages.topics import DeleteTopicsRequest, DeleteTopicsResponse
 
-SIZE = 3
-SESSION_MS = 6000
+_LATEST = -1
 
 
 class BrokerCluster:
     """Running brokers, by id."""
 
-    def __init__(self, brokers: list[Broker]) -> None:
+    def __init__(self, side: BrokerSide, brokers: list[Broker]) -> None:
+        self.side = side
         self.brokers = dict(enumerate(brokers, 1))
 
-    @property
-    def pids(self) -> list[int]:
-        return [broker.process.pid for broker in self.brokers.values()]
+    def _pids(self) -> list[int]:
+        """A KRaft node includes its controller, so the other sides include their ZooKeeper."""
+        return [pid for broker in self.brokers.values() for pid in (broker.process.pid, broker.coordination_pid) if pid]
 
-    def controller(self) -> int:
-        """The id of the controller."""
-        return self._metadata([]).controller_id
+    def cpu_seconds(self) -> float:
+        """Without the JIT compiler, whose work ends some day."""
+        return sum(cpu_seconds(pid) - compiler_cpu_seconds(pid) for pid in self._pids())
+
+    def resident_mib(self) -> float:
+        return sum(map(resident_mib, self._pids()))
+
+    def controller(self) -> Broker:
+        """The broker that takes admin requests. With KRaft it is any broker."""
+        return until(lambda: self.brokers.get(self._metadata([]).controller_id))
 
     def wait_until_complete(self) -> None:
         """Return when every broker knows all others."""
-        until(lambda: all(len(self._metadata([], each).brokers) == SIZE for each in self.brokers))
+        until(lambda: all(len(self._metadata([], node).brokers) == len(self.brokers) for node in self.brokers))
 
-    def create_topic(self, name: str, partitions: int) -> list[int]:
-        """Create a topic with a replica on each broker. Returns the leaders once they accept records."""
-        self.brokers[self.controller()].create_topic(name, partitions, SIZE)
+    def create_topic(self, name: str, partitions: int) -> None:
+        """Create a topic with a replica on each broker, and return when the leaders serve it."""
+        self.controller().create_topic(name, partitions, len(self.brokers))
+        until(lambda: len(self._end_offsets(name)) == partitions)
 
-        def leaders() -> list[int] | None:
-            found = sorted(self._topic(name).partitions, key=lambda each: each.partition_index)
-            is_ready = len(found) == partitions and all(len(each.isr_nodes) == SIZE for each in found)
-            return [each.leader_id for each in found] if is_ready else None
+    def delete_topic(self, name: str) -> None:
+        request = DeleteTopicsRequest(topic_names=[name], timeout_ms=300_000)
+        (result,) = ask(self.controller().port, request, 3, DeleteTopicsResponse).responses
+        if result.error_code:
+            raise BenchError(f"topic {name} was not deleted: error {result.error_code}")
 
-        found = until(leaders)
-        # The leaders may know of their role later than others.
-        until(lambda: all(self.brokers[leader].accepts(name, index) for index, leader in enumerate(found)))
-        return found
+    def count_offsets(self, topic: str) -> int:
+        """The sum of the topic's end offsets."""
+        return sum(self._end_offsets(topic))
 
-    def addresses(self, broker_ids: list[int]) -> str:
-        """As `kafkaload` wants them."""
-        return ",".join(self.brokers[broker_id].address for broker_id in broker_ids)
-
-    def kill(self, broker_id: int, topic: str, partition: int) -> float:
-        """Kill a leader. Returns the seconds until another broker has acknowledged a record for its partition."""
-
-        def state() -> MetadataResponsePartition:
-            # Apache's brokers list the partitions of a topic in any order.
-            return next(each for each in self._topic(topic).partitions if each.partition_index == partition)
+    def kill_leader(self, topic: str, partition: int) -> tuple[Broker, float]:
+        """Return the killed broker, and the seconds until another one has acknowledged a record for the partition."""
 
         def is_acknowledged() -> bool:
-            leader = self.brokers.get(state().leader_id)
+            leader = self.brokers.get(self._partitions(topic)[partition].leader_id)
             return leader is not None and leader.accepts(topic, partition)
 
-        # On a busy machine a follower may have been too slow. Without it nobody could lead.
-        until(lambda: len(state().isr_nodes) == len(self.brokers))
-        killed = self.brokers.pop(broker_id)
+        until(lambda: len(self._partitions(topic)[partition].isr_nodes) == len(self.brokers) and is_acknowledged())
+        leader_id = self._partitions(topic)[partition].leader_id
+        killed = self.brokers.pop(leader_id)
         begun_s = time.monotonic()
-        killed.process.kill()
+        killed.kill()
         until(is_acknowledged)
-        return time.monotonic() - begun_s
+        self.brokers[leader_id] = killed
+        return killed, time.monotonic() - begun_s
+
+    def _end_offsets(self, topic: str) -> list[int]:
+        """Of the partitions that have a working leader."""
+        partitions = [
+            ListOffsetsPartition(partition_index=p.partition_index, timestamp=_LATEST) for p in self._partitions(topic)
+        ]
+        request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=partitions)])
+        responses = [ask(broker.port, request, 1, ListOffsetsResponse) for broker in self.brokers.values()]
+        results = [result for response in responses for listed in response.topics for result in listed.partitions]
+        return [result.offset for result in results if not result.error_code]
 
     def _metadata(self, topics: list[MetadataRequestTopic], broker_id: int | None = None) -> MetadataResponse:
         broker = self.brokers[broker_id or next(iter(self.brokers))]
         return ask(broker.port, MetadataRequest(topics=topics, allow_auto_topic_creation=False), 8, MetadataResponse)
 
-    def _topic(self, name: str) -> MetadataResponseTopic:
-        return self._metadata([MetadataRequestTopic(name=name)]).topics[0]
+    def _partitions(self, topic: str) -> list[MetadataResponsePartition]:
+        partitions = self._metadata([MetadataRequestTopic(name=topic)]).topics[0].partitions
+        return sorted(partitions, key=lambda partition: partition.partition_index)
 
 
 @contextmanager
-def running_cluster(bench: Bench, side: BrokerSide) -> Iterator[BrokerCluster]:
-    """Three of the side's brokers on empty directories, beside one coordination service that is Corral's."""
-    with running_brokers(bench, side, SIZE, f"zookeeper.session.timeout.ms={SESSION_MS}\n") as brokers:
-        yield BrokerCluster(brokers)
+def running_cluster(
+    bench: Bench, side: BrokerSide, count: int, settings: str = "", listeners: tuple[str, ...] = ()
+) -> Iterator[BrokerCluster]:
+    """Some of the side's brokers on empty directories, once they know each other."""
+    with running_brokers(bench, side, count, settings, listeners) as brokers:
+        cluster = BrokerCluster(side, brokers)
+        cluster.wait_until_complete()
+        yield cluster

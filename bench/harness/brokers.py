@@ -1,13 +1,12 @@
-"""The two brokers that are compared: each a child process with the same properties, beside one coordination service."""
+"""The brokers that are compared: each a child process with the same properties."""
 
-import re
 import socket
 import subprocess
 import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TypeVar
 
@@ -30,16 +29,40 @@ from corral.kafka.records.batch import Record, build_batch
 _LIMIT_S = 300.0
 _STOP_LIMIT_S = 120.0
 _PAUSE_S = 0.005
+_JVM_FLAGS = (
+    "-Xmx1G",
+    "-Xms1G",
+    "-server",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent",
+    "-XX:MaxInlineLevel=15",
+    "-Djava.awt.headless=true",
+)
+"""Those of kafka-server-start.sh."""
+_LOG4J = (
+    "log4j.rootLogger=WARN,out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n"
+    "log4j.appender.out.layout=org.apache.log4j.SimpleLayout\n"
+)
+"""Without a configuration log4j's level is DEBUG, and the broker formats messages for every request."""
+_CLUSTER_ID = "YmVuY2htYXJrLWNsdXN0ZQ"
 
 
 class BrokerSide(ABC):
     """One of the brokers compared."""
 
     name: str
+    is_jvm = False
+    is_kraft = False
 
     @abstractmethod
     def command(self, properties: Path) -> list[str]:
         """The command line that runs the broker in the foreground."""
+
+    @abstractmethod
+    def prepare(self, properties: Path) -> None:
+        """Do what the broker needs before its first start."""
 
 
 class CorralBroker(BrokerSide):
@@ -48,16 +71,42 @@ class CorralBroker(BrokerSide):
     def command(self, properties: Path) -> list[str]:
         return [sys.executable, "-m", "corral", "broker", "--log-level", "warning", str(properties)]
 
+    def prepare(self, properties: Path) -> None:
+        """Nothing."""
+
 
 class ApacheBroker(BrokerSide):
-    name = "Apache"
+    """Kafka 3.9 with ZooKeeper, or Kafka 4 as a KRaft node with both roles."""
 
-    def __init__(self, heap_mib: int) -> None:
-        self._heap_mib = heap_mib
+    is_jvm = True
+
+    def __init__(self, *, is_kraft: bool = False) -> None:
+        self.is_kraft = is_kraft
+        library = REPOSITORY / ".peers" / ("kafka-4" if is_kraft else "kafka")
+        jar = next(library.glob("kafka_2.13-*.jar"), None)
+        if jar is None:
+            raise BenchError(f"{library} has no jar of Apache Kafka: run tools/peers.sh")
+        self.name = f"Kafka {jar.stem.removeprefix('kafka_2.13-').rpartition('.')[0]}"
+        self.class_path = f"{library}/*"
 
     def command(self, properties: Path) -> list[str]:
-        class_path = f"{REPOSITORY / '.peers' / 'kafka'}/*"
-        return [java(), f"-Xmx{self._heap_mib}m", "-XX:+UseG1GC", "-cp", class_path, "kafka.Kafka", str(properties)]
+        return [java(), *_JVM_FLAGS, "-cp", f"{properties.parent}:{self.class_path}", "kafka.Kafka", str(properties)]
+
+    def prepare(self, properties: Path) -> None:
+        (properties.parent / "log4j.properties").write_text(_LOG4J)
+        if self.is_kraft:
+            tool = [java(), "-XX:TieredStopAtLevel=1", "-cp", self.class_path, "kafka.tools.StorageTool"]
+            command = [*tool, "format", "-t", _CLUSTER_ID, "-c", str(properties)]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            if done.returncode:
+                raise BenchError(f"{self.name} did not format its directory:\n{done.stdout}{done.stderr}")
+
+
+SIDES: dict[str, Callable[[], BrokerSide]] = {
+    "corral": CorralBroker,
+    "kafka-3": ApacheBroker,
+    "kafka-4": lambda: ApacheBroker(is_kraft=True),
+}
 
 
 class Broker:
@@ -65,25 +114,27 @@ class Broker:
 
     process: subprocess.Popen[bytes]
 
-    def __init__(self, side: BrokerSide, directory: Path, broker_id: int, port: int, properties: str) -> None:
-        self.port = port
-        self.secure_address = f"127.0.0.1:{free_ports(1)[0]}"
-        """For TLS, if the properties have a certificate."""
+    def __init__(
+        self, side: BrokerSide, directory: Path, broker_id: int, ports: dict[str, int], properties: str
+    ) -> None:
+        """``ports`` has the port of each listener, by name."""
+        self.ports = ports
+        self.port = ports["PLAINTEXT"]
         self.ready_after_s = 0.0
         """Seconds from the last start of the process to its first answer."""
+        self.coordination_pid: int | None = None
         self._side = side
         self._directory = directory
         self._properties = directory / f"{broker_id}.properties"
         self._output = directory / f"output-{broker_id}"
         self.log_directory = directory / f"logs-{broker_id}"
         self._begun_s = 0.0
-        secure = f",SSL://{self.secure_address}" if "ssl.keystore" in properties else ""
+        listeners = ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items())
         self._properties.write_text(
-            f"broker.id={broker_id}\n"
-            f"listeners=PLAINTEXT://127.0.0.1:{port}{secure}\n"
-            f"log.dirs={self.log_directory}\n"
-            f"{properties}"
+            f"{'node' if side.is_kraft else 'broker'}.id={broker_id}\n"
+            f"listeners={listeners}\nlog.dirs={self.log_directory}\n{properties}"
         )
+        side.prepare(self._properties)
 
     @property
     def address(self) -> str:
@@ -159,7 +210,7 @@ class Broker:
 
 @contextmanager
 def running_broker(bench: Bench, side: BrokerSide, settings: str = "") -> Iterator[Broker]:
-    """The side's broker on an empty directory, beside a coordination service that is Corral's for both sides.
+    """The side's broker on an empty directory. Unless it is a KRaft node, its ZooKeeper is Corral's.
 
     ``settings`` are further properties.
     """
@@ -168,19 +219,31 @@ def running_broker(bench: Bench, side: BrokerSide, settings: str = "") -> Iterat
 
 
 @contextmanager
-def running_brokers(bench: Bench, side: BrokerSide, count: int, settings: str = "") -> Iterator[list[Broker]]:
-    """As :func:`running_broker`, several brokers with ids from 1 on."""
-    with bench.server(Corral()) as coordination, bench.directory() as directory:
+def running_brokers(
+    bench: Bench, side: BrokerSide, count: int, settings: str = "", listeners: tuple[str, ...] = ()
+) -> Iterator[list[Broker]]:
+    """As :func:`running_broker`, several brokers with ids from 1 on. ``listeners`` are those beside PLAINTEXT."""
+    names = ("PLAINTEXT", *listeners, *(["CONTROLLER"] if side.is_kraft else []))
+    unused = iter(free_ports(count * len(names)))
+    ports = {broker_id: {name: next(unused) for name in names} for broker_id in range(1, count + 1)}
+    with nullcontext() if side.is_kraft else bench.server(Corral()) as coordination, bench.directory() as directory:
         properties = (
-            f"zookeeper.connect={coordination.address}\n"
             f"offsets.topic.replication.factor={count}\n"
             f"transaction.state.log.replication.factor={count}\n"
             "transaction.state.log.min.isr=1\n"
             f"group.initial.rebalance.delay.ms=0\n{settings}"
         )
-        brokers = [
-            Broker(side, directory, broker_id, port, properties) for broker_id, port in enumerate(free_ports(count), 1)
-        ]
+        if coordination:
+            properties += f"zookeeper.connect={coordination.address}\n"
+        else:
+            voters = ",".join(f"{node}@127.0.0.1:{listener['CONTROLLER']}" for node, listener in ports.items())
+            protocols = ",".join(f"{name}:{name.replace('CONTROLLER', 'PLAINTEXT')}" for name in names)
+            properties += (
+                "process.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n"
+                f"controller.quorum.voters={voters}\nlistener.security.protocol.map={protocols}\n"
+            )
+        brokers = [Broker(side, directory, broker_id, ports[broker_id], properties) for broker_id in ports]
+        brokers[0].coordination_pid = coordination.pid if coordination else None
         started = []
         try:
             for broker in brokers:
@@ -230,7 +293,8 @@ def ask(port: int, request: Message, version: int, answer: type[_Answer]) -> _An
     return answer.decode(data, version, 4)
 
 
-def version_of_apache() -> str:
-    """The version of Apache's broker, from its jar."""
-    (jar,) = (REPOSITORY / ".peers" / "kafka").glob("kafka_2.13-*.jar")
-    return re.sub(r"^kafka_2\.13-|\.jar$", "", jar.name)
+def chosen_sides(bench: Bench) -> list[BrokerSide]:
+    """The brokers that the command line names."""
+    if unknown := set(bench.brokers) - SIDES.keys():
+        raise BenchError(f"no such broker: {', '.join(sorted(unknown))}; there are {', '.join(SIDES)}")
+    return [SIDES[name]() for name in bench.brokers]

@@ -48,7 +48,7 @@ def sync_us(directory: Path) -> float:
 def description(base: Path, sides: tuple[Side, Side]) -> str:
     """When, where and between which servers: a Markdown list."""
     facts = [
-        f"date: {datetime.now(UTC):%Y-%m-%d %H:%M} UTC, revision {_revision()}",
+        f"date: {datetime.now(UTC):%Y-%m-%d %H:%M} UTC, revision {revision()}",
         f"servers: {sides[0].describe()}; {sides[1].describe()}",
         f"machine: {os.cpu_count()} cores ({_cpu_model()}), {_memory_gib():.0f} GiB memory",
         f"disk: {file_system(base)}, 4 KiB appended and synced in {sync_us(base):.0f} us (median)",
@@ -58,7 +58,8 @@ def description(base: Path, sides: tuple[Side, Side]) -> str:
     return "\n".join(f"- {fact}" for fact in facts) + "\n"
 
 
-def _revision() -> str:
+def revision() -> str:
+    """The commit of the work tree."""
     command = ["git", "-C", str(REPOSITORY), "describe", "--always", "--dirty"]
     return _first_line(command) or "unknown"
 

@@ -37,6 +37,19 @@ def cpu_seconds(pid: int) -> float:
     return ticks / _CLOCK_TICKS_PER_SECOND
 
 
+def compiler_cpu_seconds(pid: int) -> float:
+    """CPU time of the JIT compiler threads, if the process is a JVM."""
+    ticks = 0
+    for path in Path(f"/proc/{pid}/task").glob("*/stat"):
+        try:
+            name, _, fields = path.read_text().rpartition(")")
+        except (FileNotFoundError, ProcessLookupError):
+            continue
+        if "CompilerThre" in name:  # the kernel keeps 15 characters of a name
+            ticks += sum(int(field) for field in fields.split()[11:13])
+    return ticks / _CLOCK_TICKS_PER_SECOND
+
+
 def resident_mib(pid: int) -> float:
     """Resident memory of the process and its descendants now."""
     return sum(_status_kib(member, "VmRSS") for member in family(pid)) / 1024

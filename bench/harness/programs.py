@@ -1,4 +1,4 @@
-"""The load programs in C in bench/load: compiled when needed, run, and their answers read."""
+"""The load programs in bench/load: compiled when needed, run, and their answers read."""
 
 import hashlib
 import os
@@ -8,11 +8,13 @@ import sys
 from pathlib import Path
 
 from bench.harness.errors import BenchError
+from bench.harness.sides import java
 
 Figures = dict[str, float]
 """What a program printed as name=value, by name."""
 
 _SOURCES = Path(__file__).parents[1] / "load"
+_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "corral-bench"
 _FLAGS = ("-O2", "-Wall", "-Wextra")
 _RUN_LIMIT_S = 1800.0
 _WITH_TLS = "-tls"
@@ -28,11 +30,10 @@ def program(name: str) -> Path:
         raise BenchError("no C compiler: install cc or set CC")
     sources = b"".join(each.read_bytes() for each in (source, *sorted(_SOURCES.glob("*.h"))))
     digest = hashlib.sha256(sources + " ".join((compiler, *_FLAGS)).encode()).hexdigest()[:16]
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "corral-bench"
-    binary = cache / f"{name}-{digest}"
+    binary = _CACHE / f"{name}-{digest}"
     if not binary.exists():
-        cache.mkdir(parents=True, exist_ok=True)
-        partial = cache / f"{name}-{digest}.{os.getpid()}"
+        _CACHE.mkdir(parents=True, exist_ok=True)
+        partial = _CACHE / f"{name}-{digest}.{os.getpid()}"
         built = subprocess.run(
             [compiler, *_FLAGS, "-o", partial, source, *libraries], capture_output=True, text=True, check=False
         )
@@ -40,6 +41,20 @@ def program(name: str) -> Path:
             raise BenchError(f"{source.name} does not compile:\n{built.stderr}")
         partial.rename(binary)
     return binary
+
+
+def java_classes(name: str, class_path: str) -> Path:
+    """The directory with the classes of a Java program, from the cache when its source has not changed."""
+    source = _SOURCES / f"{name}.java"
+    classes = _CACHE / f"{name}-{hashlib.sha256(source.read_bytes()).hexdigest()[:16]}"
+    if not classes.exists():
+        partial = _CACHE / f"{classes.name}.{os.getpid()}"
+        command = [f"{java()}c", "-proc:none", "-cp", class_path, "-d", partial, source]
+        built = subprocess.run(command, capture_output=True, text=True, check=False)
+        if built.returncode:
+            raise BenchError(f"{source.name} does not compile:\n{built.stderr}")
+        partial.rename(classes)
+    return classes
 
 
 def figures_of(line: str) -> Figures:

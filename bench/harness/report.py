@@ -78,3 +78,8 @@ def spread(values: Iterable[float]) -> str:
     if len(ordered) == 1:
         return number(ordered[0])
     return f"{number(median(ordered))} ({number(ordered[0])} to {number(ordered[-1])})"
+
+
+def compare_sides(title: str, ours: list[float], theirs: list[float]) -> tuple[str, ...]:
+    """A row of a table with both sides and their ratio."""
+    return (title, spread(ours), spread(theirs), to_one(ratio(median(ours), median(theirs))))

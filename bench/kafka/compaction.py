@@ -15,12 +15,10 @@ from bench.harness.brokers import (
     ask,
     running_broker,
     until,
-    version_of_apache,
 )
 from bench.harness.errors import BenchError
 from bench.harness.processes import cpu_seconds
 from bench.harness.report import Section, Table
-from bench.kafka.messaging import compare_sides
 from corral.kafka.protocol.messages.configs import (
     IncrementalAlterConfigsAlterableConfig,
     IncrementalAlterConfigsRequest,
@@ -46,7 +44,7 @@ def measure(bench: Bench) -> list[Section]:
     chance = random.Random(1)
     batches = [_batch(chance) for _ in range(_BATCHES)]
     size = sum(map(len, batches))
-    sides: tuple[BrokerSide, BrokerSide] = (CorralBroker(), ApacheBroker(bench.heap_mib))
+    sides: tuple[BrokerSide, BrokerSide] = (CorralBroker(), ApacheBroker())
     found: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
     for round_number in range(1, bench.rounds + 1):
         for index, side in enumerate(sides):
@@ -59,11 +57,11 @@ def measure(bench: Bench) -> list[Section]:
                 found["left"][index].append(left / 1e6)
     table = Table(("", "Corral", "Apache", "ratio"))
     for name, title in (("time", "MB/s"), ("cpu", "CPU for a record, ns"), ("left", "MB left")):
-        table.rows.append(compare_sides(title, *found[name]))
+        table.rows.append(report.compare_sides(title, *found[name]))
     how = (
         f"{_BATCHES * _RECORDS:,} records of {len(_VALUE)} bytes with {_KEYS:,} keys, {size / 1e6:.0f} MB, "
-        f"{report.turns(bench.rounds)}. Each broker has compacted {_TURNS - 1} such logs before. Apache Kafka "
-        f"{version_of_apache()} has a heap of {bench.heap_mib} MiB at most."
+        f"{report.turns(bench.rounds)}. Each broker has compacted {_TURNS - 1} such logs before. Apache is "
+        f"{sides[1].name}."
     )
     return [Section("Compaction", how, [table])]
 

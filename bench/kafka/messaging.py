@@ -1,148 +1,121 @@
-"""Corral's broker and Apache Kafka's in turn: records produced, consumed and passed on, memory and start."""
+"""Real clients on Corral's and Apache's brokers: rate, broker CPU per record, end-to-end latency and memory."""
 
-from collections import defaultdict
-from dataclasses import dataclass
-from pathlib import Path
-from statistics import median
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict
+from itertools import count, groupby
 
-from bench.harness import report
+from bench.harness import results
 from bench.harness.bench import Bench, say
-from bench.harness.brokers import ApacheBroker, Broker, BrokerSide, CorralBroker, running_broker, version_of_apache
+from bench.harness.broker_cluster import BrokerCluster, running_cluster
+from bench.harness.brokers import BrokerSide, chosen_sides
+from bench.harness.client_load import ClientLoad, running_clients
 from bench.harness.errors import BenchError
-from bench.harness.processes import cpu_seconds, resident_mib
-from bench.harness.programs import Figures, run
-from bench.harness.report import Section, Table
+from bench.harness.programs import Figures
+from bench.harness.report import Section
+from bench.harness.results import Result
+from bench.kafka import security
+from bench.kafka.workloads import Case, Workload, cases_named
 
-WARM_CPU_S = 40.0
-"""CPU time that a JVM gets first: a cold one needs about 20 times more of it for a request."""
-
-_TLS = "ssl.keystore.type=PEM\nssl.keystore.location={0}\nssl.truststore.type=PEM\nssl.truststore.location={0}\n"
-
-
-@dataclass(frozen=True)
-class Load:
-    """What kafkaload does. ``figure`` is what is compared."""
-
-    name: str
-    title: str
-    work: str
-    options: str
-    partitions: int = 1
-    figure: str = "mb_s"
-
-    def shown(self, figures: Figures) -> float:
-        """What is compared, in the unit that the title names."""
-        return figures[self.figure] / (1000 if self.figure.endswith("_us") else 1)
-
-
-SMALL = "-r 100 -b 16384 -p 5"
-LOADS = (
-    Load("produce", "produce 100-byte records, 16 KiB batches, 5 in flight, 1 partition: MB/s", "produce", SMALL),
-    Load("produce-6", "the same, 6 partitions: MB/s", "produce", f"{SMALL} -n 6", 6),
-    Load("produce-large", "produce 1 KiB records, 256 KiB batches: MB/s", "produce", "-r 1024 -b 262144 -p 5"),
-    Load(
-        "steady",
-        "100-byte records at 49 MB/s, the same batches: p99.9 ms",
-        "produce",
-        f"{SMALL} -R 3000",
-        figure="p999_us",
-    ),
-    Load("one", "one record in flight, acks=all: records/s", "produce", "-r 100 -b 1", figure="ops_s"),
-    Load("thirty", "thirty such producers: records/s", "produce", "-r 100 -b 1 -c 30", figure="ops_s"),
-    Load("consume", "consume 1 KiB records from the page cache: MB/s", "consume", ""),
-    Load("relay", "producer to consumer, 500 records/s: median ms", "relay", "", figure="p50_us"),
+_SETTINGS = "log.segment.delete.delay.ms=0\n"
+"""So that the files of a deleted topic are not removed during a later round."""
+_LEAD_IN_MS = 1000
+_JVM_WARM_UPS = (
+    Workload("small requests", 12, 20_000, producers=8, groups=3, linger_ms=0, commit_sync=True),
+    Workload("small transactions", 12, producers=8, linger_ms=0, compression="lz4", transaction=10),
 )
+"""Many requests of all kinds per second, because the JIT compiler counts calls."""
 
 
-def measure(bench: Bench, certificate: Path | None = None) -> list[Section]:
-    """All loads on one broker after the other, each on a topic of its own; over TLS if there is a certificate."""
-    settings, program = ("", "kafkaload") if certificate is None else (_TLS.format(certificate), "kafkaload-tls")
-    sides: tuple[BrokerSide, BrokerSide] = (CorralBroker(), ApacheBroker(bench.heap_mib))
-    loads = [load for load in LOADS if not bench.works or load.name in bench.works]
-    if not loads:
-        raise BenchError(f"no such work; there are {', '.join(load.name for load in LOADS)}")
-    results: dict[tuple[str, int], list[Figures]] = defaultdict(list)
-    others: dict[tuple[str, int], list[float]] = defaultdict(list)
-    for round_number in range(1, bench.rounds + 1):
-        for index, side in enumerate(sides):
-            with running_broker(bench, side, settings) as broker:
-                others["start", index].append(broker.ready_after_s * 1000)
-                others["idle", index].append(resident_mib(broker.process.pid))
-                address = broker.address if certificate is None else broker.secure_address
-                _warm_up(broker, side, address, program)
-                for load in loads:
-                    figures = _measure_one(bench, broker, load, address, program)
-                    results[load.name, index].append(figures)
-                    say(f"round {round_number}, {side.name}, {load.title}: {load.shown(figures):,.2f}")
-                others["loaded", index].append(resident_mib(broker.process.pid))
-    table = Table(LOAD_HEADER)
-    for load in loads:
-        table.rows.append(compare_loads(load, results[load.name, 0], results[load.name, 1]))
-    rest = Table(("", "Corral", "Apache", "ratio"))
-    for key, title in (
-        ("start", "process start to first answer, ms"),
-        ("idle", "resident memory then, MiB"),
-        ("loaded", "resident memory after all loads, MiB"),
-    ):
-        rest.rows.append(compare_sides(title, others[key, 0], others[key, 1]))
-    how = (
-        f"`kafkaload`, {bench.measure_s} s each on a new topic, {report.turns(bench.rounds)}. CPU is that of the "
-        "broker for each request. Both brokers have the same properties, and a Corral server for coordination. Apache "
-        f"Kafka {version_of_apache()} gets {WARM_CPU_S:g} s of CPU time before it is measured, and a heap of "
-        f"{bench.heap_mib} MiB at most."
-    )
-    return [Section("A broker" if certificate is None else "A broker with TLS", how, [table, rest])]
+def measure(bench: Bench) -> list[Section]:
+    """Run the chosen cases. Those that need the same brokers share them."""
+
+    def setup(case: Case) -> tuple[int, bool]:
+        return case.brokers, case.protocol != "PLAINTEXT"
+
+    cases, sides = cases_named(bench.works), chosen_sides(bench)
+    measured = []
+    with ExitStack() as stack:
+        clients = {name: stack.enter_context(running_clients(name)) for name in {"java", *(c.client for c in cases)}}
+        runner = _Runner(bench, clients)
+        for _, group in groupby(sorted(cases, key=setup), key=setup):
+            sharing = list(group)
+            with ExitStack() as running:
+                clusters = [running.enter_context(runner.warm_cluster(side, sharing[0])) for side in sides]
+                measured += [results.keep(bench, runner.compare(case, clusters)) for case in sharing]
+    return [results.section("messaging", measured)]
 
 
-def _warm_up(broker: Broker, side: BrokerSide, address: str, program: str) -> None:
-    broker.create_topic("warm", 6)
-    run(program, address, "produce", "warm", *SMALL.split(), "-n", 6, "-w", 0, "-t", 1)
-    while isinstance(side, ApacheBroker) and cpu_seconds(broker.process.pid) < WARM_CPU_S:
-        run(program, address, "produce", "warm", "-b", 1, "-c", 10, "-n", 6, "-w", 0, "-t", 3)
-        run(program, address, "produce", "warm", *SMALL.split(), "-n", 6, "-w", 0, "-t", 1)
-        run(program, address, "consume", "warm", "-w", 0, "-t", 2)
-        run(program, address, "relay", "warm", "-w", 0, "-t", 1)
+class _Runner:
+    def __init__(self, bench: Bench, clients: dict[str, ClientLoad]) -> None:
+        self._bench = bench
+        self._clients = clients
+        self._security = security.Security(bench.base)
+        self._names = (f"{security.PREFIX}{number}" for number in count())
 
+    @contextmanager
+    def warm_cluster(self, side: BrokerSide, case: Case) -> Iterator[BrokerCluster]:
+        is_secured = case.protocol != "PLAINTEXT"
+        settings = _SETTINGS + (self._security.broker_properties(side) if is_secured else "")
+        listeners = security.LISTENERS if is_secured else ()
+        with running_cluster(self._bench, side, case.brokers, settings, listeners) as cluster:
+            if is_secured:
+                security.grant(cluster.controller())
+            if side.is_jvm and self._bench.jvm_warm_up_s:
+                say(f"warming up {side.name}")
+                # Three JVMs share the cores, so each needs longer.
+                seconds = self._bench.jvm_warm_up_s * (2 if case.brokers > 1 else 1) / len(_JVM_WARM_UPS)
+                for workload in _JVM_WARM_UPS:
+                    with self._topic(cluster, workload) as topic:
+                        self._run(cluster, topic, workload, "java", case.protocol, seconds)
+            yield cluster
 
-def _measure_one(bench: Bench, broker: Broker, load: Load, address: str, program: str) -> Figures:
-    broker.create_topic(load.name, load.partitions)
-    if load.work == "consume":
-        run("kafkaload", broker.address, "produce", load.name, "-r", 1024, "-b", 262144, "-p", 5, "-w", 0, "-t", 3)
-    return run_load(bench, load, address, str(broker.process.pid), program)
+    def compare(self, case: Case, clusters: list[BrokerCluster]) -> Result:
+        """The sides take turns. Round 0 is not measured."""
+        bench, workload = self._bench, case.workload
+        result = Result("messaging", case.name, case.title, bench.measure_s)
+        with ExitStack() as stack:
+            topics = [stack.enter_context(self._topic(cluster, workload)) for cluster in clusters]
+            for round_number in range(bench.rounds + 1):
+                for cluster, topic in zip(clusters, topics, strict=True):
+                    seconds = bench.measure_s if round_number else bench.warm_up_s
+                    with ExitStack() as turn:
+                        if not workload.rate:
+                            # Gigabytes of dirty pages would be written during the next side's turn.
+                            topic = turn.enter_context(self._topic(cluster, workload))
+                        figures = self._run(cluster, topic, workload, case.client, case.protocol, seconds)
+                    if round_number:
+                        result.add(cluster.side.name, figures)
+                        shown = " ".join(f"{name}={value:,.1f}" for name, value in figures.items())
+                        say(f"{case.name}, round {round_number}, {cluster.side.name}: {shown}")
+        return result
 
+    @contextmanager
+    def _topic(self, cluster: BrokerCluster, workload: Workload) -> Iterator[str]:
+        name = next(self._names)
+        cluster.create_topic(name, workload.partitions)
+        yield name
+        cluster.delete_topic(name)
 
-def run_load(bench: Bench, load: Load, addresses: str, pids: str, program: str = "kafkaload") -> Figures:
-    """What the program measures on a topic with the name of the load."""
-    arguments = [addresses, load.work, load.name, *load.options.split(), "-w", 1, "-t", bench.measure_s]
-    figures = run(program, *arguments, "-P", pids)[-1]
-    if figures["errors"] or not figures["ops"]:
-        raise BenchError(f"{load.title}: {figures['errors']:.0f} errors, {figures['ops']:.0f} answers")
-    return figures
-
-
-LOAD_HEADER = ("load", "Corral", "Apache", "ratio", "CPU", "CPU each, us", "Apache", "p99.9, ms", "Apache")
-
-
-def compare_loads(load: Load, ours: list[Figures], theirs: list[Figures]) -> tuple[str, ...]:
-    """A row under LOAD_HEADER."""
-    rates = [[load.shown(one) for one in side] for side in (ours, theirs)]
-    cpu_us = [median(one["cpu_us_per_op"] for one in side) for side in (ours, theirs)]
-    slow_us = [median(one["p999_us"] for one in side) for side in (ours, theirs)]
-    cpu_ratio = report.ratio(cpu_us[1], cpu_us[0])
-    if load.figure == "mb_s":
-        # Only then requests of both sides can have different sizes.
-        cpu_ratio = report.ratio(*(median(one["cpu_ms_per_mb"] for one in side) for side in (theirs, ours)))
-    return (
-        load.title,
-        *map(report.spread, rates),
-        report.to_one(report.ratio(*map(median, rates))),
-        report.one_to(cpu_ratio),
-        *map(report.number, cpu_us),
-        *map(report.milliseconds, slow_us),
-    )
-
-
-def compare_sides(title: str, ours: list[float], theirs: list[float]) -> tuple[str, ...]:
-    """A row of a table with both sides and their ratio."""
-    share = report.to_one(report.ratio(median(ours), median(theirs)))
-    return (title, report.spread(ours), report.spread(theirs), share)
+    def _run(
+        self, cluster: BrokerCluster, topic: str, workload: Workload, client: str, protocol: str, seconds: float
+    ) -> Figures:
+        properties = self._bench.base / "client.properties"
+        servers = ",".join(f"127.0.0.1:{broker.ports[protocol]}" for broker in cluster.brokers.values())
+        properties.write_text(f"bootstrap.servers={servers}\n{self._security.client_properties(client, protocol)}")
+        options = {"topic": topic, "name": next(self._names), "properties": properties, **asdict(workload)}
+        times = {"lead_in_ms": _LEAD_IN_MS, "measure_ms": int(seconds * 1000)}
+        run = self._clients[client].run(options | times, cluster.cpu_seconds)
+        sent = run["sent"]
+        arrived = run["received"] / workload.groups if workload.groups else cluster.count_offsets(topic)
+        if run["duplicates"] or not run["records"] or run["acknowledged"] != sent or arrived != sent:
+            raise BenchError(f"{cluster.side.name}, {workload.title}: not every record arrived exactly once: {run}")
+        figures = {
+            "records_s": run["records"] / run["seconds"],
+            "cpu_us": run["cpu_s"] * 1e6 / run["records"],
+            "memory_mib": cluster.resident_mib(),
+        }
+        # Flat out, the latency is only the length of the producers' queues.
+        if workload.rate or workload.transaction:
+            figures["p99_ms"] = run["p99_ms"]
+        return figures

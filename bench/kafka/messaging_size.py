@@ -15,13 +15,11 @@ from bench.harness.brokers import (
     CorralBroker,
     running_broker,
     until,
-    version_of_apache,
 )
 from bench.harness.processes import resident_mib
 from bench.harness.programs import program, run
 from bench.harness.report import Section, Table
 from bench.kafka.group_members import rebalance_s
-from bench.kafka.messaging import compare_sides
 from corral.kafka.protocol.messages.topics import CreatableTopic
 
 _TOPICS = 1000
@@ -47,7 +45,7 @@ _FIGURES = {
 
 def measure(bench: Bench) -> list[Section]:
     """The figures of both sides, one after the other."""
-    sides: tuple[BrokerSide, BrokerSide] = (CorralBroker(), ApacheBroker(bench.heap_mib))
+    sides: tuple[BrokerSide, BrokerSide] = (CorralBroker(), ApacheBroker())
     found: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
     for round_number in range(1, bench.rounds + 1):
         for index, side in enumerate(sides):
@@ -57,11 +55,11 @@ def measure(bench: Bench) -> list[Section]:
                     say(f"round {round_number}, {side.name}, {_FIGURES[name]}: {report.number(figure)}")
     table = Table(("", "Corral", "Apache", "ratio"))
     for name, title in _FIGURES.items():
-        table.rows.append(compare_sides(title, *found[name]))
+        table.rows.append(report.compare_sides(title, *found[name]))
     how = (
         f"One broker with {_TOPICS * _PARTITIONS:,} partitions and {bench.log_gb} GB of log, "
         f"{report.turns(bench.rounds)}. Both sides have the same properties and a Corral server for coordination. "
-        f"Apache Kafka {version_of_apache()} has a heap of {bench.heap_mib} MiB at most."
+        f"Apache is {sides[1].name}."
     )
     return [Section("Ten times the usual size", how, [table])]
 

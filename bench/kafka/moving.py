@@ -13,7 +13,6 @@ from bench.harness.processes import cpu_seconds
 from bench.harness.programs import run
 from bench.harness.report import Section, Table
 from bench.harness.sides import REPOSITORY, java
-from bench.kafka.messaging import SMALL, compare_sides
 from corral.kafka.protocol.messages.data import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -100,7 +99,7 @@ def measure(bench: Bench) -> list[Section]:
     results: tuple[list[tuple[float, float, float]], ...] = ([], [])
     with running_broker(bench, CorralBroker()) as source:
         source.create_topic(TOPIC, 1)
-        run("kafkaload", source.address, "produce", TOPIC, *SMALL.split(), "-w", 0, "-t", bench.measure_s)
+        run("kafkaload", source.address, "produce", TOPIC, "-p", 5, "-w", 0, "-t", bench.measure_s)
         records = _records(source)
         for round_number in range(1, bench.rounds + 1):
             for side, name in enumerate(("corral move", "MirrorMaker 2")):
@@ -113,7 +112,7 @@ def measure(bench: Bench) -> list[Section]:
     titles = ("records/s while copying", "CPU for each record, us", "process start to the first record, s")
     for index, title in enumerate(titles):
         ours, theirs = ([found[index] for found in side] for side in results)
-        table.rows.append(compare_sides(title, ours, theirs))
+        table.rows.append(report.compare_sides(title, ours, theirs))
     how = (
         f"{records:,} records of 100 bytes in batches of 16 KiB, one partition, {report.turns(bench.rounds)}. Both "
         "brokers are Corral's. `corral move` copies in transactions, MirrorMaker with its defaults, so at least once."

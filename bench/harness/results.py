@@ -1,0 +1,118 @@
+"""The result file, bench/results.json: every round's figures, from which the published tables are generated."""
+
+import json
+from dataclasses import asdict, dataclass, field
+from statistics import median
+
+from bench.harness import machine
+from bench.harness.bench import Bench
+from bench.harness.programs import Figures
+from bench.harness.report import Section, Table
+from bench.harness.sides import REPOSITORY
+
+FILE = REPOSITORY / "bench" / "results.json"
+OURS = "Corral"
+_FULL_ROUNDS, _FULL_SECONDS = 5, 10
+
+
+@dataclass(frozen=True)
+class Metric:
+    title: str
+    higher_is_better: bool = False
+
+
+METRICS = {
+    "records_s": Metric("records/s", higher_is_better=True),
+    "ops_s": Metric("operations/s", higher_is_better=True),
+    "cpu_us": Metric("CPU per record, µs"),
+    "cpu_us_per_op": Metric("CPU per operation, µs"),
+    "p99_ms": Metric("end-to-end p99, ms"),
+    "p999_ms": Metric("p99.9, ms"),
+    "memory_mib": Metric("resident memory, MiB"),
+    "batch_us": Metric("CPU per batch, µs"),
+    "outage_ms": Metric("until the next write, ms"),
+}
+
+
+@dataclass
+class Result:
+    """One load on all sides, from one run."""
+
+    measurement: str
+    name: str
+    title: str
+    seconds: int | None = None
+    """Of each round, if the load runs for a time."""
+    figures: dict[str, dict[str, list[float]]] = field(default_factory=dict)
+    """By metric and side, one value per round."""
+    revision: str = field(default_factory=machine.revision)
+
+    def add(self, side: str, figures: Figures) -> None:
+        """Add one round of one side."""
+        for metric, value in figures.items():
+            self.figures.setdefault(metric, {}).setdefault(side, []).append(float(f"{value:.4g}"))
+
+    @property
+    def label(self) -> str:
+        """The title, and the size of the run if it is below five rounds of ten seconds."""
+        rounds = min(len(values) for sides in self.figures.values() for values in sides.values())
+        if rounds >= _FULL_ROUNDS and (self.seconds or _FULL_SECONDS) >= _FULL_SECONDS:
+            return self.title
+        length = f" of {self.seconds} s" if self.seconds else ""
+        return f"{self.title} (only {rounds} round{'s' * (rounds > 1)}{length})"
+
+    def best_rival(self, metric: str) -> str | None:
+        """The side other than Corral with the best median."""
+        rivals = {side: median(values) for side, values in self.figures[metric].items() if side != OURS}
+        return (max if METRICS[metric].higher_is_better else min)(rivals, key=rivals.__getitem__, default=None)
+
+    def ratio(self, metric: str) -> str:
+        """Corral's median over that of the best rival; bold where Corral is worse."""
+        sides, rival = self.figures[metric], self.best_rival(metric)
+        if rival is None or OURS not in sides or median(sides[rival]) <= 0:
+            return ""
+        shown = two_digits(median(sides[OURS]) / median(sides[rival]))
+        value = float(shown.replace(",", ""))
+        return f"**{shown}**" if (value < 1 if METRICS[metric].higher_is_better else value > 1) else shown
+
+
+def two_digits(value: float) -> str:
+    """Rounded to two significant digits."""
+    mantissa, _, exponent = f"{value:.1e}".partition("e")
+    return f"{float(f'{mantissa}e{exponent}'):,.{max(1 - int(exponent), 0)}f}"
+
+
+def with_range(values: list[float]) -> str:
+    """The median, and the range unless it vanishes in rounding."""
+    low, middle, high = (two_digits(pick(values)) for pick in (min, median, max))
+    return middle if low == high else f"{middle} ({low} to {high})"
+
+
+def table(results: list[Result]) -> Table:
+    """A row for each load and metric."""
+    sides = list(dict.fromkeys(side for result in results for sides in result.figures.values() for side in sides))
+    rows = Table(("Load", "Figure", *sides, "Ratio"))
+    for result in results:
+        for index, metric in enumerate(name for name in METRICS if name in result.figures):
+            cells = (with_range(values) if (values := result.figures[metric].get(side)) else "" for side in sides)
+            rows.rows.append(("" if index else result.label, METRICS[metric].title, *cells, result.ratio(metric)))
+    return rows
+
+
+def section(title: str, results: list[Result]) -> Section:
+    """What a run prints."""
+    how = "Median and range. The ratio is Corral's median over the best other one; bold where Corral is worse."
+    return Section(title.capitalize(), how, [table(results)])
+
+
+def load() -> list[Result]:
+    return [Result(**entry) for entry in json.loads(FILE.read_text())]
+
+
+def keep(bench: Bench, result: Result) -> Result:
+    """With ``--save``, replace the load's entry in the result file. Sides of different runs are never mixed."""
+    if bench.saves:
+        merged = {(entry.measurement, entry.name): entry for entry in (*load(), result)}
+        lines = ",\n".join(json.dumps(asdict(entry), ensure_ascii=False) for entry in merged.values())
+        FILE.write_text(f"[\n{lines}\n]\n")
+    return result

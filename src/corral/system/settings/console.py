@@ -20,7 +20,7 @@ class ConsoleSettings:
     """The keys, and the options of ``corral console``."""
 
     port: int | None = setting("console.port", Whole(0, _PORT_MAX, decimal_only=True), None)
-    """0 takes a free one. None: a server has no console."""
+    """The port of the console, which runs in a process of its own; 0 takes a free one. None: no console."""
     address: str = setting("console.address", Host(), "127.0.0.1")
     """Where to listen; 0.0.0.0 for all addresses."""
     users: Path | None = setting("console.users", File(), None)  # noqa: RUF009 - a declaration

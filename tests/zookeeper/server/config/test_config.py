@@ -23,9 +23,8 @@ from corral.zookeeper.server.config import (
 )
 from corral.zookeeper.server.config.assembly import PLACES
 from corral.zookeeper.server.config.model import ADMIN_WORDS, GROUPS
-from corral.zookeeper.server.config.other_keys import OTHER_KEYS, Support
+from corral.zookeeper.server.config.other_keys import OTHER_KEYS
 from corral.zookeeper.server.words import WORDS
-from tests.support.paths import REPOSITORY
 
 LEAST = {"dataDir": "data", "clientPort": "2181"}
 
@@ -494,20 +493,3 @@ class TestKeys:
         keys = [declaration.key for group in groups for _, declaration in declarations(group)]
         assert sorted(keys) == sorted(PLACES)
         assert not set(keys) & set(OTHER_KEYS)
-
-    @pytest.mark.parametrize("key", sorted(PLACES) + sorted(OTHER_KEYS))
-    def test_the_manual_has_every_key(self, key: str) -> None:
-        manual = REPOSITORY / "docs" / "zookeeper" / "configuration.md"
-        assert f"`{key}`" in manual.read_text("utf-8")
-
-    def test_the_manual_tells_the_support_of_every_other_key(self) -> None:
-        manual = (REPOSITORY / "docs" / "zookeeper" / "configuration.md").read_text("utf-8")
-        sections = dict(section.partition("\n")[::2] for section in manual.split("\n## "))
-        titles = {
-            Support.NOT_SUPPORTED_YET: "Keys that are not supported yet",
-            Support.NO_EFFECT: "Keys that have no effect",
-            Support.CLIENT: "Keys of the Java client",
-        }
-        for key in OTHER_KEYS.values():
-            if key.support in titles:
-                assert f"`{key.name}`" in sections[titles[key.support]]

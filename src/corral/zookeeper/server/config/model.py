@@ -107,9 +107,9 @@ class StorageConfig:
     purge_retain_count: int = setting(
         "autopurge.snapRetainCount", Whole(minimum=3, below=3, decimal_only=True), 3, Source.FILE
     )
-    """How many snapshots a purge keeps."""
+    """How many snapshots a purge keeps; at least 3."""
     purge_interval_ms: int = setting("autopurge.purgeInterval", Interval(), 0, Source.FILE)
-    """Time between two purges; 0 or less: never."""
+    """Time between two purges: in a file, hours or a number with ms, s, m, h or d. 0 or less: never."""
 
     def __post_init__(self) -> None:
         admit(self)
@@ -153,7 +153,7 @@ class AuthConfig:
     )
     """The digest id of the super user, who may do everything."""
     digest_algorithm: str = setting("DigestAuthenticationProvider.digestAlg", Algorithm(), "sha1")
-    """The algorithm for ids of the scheme digest, as hashlib spells it."""
+    """The algorithm for ids of the scheme digest, as Java spells it in a file, or hashlib in Python."""
     audit_enabled: bool = setting("audit.enable", Switch(), default=False)
     """Log each change with its client, and each refusal."""
     digest_auth_enabled: bool = setting("DigestAuthenticationProvider.enabled", Switch(), default=True)
@@ -292,9 +292,9 @@ class QuorumConfig:
     """The ensemble that the server belongs to, and the protocol between its members."""
 
     init_limit: int = setting("initLimit", Whole(0, decimal_only=True), 0, Source.FILE)
-    """How many ticks a member may take to connect to a leader and to synchronize with it; 0: not set."""
+    """How many ticks a member may take to connect to a leader and to synchronize with it; required."""
     sync_limit: int = setting("syncLimit", Whole(0, decimal_only=True), 0, Source.FILE)
-    """After how many ticks without a message leader and learner give each other up; 0: not set."""
+    """After how many ticks without a message leader and learner give each other up; required."""
     connect_limit: int = setting("connectToLearnerMasterLimit", Whole(0, decimal_only=True), 0, Source.FILE)
     """How many ticks a member tries to connect to an elected leader; 0: one second."""
     election_algorithm: int = setting("electionAlg", Whole(3, 3, decimal_only=True), 3, Source.FILE)
@@ -504,7 +504,7 @@ class ServerConfig:
     )
     """The directory for transaction logs; not set: ``data_dir``."""
     client_port: int = setting("clientPort", Whole(0, 65_535, decimal_only=True), 2181, Source.FILE)
-    """The port for clients; 0 takes a free port."""
+    """The port for clients; 0 takes a free port. A file must have it, here or in its server line."""
     client_port_address: str | None = setting("clientPortAddress", Host(), None, Source.FILE)
     """The host name or address to listen on; None: all addresses."""
     listen_backlog: int = setting(

@@ -34,12 +34,17 @@ class SecureClientConfig:
     key_store_type: str | None = setting("ssl.keyStore.type", Text("PEM, PKCS12 or JKS"), None)
     """Not set: by the end of the file's name."""
     key_store_password: str | None = setting("ssl.keyStore.password", Secret(), None)
+    """The password of the key store."""
     key_store_password_file: str | None = _password_file("ssl.keyStore.passwordPath")
+    """A file with that password. It wins."""
     trust_store: str | None = setting("ssl.trustStore.location", Text("the path of a trust store"), None)
     """The authorities that sign the certificates of clients."""
     trust_store_type: str | None = setting("ssl.trustStore.type", Text("PEM, PKCS12 or JKS"), None)
+    """PEM, PKCS12 or JKS; not set: by the end of the file's name."""
     trust_store_password: str | None = setting("ssl.trustStore.password", Secret(), None)
+    """The password of the trust store."""
     trust_store_password_file: str | None = _password_file("ssl.trustStore.passwordPath")
+    """A file with that password. It wins."""
     client_auth: str | None = setting("ssl.clientAuth", OneOf(("none", "want", "need")), "need")
     """Whether clients must show a certificate."""
     tls_protocol: str | None = setting("ssl.protocol", Text("a version of TLS"), None)
@@ -95,12 +100,17 @@ class QuorumTlsConfig:
     key_store_type: str | None = setting("ssl.quorum.keyStore.type", Text("PEM, PKCS12 or JKS"), None)
     """Not set: by the end of the file's name."""
     key_store_password: str | None = setting("ssl.quorum.keyStore.password", Secret(), None)
+    """The password of the key store."""
     key_store_password_file: str | None = _password_file("ssl.quorum.keyStore.passwordPath")
+    """A file with that password. It wins."""
     trust_store: str | None = setting("ssl.quorum.trustStore.location", Text("the path of a trust store"), None)
     """The authorities that sign the certificates of members."""
     trust_store_type: str | None = setting("ssl.quorum.trustStore.type", Text("PEM, PKCS12 or JKS"), None)
+    """PEM, PKCS12 or JKS; not set: by the end of the file's name."""
     trust_store_password: str | None = setting("ssl.quorum.trustStore.password", Secret(), None)
+    """The password of the trust store."""
     trust_store_password_file: str | None = _password_file("ssl.quorum.trustStore.passwordPath")
+    """A file with that password. It wins."""
     client_auth: str | None = setting("ssl.quorum.clientAuth", OneOf(("none", "want", "need")), "need")
     """Whether members that connect to this one must show a certificate."""
     tls_protocol: str | None = setting("ssl.quorum.protocol", Text("a version of TLS"), None)

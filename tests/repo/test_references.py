@@ -1,0 +1,36 @@
+"""The generated references say what the code declares, and every link in the manual leads somewhere."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+
+from tests.support.paths import REPOSITORY
+
+PAGES = [*REPOSITORY.glob("*.md"), *(page for top in ("docs", "bench") for page in (REPOSITORY / top).rglob("*.md"))]
+
+
+def test_the_references_are_up_to_date():
+    command = [sys.executable, "-m", "tools.references", "--check"]
+    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def prose(page):
+    return re.sub(r"(?ms)^ *```.*?^ *```", "", page.read_text("utf-8"))
+
+
+def anchors(page):
+    headings = re.findall(r"(?m)^#+ (.*)$", prose(page))
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def test_links_lead_to_files_and_headings():
+    broken = []
+    for page in PAGES:
+        for path, anchor in re.findall(r"\]\((?!\w+:)([^)#\s]*)#?([^)\s]*)\)", prose(page)):
+            target = page.parent / path if path else page
+            if not target.exists() or (anchor and anchor not in anchors(target)):
+                broken.append(f"{page.relative_to(REPOSITORY)}: {path}#{anchor}")
+    assert not broken, "\n".join(broken)

@@ -80,6 +80,11 @@ class Token:
         return user == self.owner or user in self.renewers
 
 
+def token_path(token_id: str) -> str:
+    """The znode of a token."""
+    return f"{_TOKENS}/{token_id}"
+
+
 def encode_token(token: Token) -> bytes:
     """The data of a token's znode."""
     value = {
@@ -203,7 +208,7 @@ class DelegationTokens:
 
         async def delete() -> None:
             with suppress(NoNodeError):
-                await self._zookeeper.delete(f"{_TOKENS}/{token.token_id}")
+                await self._zookeeper.delete(token_path(token.token_id))
 
         await self._zookeeper.persist(delete)
         await self._announce(token.token_id)
@@ -222,7 +227,7 @@ class DelegationTokens:
                     log.info("removed the delegation token %s of %s, which has expired", token.token_id, token.owner)
 
     async def _store(self, token: Token) -> None:
-        path, data = f"{_TOKENS}/{token.token_id}", encode_token(token)
+        path, data = token_path(token.token_id), encode_token(token)
 
         async def store() -> None:
             await self._zookeeper.ensure(path)

@@ -1,0 +1,263 @@
+"""Turns the state of a KRaft cluster into znodes, and names what has no place there. No I/O.
+
+The result depends on nothing but the state, so it does not matter which node converts its copy.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from corral.jute.errors import BadArgumentsError
+from corral.jute.paths import validate_path
+from corral.kafka.groups.config import GroupConfig
+from corral.kafka.groups.settings import GROUP_KEYS, check_group_setting
+from corral.kafka.kraft.image import TOPIC_RESOURCE
+from corral.kafka.log.config import TOPIC_KEYS, LogConfig
+from corral.kafka.metadata import znodes
+from corral.kafka.metadata.producer_ids import BLOCK_SIZE
+from corral.kafka.protocol.limits import TOPIC_PARTITIONS_MAX, ZNODE_BYTES_MAX
+from corral.kafka.quotas.entities import QuotaChange, QuotaError, apply_changes, entity_path
+from corral.kafka.security import acl_store
+from corral.kafka.security.acl_matching import entry_problem
+from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
+from corral.kafka.security.delegation_tokens import Token, encode_token, token_path
+from corral.kafka.security.scram import MECHANISMS, encode_credential
+from corral.sasl.scram import ScramCredential
+from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from corral.kafka.kraft.image import MetadataImage, Topic
+    from corral.kafka.kraft.records import AccessControlEntryRecord, PartitionRecord
+
+BROKER_RESOURCE: Final = 4
+_CLIENT_METRICS_RESOURCE: Final = 16
+_GROUP_RESOURCE: Final = 32
+_MIGRATING: Final = (1, 2)
+"""The states of KIP-866 in which brokers still depend on ZooKeeper."""
+_TWO_PHASE_COMMIT: Final = 15
+_TIERING_KEYS: Final = ("remote.", "local.retention.")
+_KNOWN_LEVELS: Final = {
+    "metadata.version": 33,
+    "kraft.version": 1,
+    "group.version": 1,
+    "transaction.version": 2,
+    "eligible.leader.replicas.version": 1,
+    "share.version": 2,
+    "streams.version": 1,
+}
+"""The highest feature levels of Kafka 4.4."""
+
+
+@dataclass(slots=True)
+class Conversion:
+    """Znodes, and sentences for the operator."""
+
+    znodes: dict[str, bytes] = field(default_factory=dict)
+    """Parents come before their children."""
+    notes: list[str] = field(default_factory=list)
+    omissions: list[str] = field(default_factory=list)
+    """What is not carried over. The operator has to accept that."""
+    blockers: list[str] = field(default_factory=list)
+    """What has to be changed in Apache Kafka first."""
+    omits_acls: bool = False
+
+    def add(self, path: str, data: bytes) -> None:
+        """Add a znode, and its missing parents."""
+        if problem := _path_problem(path):
+            self.blockers.append(problem)
+        elif len(path) + len(data) > ZNODE_BYTES_MAX:
+            self.blockers.append(f"{path} would have {len(data)} bytes, and a znode takes {ZNODE_BYTES_MAX}")
+        parent = path.rpartition("/")[0]
+        missing = []
+        while parent and parent not in self.znodes:
+            missing.append(parent)
+            parent = parent.rpartition("/")[0]
+        self.znodes.update(dict.fromkeys(reversed(missing), b""))
+        self.znodes[path] = data
+
+
+def convert(image: MetadataImage) -> Conversion:
+    """Everything but ``/cluster/id``."""
+    result = Conversion()
+    if image.migration_state in _MIGRATING:
+        result.blockers.append("the migration from ZooKeeper to KRaft is not finalized; finalize or revert it")
+    for name, level in image.features.items():
+        if level > _KNOWN_LEVELS.get(name, 0):
+            result.omissions.append(f"whatever {name}={level} has changed: this level is newer than Kafka 4.4")
+    for topic_id, topic in image.topics.items():
+        _add_topic(result, topic_id, topic, image.configs.get((TOPIC_RESOURCE, topic.name), {}))
+    for entity, config in (_resource_configs(result, image) | _client_configs(result, image)).items():
+        if config:
+            result.add(znodes.config_path(entity), znodes.encode_config(config))
+    _add_acls(result, image)
+    for record in image.tokens.values():
+        token = Token(
+            record.token_id,
+            record.owner,
+            record.requester,
+            tuple(record.renewers),
+            record.issue_timestamp,
+            record.max_timestamp,
+            record.expiration_timestamp,
+            hmac=b"",
+        )
+        result.add(token_path(token.token_id), encode_token(token))
+    if image.producer_ids is not None:
+        end = image.producer_ids.next_producer_id
+        block = znodes.ProducerIdBlock(image.producer_ids.broker_id, max(end - BLOCK_SIZE, 0), end - 1)
+        result.add(znodes.PRODUCER_ID_BLOCK, block.encode())
+    return result
+
+
+def _path_problem(path: str) -> str | None:
+    try:
+        validate_path(path.encode())
+    except BadArgumentsError as error:
+        return f"the name is not valid for a znode: {error}"
+    return None
+
+
+def _add_topic(result: Conversion, topic_id: bytes, topic: Topic, config: Mapping[str, str]) -> None:
+    name, partitions = topic.name, dict(sorted(topic.partitions.items()))
+    if len(partitions) > TOPIC_PARTITIONS_MAX:
+        result.blockers.append(f"topic {name} has {len(partitions)} partitions; the limit is {TOPIC_PARTITIONS_MAX}")
+    assignments = {
+        index: znodes.PartitionAssignment(
+            tuple(partition.replicas), tuple(partition.adding_replicas), tuple(partition.removing_replicas)
+        )
+        for index, partition in partitions.items()
+    }
+    result.add(znodes.topic_path(name), znodes.TopicAssignment(topic_id, assignments).encode())
+    for index, partition in partitions.items():
+        result.add(znodes.state_path(name, index), _state(result, f"{name}-{index}", partition).encode())
+    result.add(znodes.config_path(f"topics/{name}"), znodes.encode_config(_topic_config(result, name, config)))
+
+
+def _state(result: Conversion, name: str, partition: PartitionRecord) -> znodes.PartitionState:
+    """No broker runs, so there is no leader. The first election raises the epoch above all that the logs contain."""
+    # After a clean stop the ISR is empty. Eligible leader replicas have every committed record, too (KIP-966).
+    isr = partition.isr or partition.eligible_leader_replicas or []
+    is_recovering = bool(partition.leader_recovery_state)
+    if not isr and partition.last_known_elr:
+        # Kafka also waits for the last leader, and counts its election as unclean.
+        isr, is_recovering = partition.last_known_elr[:1], True
+        result.notes.append(f"{name} has no replica that surely has all records. Its last leader, {isr[0]}, will lead")
+    elif not isr:
+        result.notes.append(f"{name} has no replica that may lead. After the start: corral topic elect --unclean")
+    return znodes.PartitionState(znodes.NO_LEADER, partition.leader_epoch, tuple(isr), 0, is_recovering)
+
+
+def _topic_config(result: Conversion, topic: str, config: Mapping[str, str]) -> dict[str, str]:
+    if config.get("remote.storage.enable", "").strip().lower() == "true":
+        result.omissions.append(
+            f"the RECORDS of topic {topic} that are only in Apache's tiered storage, and the topic's tiering. "
+            "`corral move` copies them from the running cluster"
+        )
+        config = {key: text for key, text in config.items() if not key.startswith(_TIERING_KEYS)}
+    kept = {}
+    for key, text in config.items():
+        if key in TOPIC_KEYS:
+            kept[key] = text
+        else:
+            result.omissions.append(f"{key}={text} of topic {topic}: Corral does not have this config")
+    try:
+        LogConfig.from_texts(kept)
+    except ConfigError as error:
+        result.blockers.append(f"topic {topic}: {error}")
+    return kept
+
+
+def broker_entity(resource_name: str) -> str:
+    """The entity with the dynamic configs of one broker, or of all."""
+    return f"brokers/{resource_name or znodes.DEFAULT_ENTITY}"
+
+
+def _resource_configs(result: Conversion, image: MetadataImage) -> dict[str, dict[str, str]]:
+    """The configs of brokers and groups, by entity."""
+    entities = {}
+    for (kind, name), config in image.configs.items():
+        if not config or kind == TOPIC_RESOURCE:
+            continue
+        if kind == BROKER_RESOURCE:
+            entities[broker_entity(name)] = config
+        elif kind == _GROUP_RESOURCE:
+            entities[f"groups/{znodes.sanitize(name)}"] = _group_config(result, name, config)
+        elif kind == _CLIENT_METRICS_RESOURCE:
+            result.omissions.append(f"the client metrics subscription {name}: Corral collects no metrics of clients")
+        else:
+            result.blockers.append(f"{name} has configs, and its resource type {kind} is unknown")
+    if replicas := entities.get(broker_entity(""), {}).get("min.insync.replicas"):
+        result.notes.append(
+            f"min.insync.replicas={replicas} is a dynamic default of all brokers. As in Kafka, it overrides the file"
+        )
+    return entities
+
+
+def _group_config(result: Conversion, group: str, config: Mapping[str, str]) -> dict[str, str]:
+    kept = {}
+    for key, text in config.items():
+        try:
+            # The bounds of a number depend on the brokers' files, and Kafka has checked them.
+            if not (key in GROUP_KEYS and GROUP_KEYS[key].maximum and text.strip().isdecimal()):
+                check_group_setting(GroupConfig(), key, text.strip())
+            kept[key] = text.strip()
+        except ValueError as error:
+            result.omissions.append(f"{key}={text} of group {group}: {error}")
+    return kept
+
+
+def _client_configs(result: Conversion, image: MetadataImage) -> dict[str, dict[str, str]]:
+    """Quotas and SCRAM credentials by entity. A user's znode has both."""
+    entities: dict[str, dict[str, str]] = defaultdict(dict)
+    for parts, quotas in image.quotas.items():
+        shown = ", ".join(sorted(f"{kind} {'(default)' if name is None else name}" for kind, name in parts))
+        for key, value in quotas.items():
+            try:
+                if any(name == znodes.DEFAULT_ENTITY for _, name in parts):
+                    result.omissions.append(f"the quota {key} of {shown}: this name is reserved")
+                    continue
+                entity = entity_path(list(parts))
+                entities[entity] = apply_changes(entity, entities[entity], [QuotaChange(key, value)])
+            except QuotaError as error:
+                result.omissions.append(f"the quota {key} of {shown}: {error}")
+    for (user, mechanism), record in image.credentials.items():
+        if mechanism not in MECHANISMS or user in ("", znodes.DEFAULT_ENTITY):
+            result.omissions.append(f"the SCRAM credential of user {user!r} with mechanism {mechanism}")
+            continue
+        credential = ScramCredential(record.salt, record.stored_key, record.server_key, record.iterations)
+        entities[f"users/{znodes.sanitize(user)}"][MECHANISMS[mechanism]] = encode_credential(credential)
+    return entities
+
+
+def _add_acls(result: Conversion, image: MetadataImage) -> None:
+    entries: dict[Pattern, dict[Entry, None]] = defaultdict(dict)
+    for record in image.acls.values():
+        try:
+            pattern, entry = _acl(record)
+            entries[pattern][entry] = None
+        except ValueError as error:
+            acl = f"ACL for {record.principal} from host {record.host} on {record.resource_name!r}"
+            if record.permission_type == Permission.ALLOW:
+                result.omissions.append(f"an ALLOW {acl}: {error}")
+                result.omits_acls = True
+            else:
+                result.blockers.append(f"a DENY {acl} cannot be applied: {error}. Replace or delete it")
+    for pattern, of_pattern in entries.items():
+        result.add(acl_store.znode_path(pattern), acl_store.encode_entries(of_pattern))
+
+
+def _acl(record: AccessControlEntryRecord) -> tuple[Pattern, Entry]:
+    """Raises ValueError with the reason why Corral cannot apply the ACL."""
+    if record.operation == _TWO_PHASE_COMMIT:
+        raise ValueError("Corral has no two-phase commit")
+    pattern = Pattern(ResourceType(record.resource_type), record.resource_name, PatternType(record.pattern_type))
+    entry = Entry(record.principal, record.host, Operation(record.operation), Permission(record.permission_type))
+    if pattern.pattern_type == PatternType.MATCH:
+        raise ValueError("its pattern type is only for filters")
+    if problem := entry_problem(entry) or _path_problem(acl_store.znode_path(pattern)):
+        raise ValueError(problem)
+    return pattern, entry

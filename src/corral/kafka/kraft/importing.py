@@ -1,0 +1,160 @@
+"""The first start after ``corral takeover``: the voters find the newest copy of the metadata, and import it once.
+
+KRaft commits a record when a majority of the voters has it. So the newest copy among any majority has every committed
+record, which is the rule by which Raft elects a leader. Each voter offers the end of its copy in a znode. A voter that
+sees a majority of offers, and none newer than its own, becomes the importer. ``/cluster/id`` is written last, and no
+broker starts before that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from corral.client import ConnectionLoss, NodeExistsError, NoNodeError, SessionExpired, TransactionError
+from corral.kafka.kraft.takeover import LogPosition
+from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id
+from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
+from corral.system.errors import StorageError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from corral.client import Client
+    from corral.kafka.kraft.takeover import Takeover
+
+log: Final = logging.getLogger(__name__)
+
+_ROOT: Final = "/corral_takeover"
+_OFFERS: Final = f"{_ROOT}/offers"
+_IMPORTER: Final = f"{_ROOT}/importer"
+_DONE: Final = f"{_ROOT}/done"
+_POLL_S: Final = 0.1
+_ZNODE_OVERHEAD_BYTES: Final = 1000
+"""More than the ACL and the header of an operation take. It also bounds a transaction to 250 znodes."""
+_TRANSACTION_BYTES: Final = ZNODE_BYTES_MAX // 4
+
+
+async def finish_takeover(zookeeper: Client, takeover: Takeover | None) -> None:
+    """Return when the cluster has its metadata. A node without KRaft's data only waits for an import under way.
+
+    Raises StorageError if the cluster is not the one that was taken over; KeeperError.
+    """
+    reported = None
+    while True:
+        try:
+            awaited = await _advance(zookeeper, takeover)
+        except (ConnectionLoss, SessionExpired):
+            await zookeeper.connected()
+            continue
+        if awaited is None:
+            break
+        if awaited != reported:
+            log.info("takeover: waiting for %s", awaited)
+            reported = awaited
+        await asyncio.sleep(_POLL_S)
+    if takeover is not None:
+        takeover.mark_imported()
+
+
+async def _advance(zookeeper: Client, takeover: Takeover | None) -> str | None:
+    """Do what this node can do now. Returns what it has to wait for; None when the metadata is there."""
+    await zookeeper.sync("/")
+    if await zookeeper.exists(CLUSTER_ID) is not None:
+        if takeover is not None:
+            await _check_cluster(zookeeper, takeover)
+        return None
+    if takeover is None:
+        return None if await zookeeper.exists(_ROOT) is None else "the voters to import KRaft's metadata"
+    await zookeeper.ensure("/")
+    await zookeeper.ensure(_OFFERS)
+    voters = {node_id for node_id, _, _ in takeover.voters}
+    if takeover.node_id not in voters:
+        return "the voters to import KRaft's metadata"
+    if await zookeeper.exists(_IMPORTER) is None and (awaited := await _offer(zookeeper, takeover, voters)):
+        return awaited
+    importer = int((await zookeeper.get(_IMPORTER)).data)
+    if importer != takeover.node_id:
+        return f"node {importer} to import its copy of KRaft's metadata"
+    await _import(zookeeper, takeover)
+    return None
+
+
+async def _check_cluster(zookeeper: Client, takeover: Takeover) -> None:
+    cluster_id = decode_cluster_id((await zookeeper.get(CLUSTER_ID)).data)
+    if cluster_id != takeover.cluster_id:
+        problem = f"this node belongs to cluster {takeover.cluster_id}, but has reached cluster {cluster_id}"
+    elif takeover.initial_znodes is None and await zookeeper.exists(_DONE) is None:
+        problem = "the cluster has started without KRaft's metadata"
+    else:
+        return
+    raise StorageError(
+        f"{problem}. Check the addresses of the voters. If a node with empty directories has started a new cluster, "
+        "stop all nodes, delete the coordination data that they have created, and start that node last",
+        takeover.directory,
+    )
+
+
+async def _offer(zookeeper: Client, takeover: Takeover, voters: set[int]) -> str | None:
+    """Offer this node's copy. Returns what it has to wait for; None once an importer is chosen."""
+    own = f"{takeover.node_id}_{takeover.end.epoch}_{takeover.end.offset}"
+    names = await zookeeper.get_children(_OFFERS)
+    if own not in names:
+        # Ephemeral, so that the others do not wait for a node with the newest copy that is gone.
+        with suppress(NodeExistsError):
+            await zookeeper.create(f"{_OFFERS}/{own}", ephemeral=True)
+    offers = {}
+    for name in (*names, own):
+        node_id, epoch, offset = map(int, name.split("_"))
+        if node_id in voters:
+            offers[node_id] = LogPosition(epoch, offset)
+    if 2 * len(offers) <= len(voters):
+        return f"a majority of the voters {sorted(voters)} to start with KRaft's data; so far {sorted(offers)} have"
+    newest = max(offers, key=offers.__getitem__)
+    if offers[newest] > takeover.end:
+        return f"node {newest}, which has a newer copy of KRaft's metadata"
+    with suppress(NodeExistsError):
+        await zookeeper.create(_IMPORTER, str(takeover.node_id).encode())
+    return None
+
+
+async def _import(zookeeper: Client, takeover: Takeover) -> None:
+    znodes = takeover.read_znodes()
+    log.info("takeover: importing %d znodes, up to offset %d of KRaft's log", len(znodes), takeover.end.offset)
+    for batch in _batches(znodes):
+        try:
+            async with zookeeper.transaction() as transaction:
+                for path in batch:
+                    transaction.create(path, znodes[path])
+        except TransactionError as error:
+            if not isinstance(error.__cause__, NodeExistsError):
+                raise
+            # An earlier attempt was interrupted.
+            for path in batch:
+                try:
+                    await zookeeper.set(path, znodes[path])
+                except NoNodeError:
+                    await zookeeper.create(path, znodes[path])
+    await zookeeper.ensure(CLUSTER_ID.rpartition("/")[0])
+    # If the response to an earlier attempt was lost, or another node has made the id, the check finds out.
+    with suppress(TransactionError):
+        async with zookeeper.transaction() as transaction:
+            transaction.create(_DONE)
+            transaction.create(CLUSTER_ID, encode_cluster_id(takeover.cluster_id))
+    await _check_cluster(zookeeper, takeover)
+
+
+def _batches(znodes: Mapping[str, bytes]) -> Iterator[list[str]]:
+    batch: list[str] = []
+    batch_bytes = 0
+    for path, data in znodes.items():
+        size = len(path) + len(data) + _ZNODE_OVERHEAD_BYTES
+        if batch and batch_bytes + size > _TRANSACTION_BYTES:
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(path)
+        batch_bytes += size
+    if batch:
+        yield batch

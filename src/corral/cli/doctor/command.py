@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.ops.cluster_names import configurations_in, find_addresses, is_host_list
 from corral.ops.doctor.coordination import worst_first
 from corral.ops.doctor.findings import Finding, Level
 from corral.ops.doctor.targets import examine
@@ -22,7 +23,9 @@ _COLORS: Final = {Level.ERROR: "red", Level.WARNING: "yellow", Level.ADVICE: "cy
 
 
 @click.command()
-@click.argument("target", required=False, metavar="[ZOO_CFG | SERVER_PROPERTIES | HOST:PORT]")
+@click.argument("target", required=False, metavar="[ZOO_CFG | SERVER_PROPERTIES | CLUSTER | HOST:PORT]")
+@click.option("-b", "--bootstrap-server", "brokers", metavar="HOST:PORT,…", help="Check these brokers.")
+@click.option("--zookeeper", metavar="HOST:PORT,…", help="Check these coordination servers.")
 @click.option(
     "--command-config",
     "properties",
@@ -35,19 +38,32 @@ _COLORS: Final = {Level.ERROR: "red", Level.WARNING: "yellow", Level.ADVICE: "cy
     help="For the HOST:PORT of a coordination server: TLS and authentication, as zkCli takes them.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def doctor(target: str | None, properties: Path | None, client_configuration: Path | None, as_json: bool) -> None:
+def doctor(
+    target: str | None,
+    brokers: str | None,
+    zookeeper: str | None,
+    properties: Path | None,
+    client_configuration: Path | None,
+    as_json: bool,
+) -> None:
     """Say what is wrong with a server, what will go wrong, and how to fix it.
 
     With the configuration file of a server on this machine, its settings, files, disks, ports, certificates and limits
     are checked, and the other members. With HOST:PORT, what a server or broker tells of itself and of its cluster;
-    Apache's, too. Without an argument, 127.0.0.1:2181 is asked. Nothing is changed.
+    Apache's, too. CLUSTER is what `corral cluster` or `corral ensemble` takes. Without an argument,
+    127.0.0.1:2181 is asked. Nothing is changed.
 
     The exit status is 0 if nothing is wrong, 1 if something will go wrong, and 2 if something does not work.
     """
     if properties is not None and client_configuration is not None:
         raise click.UsageError("an address is a broker or a coordination server: give only one client file")
-    name = target or os.environ.get("CORRAL_BOOTSTRAP") or _DEFAULT
-    found = worst_first(examine(name, properties, client_configuration))
+    name = target or brokers or zookeeper or os.environ.get("CORRAL_BOOTSTRAP") or _DEFAULT
+    # The members of a cluster report the same about each other.
+    found = worst_first(
+        dict.fromkeys(
+            finding for member in _members(name) for finding in examine(member, properties, client_configuration)
+        )
+    )
     worst = max((each.level for each in found), default=Level.ADVICE)
     if as_json:
         report = {"target": name, "status": int(worst), "findings": [each.to_json() for each in found]}
@@ -59,6 +75,18 @@ def doctor(target: str | None, properties: Path | None, client_configuration: Pa
             click.echo(f"  What to do:  {each.remedy}")
         click.echo(_summary(name, found))
     sys.exit(int(worst))
+
+
+def _members(name: str) -> list[str]:
+    """The configuration files or the addresses that a name stands for."""
+    path = Path(name)
+    if path.is_dir():
+        return [str(file) for file in configurations_in(path)] or [name]
+    if not path.is_file():
+        return name.split(",")
+    if not os.access(path, os.R_OK) or not is_host_list(path):
+        return [name]
+    return [address for service in ("server", "broker") for address in find_addresses(path, service)]
 
 
 def _summary(name: str, found: Iterable[Finding]) -> str:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from corral.cli.confirmation import confirm, yes_option
 from corral.cli.files.options import print_error, report_storage_errors
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, SnapshotFile
@@ -27,7 +28,8 @@ _directory = click.Path(exists=True, file_okay=False, path_type=Path)
     help=f"How many valid snapshots to keep, at least {FEWEST_KEPT}.",
 )
 @click.option("--dry-run", is_flag=True, help="Only print what would be removed.")
-def purge(log_directory: Path, snapshot_directory: Path | None, count: int, dry_run: bool) -> None:
+@yes_option
+def purge(log_directory: Path, snapshot_directory: Path | None, count: int, dry_run: bool, yes: bool) -> None:
     """Remove old snapshots and logs. Keeps the newest COUNT snapshots, and all logs with later transactions.
 
     LOG_DIRECTORY is dataLogDir, and SNAPSHOT_DIRECTORY is dataDir if that is another directory. Damaged snapshots do
@@ -42,6 +44,8 @@ def purge(log_directory: Path, snapshot_directory: Path | None, count: int, dry_
             return
         if not plan.paths:
             click.echo("Nothing to remove.", err=True)
+        elif not dry_run:
+            confirm("Remove these files?", lambda: map(str, plan.paths), yes=yes)
         for path in plan.paths:
             click.echo(f"{'Would remove' if dry_run else 'Removing'} file: {path}")
         if not dry_run:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 import click
 
+from corral.cli.confirmation import is_interactive
 from corral.cli.messaging.cluster import Cluster, cluster_options
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
 from corral.kafka.admin.acls import AclBinding, create_acls, delete_acls, describe_acls
@@ -202,7 +205,12 @@ def list_acls(
 @_pattern_option(*_PATTERN_TYPES, default="literal")
 @_entry_options
 @click.option(
-    "--yes", "--force", "-y", "is_confirmed", is_flag=True, help="Do not ask before removing all ACLs of a resource."
+    "--yes",
+    "--force",
+    "-y",
+    "is_confirmed",
+    is_flag=True,
+    help="Do not ask. Removing all ACLs of a resource needs this in a script.",
 )
 @dry_run_option
 @json_option
@@ -221,10 +229,13 @@ def remove(
     Without a principal, remove all ACLs of the resources. The exit status is 1 if no ACL matches.
     """
     filters = [Filter(*resource, pattern_type, **entry._asdict()) for resource, entry in _entries(resources, **options)]
-    if not filters:
-        filters = [Filter(*resource, pattern_type) for resource in resources]
-        if not is_confirmed and not dry_run:
-            click.confirm(f"Remove all ACLs of {', '.join(name for _, name in resources)}?", abort=True, err=True)
+    question = "Remove these ACLs?" if filters else f"Remove all ACLs of {', '.join(name for _, name in resources)}?"
+    asks = not is_confirmed and not dry_run and (is_interactive() or not filters)
+    filters = filters or [Filter(*resource, pattern_type) for resource in resources]
+    if asks and (matching := _describe(cluster, filters)):
+        with contextlib.redirect_stdout(sys.stderr):
+            _print(matching, as_json=False)
+        click.confirm(question, abort=True, err=True)
     errors: dict[Filter, ClientError] = {}
     if dry_run:
         removed = _describe(cluster, filters)

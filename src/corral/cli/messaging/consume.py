@@ -158,7 +158,7 @@ def consume(
                 expected = None
             else:
                 expected = {partition.partition for partition in partitions}
-                offsets = find_offsets(cluster, partitions, position, {})
+                offsets = find_offsets(cluster, partitions, position)
                 consumer.assign([TopicPartition(*partition, offset) for partition, offset in offsets.items()])
             _read(consumer, show, advance, expected=expected, count=count, follow=follow)
         except KeyboardInterrupt:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.cli.confirmation import confirm, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require, tolerate
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
 from corral.cli.messaging.positions import Position, PositionType, find_offsets
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
 
 COLUMNS: Final = ("TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER", "HOST")
+_MEMBER_COLUMNS: Final = ("MEMBER ID", "INSTANCE", "CLIENT", "HOST", "PARTITIONS")
 _LISTING_S: Final = 5.0
 """How long a listing waits for brokers that fail, before it goes on without their groups."""
 _STATES: Final = {"PreparingRebalance": "preparing_rebalancing", "CompletingRebalance": "completing_rebalancing"}
@@ -43,28 +45,42 @@ def list_groups(cluster: Cluster, as_json: bool) -> None:
 
 @group.command()
 @groups_argument
+@click.option("--members", "by_member", is_flag=True, help="One row for each member, with its partitions.")
 @json_option
 @cluster_options
-def describe(cluster: Cluster, groups: tuple[str, ...], as_json: bool) -> None:
+def describe(cluster: Cluster, groups: tuple[str, ...], by_member: bool, as_json: bool) -> None:
     """Show state, members, committed offsets and lag of groups."""
     for name in groups:
-        description = cluster.run(admin.describe_group, name)
-        if description is None:
-            raise click.ClickException(f"there is no group {name} at {cluster.address}")
+        description = _describe(cluster, name)
         state, coordinator, members = _state(description.group), description.group.coordinator, len(description.members)
-        rows = _partition_rows(cluster, description)
+        columns = _MEMBER_COLUMNS if by_member else COLUMNS
+        rows = _member_rows(description) if by_member else _partition_rows(cluster, description)
         if as_json:
             rows = [(name, state, coordinator, *row) for row in rows]
-            print_rows(("GROUP", "STATE", "COORDINATOR", *COLUMNS), rows, as_json=True)
+            print_rows(("GROUP", "STATE", "COORDINATOR", *columns), rows, as_json=True)
             continue
         click.echo(
             f"{name}: {state}, {members} member{'' if members == 1 else 's'}, coordinated by broker {coordinator}"
         )
-        print_rows(COLUMNS, rows, as_json=False)
+        print_rows(columns, rows, as_json=False)
+
+
+def _describe(cluster: Cluster, name: str) -> admin.GroupDescription:
+    description = cluster.run(admin.describe_group, name)
+    if description is None:
+        raise click.ClickException(f"there is no group {name} at {cluster.address}")
+    return description
 
 
 def _state(listed: admin.Group) -> str:
     return _STATES.get(listed.state, listed.state.lower() or "unknown")
+
+
+def _member_rows(description: admin.GroupDescription) -> list[tuple[object, ...]]:
+    return [
+        (*identity, [f"{topic}-{index}" for topic, indexes in sorted(assignment.items()) for index in sorted(indexes)])
+        for *identity, assignment in sorted(description.members, key=lambda member: member.member_id)
+    ]
 
 
 def _partition_rows(cluster: Cluster, description: admin.GroupDescription) -> list[tuple[object, ...]]:
@@ -73,10 +89,14 @@ def _partition_rows(cluster: Cluster, description: admin.GroupDescription) -> li
     ends = tolerate(cluster.run(list_offsets, partitions, LATEST), "read the offsets of")
     rows: list[tuple[object, ...]] = []
     for partition in partitions:
-        offset, end, members = committed.get(partition), ends.get(partition), owners.get(partition, ())
+        stored, end, members = committed.get(partition), ends.get(partition), owners.get(partition, ())
+        offset = None if stored is None else stored.offset
         clients = ", ".join(sorted({member.client_id for member in members}))
         hosts = ", ".join(sorted({member.host for member in members}))
         lag = None if offset is None or end is None else end - offset
+        if stored is not None and stored.lag is not None:
+            # A share group may have finished records after its start offset (KIP-1226).
+            lag = stored.lag
         rows.append((*partition, offset, end, lag, clients or None, hosts or None))
     return rows
 
@@ -87,9 +107,8 @@ def _find(cluster: Cluster, name: str) -> admin.Group:
     return admin.Group(name) if description is None else description.group
 
 
-def _offsets(cluster: Cluster, listed: admin.Group) -> dict[TopicPartition, int]:
-    stored = require(cluster.run(fetch_group_offsets, [listed]), "read the offsets of")[listed.name]
-    return {partition: entry.offset for partition, entry in stored.items()}
+def _offsets(cluster: Cluster, listed: admin.Group) -> dict[TopicPartition, GroupOffset]:
+    return require(cluster.run(fetch_group_offsets, [listed]), "read the offsets of")[listed.name]
 
 
 @group.command()
@@ -97,7 +116,7 @@ def _offsets(cluster: Cluster, listed: admin.Group) -> dict[TopicPartition, int]
 @click.option(
     "--topic", "topics", multiple=True, metavar="TOPIC", help="Only this topic.  [default: all that it reads]"
 )
-@click.option("--to", "position", type=PositionType(has_committed=True), required=True, metavar="POSITION")
+@click.option("--to", "position", type=PositionType("+-"), required=True, metavar="POSITION")
 @json_option
 @dry_run_option
 @cluster_options
@@ -109,7 +128,7 @@ def seek(
     It is beginning, end, an offset, a distance such as -100 from where the group is, an age such as 30m, or a time.
     """
     moved = _find(cluster, name)
-    committed = _offsets(cluster, moved)
+    committed = {partition: entry.offset for partition, entry in _offsets(cluster, moved).items()}
     chosen = topics or tuple(sorted({topic for topic, _ in committed}))
     if not chosen:
         raise click.ClickException(f"{name} has not committed anything yet: name the topics with --topic")
@@ -128,15 +147,19 @@ def seek(
 @group.command()
 @groups_argument
 @dry_run_option
+@yes_option
 @cluster_options
-def delete(cluster: Cluster, groups: tuple[str, ...], dry_run: bool) -> None:
+def delete(cluster: Cluster, groups: tuple[str, ...], dry_run: bool, yes: bool) -> None:
     """Delete groups that have no members, with their committed offsets."""
+
+    def preview() -> list[str]:
+        counts = {name: len(_offsets(cluster, _describe(cluster, name).group)) for name in groups}
+        return [f"{name}: would be deleted with {count} committed offsets" for name, count in counts.items()]
+
     if dry_run:
-        for name in groups:
-            click.echo(
-                f"{name}: would be deleted with {len(_offsets(cluster, _find(cluster, name)))} committed offsets"
-            )
+        click.echo("\n".join(preview()))
         return
+    confirm("Delete?", preview, yes=yes)
     require(cluster.run(admin.delete_groups, groups), "delete")
     for name in groups:
         click.echo(f"{name}: deleted")

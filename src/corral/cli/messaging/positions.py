@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 _UNIT_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _AGE: Final = re.compile(r"(\d+)(ms|s|m|h|d)")
-_ENDS: Final = {"beginning": EARLIEST, "earliest": EARLIEST, "end": LATEST, "latest": LATEST}
+_ENDS: Final = {"beginning": EARLIEST, "start": EARLIEST, "earliest": EARLIEST, "end": LATEST, "latest": LATEST}
 
 
 class Position(NamedTuple):
@@ -30,17 +30,17 @@ class Position(NamedTuple):
     offset: int | None = None
     """An offset, or one of the two ends."""
     distance: int | None = None
-    """From the offset that a group has committed."""
+    """From the offset that a group has committed, or from the end."""
     time_ms: int | None = None
 
 
 class PositionType(click.ParamType[Position]):
-    """Reads a position. With ``has_committed``, a distance such as ``-100`` can be given, too."""
+    """Reads a position. ``signs`` are those that a distance such as ``-100`` may have."""
 
     name = "position"
 
-    def __init__(self, *, has_committed: bool = False) -> None:
-        self._has_committed = has_committed
+    def __init__(self, signs: str = "") -> None:
+        self._signs = signs
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Position:
         """See click."""
@@ -51,21 +51,40 @@ class PositionType(click.ParamType[Position]):
             return Position(text, offset=_ENDS[text.lower()])
         if text.isdecimal():
             return Position(text, offset=int(text))
-        if self._has_committed and re.fullmatch(r"[+-]\d+", text):
+        if stamp := re.fullmatch(r"s?@(\d{1,18})", text):
+            # As in kcat and rpk.
+            return Position(text, time_ms=int(stamp[1]))
+        if re.fullmatch(r"[+-]\d+", text) and text[0] in self._signs:
             return Position(text, distance=int(text))
         if age := _AGE.fullmatch(text):
-            return Position(text, time_ms=_now_ms() - int(age[1]) * _UNIT_MS[age[2]])
+            return Position(text, time_ms=max(0, _now_ms() - int(age[1]) * _UNIT_MS[age[2]]))
         try:
             moment_ms = int(datetime.fromisoformat(text).timestamp() * 1000)
         except (ValueError, OverflowError):
-            distance = ", a distance such as -100" if self._has_committed else ""
+            distance = ", a distance such as -100" if self._signs else ""
             self.fail(
                 f"{text!r} is none of: beginning, end, an offset{distance}, an age such as 30m or 2d, a time such as"
-                " 2026-01-31T12:00:00+01:00 (without an offset: local time)",
+                " 2026-01-31T12:00:00+01:00 (without an offset: local time), @MILLISECONDS",
                 param,
                 ctx,
             )
+        if moment_ms < 0:
+            # Negative times mean the ends of a partition in requests.
+            self.fail(f"{text!r} is before 1970", param, ctx)
         return Position(text, time_ms=moment_ms)
+
+
+class DurationType(click.ParamType[int]):
+    """Reads a duration such as ``30m``, as milliseconds."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """See click."""
+        duration = _AGE.fullmatch(str(value))
+        if duration is None or not 0 < int(duration[1]) * _UNIT_MS[duration[2]] < 1 << 63:
+            self.fail(f"{value!r} is not a duration such as 30s, 15m, 12h or 7d", param, ctx)
+        return int(duration[1]) * _UNIT_MS[duration[2]]
 
 
 def _now_ms() -> int:
@@ -73,14 +92,21 @@ def _now_ms() -> int:
 
 
 def find_offsets(
-    cluster: Cluster, partitions: list[TopicPartition], position: Position, committed: Mapping[TopicPartition, int]
+    cluster: Cluster,
+    partitions: list[TopicPartition],
+    position: Position,
+    committed: Mapping[TopicPartition, int] | None = None,
 ) -> dict[TopicPartition, int]:
-    """The offset of a position in each partition, within what the partition has. ``committed`` is for distances."""
+    """The offset of a position in each partition, within what the partition has.
+
+    A distance counts from ``committed``, or without it from the end.
+    """
     ranges = require(cluster.run(offset_ranges, partitions), "read the offsets of")
     if position.time_ms is not None:
         wanted = require(cluster.run(list_offsets, partitions, position.time_ms), "read the offsets of")
     elif position.distance is not None:
-        wanted = {key: max(0, committed.get(key, first) + position.distance) for key, (first, _) in ranges.items()}
+        origins = {key: end if committed is None else committed.get(key, first) for key, (first, end) in ranges.items()}
+        wanted = {key: max(0, origin + position.distance) for key, origin in origins.items()}
     else:
         assert position.offset is not None
         wanted = dict.fromkeys(ranges, 0 if position.offset == EARLIEST else position.offset)

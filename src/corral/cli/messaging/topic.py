@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING
 
 import click
 
+from corral.cli.confirmation import confirm, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require, tolerate
+from corral.cli.messaging.config import parse_changes, parse_settings, set_options
 from corral.cli.messaging.consume import consume
 from corral.cli.messaging.elect import elect
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
@@ -38,17 +40,6 @@ def topic() -> None:
 
 for command in (produce, consume, reassign, elect):
     topic.add_command(command)
-
-
-def parse_settings(given: tuple[str, ...]) -> dict[str, str]:
-    """Settings of a topic, each written as NAME=VALUE."""
-    settings = {}
-    for each in given:
-        name, separator, value = each.partition("=")
-        if not separator:
-            raise click.BadParameter(f"{each!r} is not NAME=VALUE")
-        settings[name.strip()] = value.strip()
-    return settings
 
 
 @topic.command()
@@ -167,23 +158,20 @@ def partition_rows(cluster: Cluster, state: TopicState) -> list[tuple[object, ..
 @topic.command()
 @name_argument
 @click.option("-p", "--partitions", type=click.IntRange(1), help="The new number of partitions; it can only grow.")
-@click.option("--set", "given", multiple=True, metavar="NAME=VALUE", help="Give the topic a setting.")
-@click.option("--unset", "removed", multiple=True, metavar="NAME", help="Go back to the default of a setting.")
+@set_options
 @dry_run_option
 @cluster_options
 def alter(
     cluster: Cluster, name: str, partitions: int | None, given: tuple[str, ...], removed: tuple[str, ...], dry_run: bool
 ) -> None:
     """Change the settings of a topic, or give it more partitions."""
-    settings = parse_settings(given)
-    if not (settings or removed or partitions):
+    settings = parse_changes(given, removed)
+    if not (settings or partitions):
         raise click.UsageError("nothing to change: use --set, --unset or --partitions")
     cluster.partitions_of(name)
     changed = "would be changed" if dry_run else "changed"
-    if both := settings.keys() & set(removed):
-        raise click.UsageError(f"{min(both)} cannot be set and unset at once")
-    if settings or removed:
-        changes = {ConfigResource(ConfigType.TOPIC, name): {**settings, **dict.fromkeys(removed)}}
+    if settings:
+        changes = {ConfigResource(ConfigType.TOPIC, name): settings}
         _, errors = cluster.run(alter_configs, changes, validate_only=dry_run).split()
         require(Results[str, None]({resource.name: error for resource, error in errors.items()}), "change")
         click.echo(f"{name}: settings {changed}")
@@ -195,21 +183,30 @@ def alter(
 @topic.command()
 @names_argument
 @dry_run_option
+@yes_option
 @cluster_options
-def delete(cluster: Cluster, names: tuple[str, ...], dry_run: bool) -> None:
+def delete(cluster: Cluster, names: tuple[str, ...], dry_run: bool, yes: bool) -> None:
     """Delete topics with all their records."""
+
+    def preview() -> list[str]:
+        return [f"{name}: would be deleted with {_count(cluster, name)} records" for name in names]
+
     if dry_run:
-        for name in names:
-            click.echo(f"{name}: would be deleted with {_count(cluster, name)} records")
+        click.echo("\n".join(preview()))
         return
+    confirm("Delete?", preview, yes=yes)
     require(cluster.run(delete_topics, names), "delete")
     for name in names:
         click.echo(f"{name}: deleted")
 
 
-def _count(cluster: Cluster, name: str) -> int:
-    ranges = require(cluster.run(offset_ranges, cluster.partitions_of(name)), "read the offsets of")
-    return sum(end - first for first, end in ranges.values())
+def _count(cluster: Cluster, name: str) -> str:
+    """A topic whose leaders are down can be deleted, too."""
+    partitions = cluster.partition_states([name])
+    ranges = _ranges(cluster, partitions)
+    return (
+        f"{'' if len(ranges) == len(partitions) else 'at least '}{sum(end - first for first, end in ranges.values())}"
+    )
 
 
 @topic.command()
@@ -218,9 +215,10 @@ def _count(cluster: Cluster, name: str) -> int:
 @click.option("-p", "--partition", "chosen", type=click.IntRange(0), multiple=True, help="Only this partition.")
 @json_option
 @dry_run_option
+@yes_option
 @cluster_options
 def trim(
-    cluster: Cluster, name: str, position: Position, chosen: tuple[int, ...], as_json: bool, dry_run: bool
+    cluster: Cluster, name: str, position: Position, chosen: tuple[int, ...], as_json: bool, dry_run: bool, yes: bool
 ) -> None:
     """Delete the records of a topic before a POSITION: an offset, a time, an age such as 2d, or end (all records)."""
     partitions = cluster.partitions_of(name, chosen)
@@ -232,8 +230,10 @@ def trim(
             f"nothing was deleted: {position.text} is read as an offset, but {name} ends at {last}; write a time as"
             " 2026-01-31T12:00:00+01:00, or use --before end to delete all records"
         )
-    offsets = find_offsets(cluster, partitions, position, {})
-    if not dry_run:
-        require(cluster.run(delete_records, offsets), "trim")
+    offsets = find_offsets(cluster, partitions, position)
     rows = [(key.partition, offsets[key], offsets[key] - ranges[key].first) for key in partitions]
+    if not dry_run:
+        lines = [f"{name}-{number}: {count} records before offset {first}" for number, first, count in rows if count]
+        confirm("Delete these records?", lambda: lines, yes=yes or not lines)
+        require(cluster.run(delete_records, offsets), "trim")
     print_rows(("PARTITION", "FIRST", "WOULD BE DELETED" if dry_run else "DELETED"), rows, as_json=as_json)

@@ -6,8 +6,9 @@ import os
 
 import click
 
+from corral.cli.confirmation import confirm, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
-from corral.cli.messaging.output import json_option, print_rows
+from corral.cli.messaging.output import dry_run_option, json_option, print_rows
 from corral.cli.shell.client_configuration import PASSWORD_VARIABLE
 from corral.kafka.admin.users import delete_password, describe_users, set_password
 from corral.kafka.security.scram import ITERATIONS_MAX, MECHANISMS
@@ -50,12 +51,19 @@ def list_users(cluster: Cluster, as_json: bool) -> None:
 
 @user.command()
 @click.argument("name")
+@dry_run_option
+@yes_option
 @cluster_options
-def delete(cluster: Cluster, name: str) -> None:
+def delete(cluster: Cluster, name: str, dry_run: bool, yes: bool) -> None:
     """Delete all passwords of a user. Its ACLs and its open connections stay."""
     mechanisms = require(cluster.run(describe_users), "describe").get(name)
     if not mechanisms:
         raise click.ClickException(f"there is no SCRAM user {name}; see `corral user list`")
+    preview = f"{name}: would be deleted with its passwords for {', '.join(mechanisms)}"
+    if dry_run:
+        click.echo(preview)
+        return
+    confirm("Delete?", lambda: [preview], yes=yes)
     for mechanism in mechanisms:
         cluster.run(delete_password, name, mechanism)
     click.echo(f"{name}: deleted")

@@ -43,7 +43,7 @@ async def describe_quotas(client: KafkaClient) -> dict[QuotaEntity, dict[str, fl
 
 
 async def alter_quotas(
-    client: KafkaClient, changes: Mapping[QuotaEntity, Mapping[str, float | None]]
+    client: KafkaClient, changes: Mapping[QuotaEntity, Mapping[str, float | None]], *, validate_only: bool = False
 ) -> Results[QuotaEntity, None]:
     """Set quotas, or remove those whose value is None."""
 
@@ -60,7 +60,8 @@ async def alter_quotas(
             )
             for entity in batch
         ]
-        response = await connection.request(AlterClientQuotasRequest(entries=entries), AlterClientQuotasResponse)
+        request = AlterClientQuotasRequest(entries=entries, validate_only=validate_only)
+        response = await connection.request(request, AlterClientQuotasResponse)
         return {_entity(row.entity): outcome(None, row.error_code, row.error_message) for row in response.entries}
 
     return await scatter(client, changes, to_controller(client), send)

@@ -1,0 +1,115 @@
+"""``corral config``: the dynamic configs of brokers (KIP-226), groups (KIP-848) and topics."""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from corral.cli.messaging.cluster import Cluster, cluster_options, require
+from corral.cli.messaging.output import dry_run_option, json_option, print_rows
+from corral.kafka.admin.cluster import describe_cluster
+from corral.kafka.admin.configs import ConfigResource, ConfigSource, ConfigType, alter_configs, describe_configs
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_SOURCES: Final = {source.value: source.name.lower().replace("_", " ") for source in ConfigSource}
+_DYNAMIC_BROKER: Final = (ConfigSource.DYNAMIC_BROKER, ConfigSource.DYNAMIC_DEFAULT_BROKER)
+
+
+def set_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """The options for :func:`parse_changes`."""
+    given = click.option("--set", "given", multiple=True, metavar="NAME=VALUE", help="Set a value.")
+    removed = click.option("--unset", "removed", multiple=True, metavar="NAME", help="Go back to the default.")
+    return given(removed(command))
+
+
+def parse_settings(given: tuple[str, ...]) -> dict[str, str]:
+    """Settings, each written as NAME=VALUE."""
+    settings = {}
+    for text in given:
+        name, separator, value = text.partition("=")
+        if not separator:
+            raise click.BadParameter(f"{text!r} is not NAME=VALUE")
+        settings[name.strip()] = value.strip()
+    return settings
+
+
+def parse_changes(given: tuple[str, ...], removed: tuple[str, ...]) -> dict[str, str | None]:
+    """New values by name; None removes one."""
+    settings = parse_settings(given)
+    if both := settings.keys() & set(removed):
+        raise click.UsageError(f"{min(both)} cannot be set and unset at once")
+    return {**settings, **dict.fromkeys(removed)}
+
+
+def _resource_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    @click.option("--broker", type=click.IntRange(0), metavar="ID", help="One broker.")
+    @click.option("--all-brokers", is_flag=True, help="The defaults of all brokers.")
+    @click.option("-g", "--group", help="A consumer, share or streams group.")
+    @click.option("--topic", help="A topic.")
+    @cluster_options
+    @functools.wraps(command)
+    def with_resource(
+        cluster: Cluster, broker: int | None, all_brokers: bool, group: str | None, topic: str | None, **others: Any
+    ) -> None:
+        names = (
+            (ConfigType.BROKER, None if broker is None else str(broker)),
+            (ConfigType.BROKER, "" if all_brokers else None),
+            (ConfigType.GROUP, group),
+            (ConfigType.TOPIC, topic),
+        )
+        resources = [ConfigResource(kind, name) for kind, name in names if name is not None]
+        if len(resources) != 1:
+            raise click.UsageError("use one of --broker, --all-brokers, --group and --topic")
+        if broker is not None and broker not in (running := cluster.run(describe_cluster, with_topics=False).brokers):
+            raise click.ClickException(f"broker {broker} does not run; these do: {', '.join(map(str, running))}")
+        command(cluster=cluster, resource=resources[0], **others)
+
+    return with_resource
+
+
+@click.group()
+def config() -> None:
+    """Show and change the configs of brokers, groups and topics while the cluster runs."""
+
+
+@config.command()
+@click.argument("names", nargs=-1, metavar="[NAME]…")
+@click.option("--all", "shows_all", is_flag=True, help="Also the defaults, and what server.properties sets.")
+@json_option
+@_resource_options
+def describe(
+    cluster: Cluster, resource: ConfigResource, names: tuple[str, ...], shows_all: bool, as_json: bool
+) -> None:
+    """Show the configs that were changed, or those with a NAME, and where each value comes from."""
+    entries = require(cluster.run(describe_configs, [resource]), "describe")[resource]
+    if unknown := set(names) - entries.keys():
+        raise click.ClickException(f"{_title(resource)}: there is no config {min(unknown)}; see --all")
+    rows = [
+        (name, entry.value, _SOURCES.get(entry.source, entry.source))
+        for name, entry in entries.items()
+        if (name in names if names else shows_all or entry.is_own or entry.source in _DYNAMIC_BROKER)
+    ]
+    print_rows(("NAME", "VALUE", "SOURCE"), rows, as_json=as_json)
+
+
+@config.command()
+@set_options
+@dry_run_option
+@_resource_options
+def alter(
+    cluster: Cluster, resource: ConfigResource, given: tuple[str, ...], removed: tuple[str, ...], dry_run: bool
+) -> None:
+    """Change configs. All changes are made, or none."""
+    changes = parse_changes(given, removed)
+    if not changes:
+        raise click.UsageError("nothing to change: use --set or --unset")
+    require(cluster.run(alter_configs, {resource: changes}, validate_only=dry_run), "change")
+    click.echo(f"{_title(resource)}: {', '.join(changes)} {'would be changed' if dry_run else 'changed'}")
+
+
+def _title(resource: ConfigResource) -> str:
+    return str(resource) if resource.name else "all brokers"

@@ -1,0 +1,153 @@
+"""One vocabulary of options for all commands.
+
+A command declares an option with any spelling of its term. When the command is loaded, the option gets all spellings,
+and the help shows only the usual ones. Options that name a cluster then take every kind of name.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import click
+
+from corral.cli.combinations import check_combinations
+from corral.ops.errors import OpsError
+
+if TYPE_CHECKING:
+    from corral.ops.cluster_names import Service
+
+
+class ClusterName(click.ParamType[str]):
+    """Addresses, or what ``corral cluster`` takes: a directory, a list of hosts, or a configuration file."""
+
+    name = "cluster"
+
+    def __init__(self, *services: Service, has_label: bool = False) -> None:
+        """The first of the ``services`` that the cluster has is used. With ``has_label``, ``NAME=`` may come first."""
+        self._services = services
+        self._has_label = has_label
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """See click."""
+        text = str(value)
+        label, separator, name = text.rpartition("=") if self._has_label else ("", "", text)
+        if not name or ":" in name or not os.path.exists(name):  # noqa: PTH110 - Path raises for a long name
+            return text
+        # Imported here because most commands are given addresses.
+        from corral.ops.cluster_names import configurations_in, find_addresses
+
+        path = Path(name)
+        if path.is_dir() and name == path.name and not configurations_in(path):
+            # A host that has the name of a directory.
+            return text
+        try:
+            for service in self._services:
+                if addresses := ",".join(find_addresses(path, service)):
+                    return f"{label if separator else name}={addresses}" if self._has_label else addresses
+        except OpsError as error:
+            self.fail(str(error), param, ctx)
+        kinds = " or ".join("broker" if service == "broker" else "ZooKeeper server" for service in self._services)
+        raise click.BadParameter(f"{name} names no {kinds}", ctx, param)
+
+
+class HostName(click.ParamType[str]):
+    """A name of a server. Its old spelling ``--host`` is where to listen in other commands."""
+
+    name = "name"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """See click."""
+        if (
+            value in ("0.0.0.0", "::", "[::]")
+            and ctx
+            and any("--address" in other.opts for other in ctx.command.params)
+        ):
+            self.fail(f"{value} is not a host name; to listen there, use --address {value}", param, ctx)
+        return str(value)
+
+
+class Term(NamedTuple):
+    """The spellings of one option."""
+
+    shown: tuple[str, ...]
+    aliases: tuple[str, ...] = ()
+    """Earlier spellings and those of other tools. They work, but the help does not show them."""
+    type: click.ParamType[str] | None = None
+    is_flag: bool = False
+    is_multiple: bool | None = None
+    """Tells two terms with a common spelling apart."""
+
+    def matches(self, option: click.Option) -> bool:
+        """Whether an option means this term. A single letter says too little."""
+        spellings = {spelling for spelling in (*self.shown, *self.aliases) if spelling.startswith("--")}
+        is_same_kind = option.is_flag == self.is_flag and self.is_multiple in (None, option.multiple)
+        return is_same_kind and not spellings.isdisjoint(option.opts)
+
+
+TERMS: Final = (
+    Term(("-b", "--bootstrap-server"), ("--bootstrap-servers", "--broker-list"), ClusterName("broker")),
+    Term(("--zookeeper",), ("--server", "--coordination", "-server"), ClusterName("server")),
+    Term(("--command-config",)),
+    Term(("--client-configuration",), ("-client-configuration",)),
+    Term(("--address",), ("--host",), is_multiple=False),
+    Term(("--hostname",), ("--host",), HostName(), is_multiple=True),
+    Term(("--wait",), ("--patience",)),
+    Term(("-y", "--yes"), is_flag=True),
+    Term(("-o", "--output")),
+    Term(("--spreadsheet",), ("--escape-formulas",), is_flag=True),
+)
+
+_CLUSTER_PARAMETERS: Final = {
+    ("move", "source"): ClusterName("broker"),
+    ("move", "target"): ClusterName("broker"),
+    ("console", "clusters"): ClusterName("server", "broker", has_label=True),
+}
+"""Other parameters that name a cluster, by the first word of the command and their name."""
+
+
+class TermOption(click.Option):
+    """An option whose help and errors leave out its aliases."""
+
+    shown: list[str]
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        """See click."""
+        spellings, self.opts = self.opts, self.shown
+        try:
+            return super().get_help_record(ctx)
+        finally:
+            self.opts = spellings
+
+    def get_error_hint(self, ctx: click.Context | None) -> str:
+        """See click."""
+        return " / ".join(f"'{spelling}'" for spelling in self.shown)
+
+
+def apply_vocabulary(command: click.Command, words: tuple[str, ...]) -> None:
+    """Give a command and its loaded subcommands the common spellings and checks. ``words`` follow ``corral``."""
+    if getattr(command, "has_vocabulary", False):
+        return
+    vars(command)["has_vocabulary"] = True
+    for parameter in command.params:
+        parameter.type = _CLUSTER_PARAMETERS.get((words[0], parameter.name or ""), parameter.type)
+        if type(parameter) is click.Option:
+            for term in TERMS:
+                if term.matches(parameter):
+                    _apply_term(term, parameter, command)
+                    break
+    check_combinations(command, " ".join(words))
+    if isinstance(command, click.Group):
+        for name, subcommand in command.commands.items():
+            apply_vocabulary(subcommand, (*words, name))
+
+
+def _apply_term(term: Term, option: click.Option, command: click.Command) -> None:
+    taken = {spelling for other in command.params if other is not option for spelling in other.opts}
+    spellings = [spelling for spelling in (*term.shown, *term.aliases, *option.opts) if spelling not in taken]
+    option.opts = list(dict.fromkeys(spellings))
+    option.__class__ = TermOption
+    vars(option)["shown"] = [spelling for spelling in term.shown if spelling not in taken] or option.opts
+    if term.type is not None and option.type is click.STRING:
+        option.type = term.type

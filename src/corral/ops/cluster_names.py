@@ -1,0 +1,68 @@
+"""The addresses of a cluster that is named by its directory, its list of hosts, or a configuration file."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from typing import TYPE_CHECKING, Literal
+
+from corral.ops.cluster.cluster_files import cluster_configurations
+from corral.ops.cluster.control import ask_all
+from corral.ops.cluster.ensemble_files import member_configurations
+from corral.ops.cluster.members import Remote, RemoteMember, destination, members_of
+from corral.ops.errors import OpsError
+from corral.ops.processes.file_kinds import is_broker_file, is_server_file
+from corral.ops.processes.programs import program_of
+from corral.ops.processes.server_arguments import ServerArguments
+from corral.system.net.address import Address, parse_address
+from corral.system.settings.errors import ConfigError
+from corral.system.settings.sources import entries_of_file
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+Service = Literal["broker", "server"]
+"""Kafka's protocol or ZooKeeper's, as :class:`corral.ops.processes.server_status.ServerStatus` names them."""
+
+
+def configurations_in(directory: Path) -> list[Path]:
+    """The files that ``corral cluster init`` or ``corral ensemble init`` has written to a directory."""
+    return list((cluster_configurations(directory) or member_configurations(directory)).values())
+
+
+def is_host_list(path: Path) -> bool:
+    """Whether a file has lines ``HOST CONFIGURATION``, and not settings. Raises OSError."""
+    lines = [line.partition("#")[0] for line in path.read_text("latin-1").splitlines()]
+    has_settings = any("=" in line for line in lines) or is_broker_file(path) or is_server_file(path)
+    return not has_settings and {len(line.split()) for line in lines} - {0} == {2}
+
+
+def find_addresses(target: Path, service: Service) -> list[str]:
+    """Where a service of the cluster listens; nothing if the cluster does not have it. Raises OpsError."""
+    try:
+        if target.is_file() and is_host_list(target):
+            return _ask_hosts(target, service)
+        files = configurations_in(target) if target.is_dir() else [target]
+        own = [path for path in files if is_broker_file(path) == (service == "broker")]
+        if own or service == "broker":
+            return [str(program_of(ServerArguments((str(path),)), is_to_run=False).address) for path in own]
+        settings = [entry for path in files[:1] for entry in entries_of_file(path)]
+    except (OSError, ConfigError) as error:
+        raise OpsError(f"cannot read {target}: {error}") from error
+    return [entry.text for entry in settings if entry.name == "zookeeper.connect"][-1:]
+
+
+def _ask_hosts(target: Path, service: Service) -> list[str]:
+    ssh = tuple(shlex.split(os.environ.get("CORRAL_SSH_COMMAND") or "ssh"))
+    remote = Remote(ssh, os.environ.get("CORRAL_REMOTE_COMMAND") or "corral")
+    members = members_of(target, remote, cluster_configurations)
+    addresses, errors = [], []
+    for member, health in zip(members, ask_all(members), strict=True):
+        if health.status is None:
+            errors.append(f"{member.name}: {health.error}")
+        elif health.status.kind == service and isinstance(member, RemoteMember):
+            host = destination(member.host)[-1].rpartition("@")[2]
+            addresses.append(str(Address(host, parse_address(health.status.address).port)))
+    if errors and not addresses:
+        raise OpsError(errors[0])
+    return addresses

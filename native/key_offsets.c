@@ -3,13 +3,13 @@
  * A dictionary of Python would read five places of the memory for each record. Here the hash of a key stands beside its
  * offset. It has 128 bits and a secret, so that nobody can find two keys with the same.
  *
- * One thread at a time uses an object: large batches are read without the GIL.
+ * One thread at a time uses an object: runs of plain batches and large batches are read without the GIL.
  */
+#include "checksums.h"
 #include "records.h"
+#include "segment_reader.h"
 
-#include <string.h>
-
-enum { FIRST_SLOTS = 1 << 12, SECRET_BYTES = 16 };
+enum { FIRST_SLOTS = 1 << 12, SECRET_BYTES = 16, STEP_BYTES = 1 << 20 };
 
 typedef struct {
     uint64_t hash[2]; /* the first is never 0 in a slot that is used */
@@ -114,54 +114,149 @@ static int64_t offset_of(const Record *record, int64_t base_offset) {
     return (int64_t)((uint64_t)base_offset + (uint64_t)record->offset_delta);
 }
 
+/* Returns 1 if the records are well-formed, 0 if not, and -1 without an exception if there is no memory. */
+static int note_records(KeyOffsets *self, const uint8_t *p, const uint8_t *end, int64_t count, int64_t base_offset) {
+    for (Record record; count > 0 && read_record(p, end, &record); count--, p = record.end)
+        if (record.key_size >= 0 &&
+            set_offset(self, record.key, (size_t)record.key_size, offset_of(&record, base_offset)) < 0)
+            return -1;
+    return !count && p == end;
+}
+
 static PyObject *note(KeyOffsets *self, PyObject *args) {
     Py_buffer data;
     long long count, base_offset;
     if (!PyArg_ParseTuple(args, "y*LL", &data, &count, &base_offset)) return NULL;
-    const uint8_t *p = data.buf, *end = p + data.len;
-    Record record;
-    int result = 0;
+    const uint8_t *p = data.buf;
     PyThreadState *thread = begin_parse(data.len);
-    for (; result == 0 && count > 0 && read_record(p, end, &record); count--, p = record.end)
-        if (record.key_size >= 0)
-            result = set_offset(self, record.key, (size_t)record.key_size, offset_of(&record, base_offset));
+    int result = note_records(self, p, p + data.len, count, base_offset);
     end_parse(thread);
-    bool are_good = !count && p == end;
     PyBuffer_Release(&data);
-    return result < 0 ? PyErr_NoMemory() : PyBool_FromLong(are_good);
+    return result < 0 ? PyErr_NoMemory() : PyBool_FromLong(result);
+}
+
+/* The records that stay of a batch. Set the first three fields, and zero the others. */
+typedef struct {
+    uint8_t *body;
+    long long end_offset;
+    int drops_tombstones;
+    Py_ssize_t size;
+    long long count, newest;
+    bool has_tombstone;
+} Kept;
+
+/* Returns whether the records are well-formed. */
+static bool keep_records(const KeyOffsets *self, const uint8_t *p, const uint8_t *end, int64_t count,
+                         int64_t base_offset, Kept *kept) {
+    kept->newest = INT64_MIN;
+    for (Record record; count > 0 && read_record(p, end, &record); count--, p = record.end) {
+        int64_t offset = offset_of(&record, base_offset);
+        if (offset < kept->end_offset && (record.key_size < 0 || (kept->drops_tombstones && record.value_size < 0) ||
+                                          offset < last_offset(self, record.key, (size_t)record.key_size)))
+            continue;
+        memcpy(kept->body + kept->size, record.start, (size_t)(record.end - record.start));
+        kept->size += record.end - record.start;
+        kept->count++;
+        kept->has_tombstone |= record.value_size < 0;
+        if (record.timestamp_delta > kept->newest) kept->newest = record.timestamp_delta;
+    }
+    return !count && p == end;
 }
 
 static PyObject *keep(KeyOffsets *self, PyObject *args) {
     Py_buffer data;
-    long long count, base_offset, end_offset;
-    int drops_tombstones;
-    if (!PyArg_ParseTuple(args, "y*LLLp", &data, &count, &base_offset, &end_offset, &drops_tombstones)) return NULL;
+    long long count, base_offset;
+    Kept kept = {0};
+    if (!PyArg_ParseTuple(args, "y*LLLp", &data, &count, &base_offset, &kept.end_offset, &kept.drops_tombstones))
+        return NULL;
     PyObject *body = PyBytes_FromStringAndSize(NULL, data.len), *found = NULL;
-    const uint8_t *p = data.buf, *end = p + data.len;
-    Record record;
-    long long kept = 0, newest = INT64_MIN;
-    Py_ssize_t size = 0;
-    bool has_tombstone = false;
-    PyThreadState *thread = begin_parse(data.len);
-    for (; body && count > 0 && read_record(p, end, &record); count--, p = record.end) {
-        int64_t offset = offset_of(&record, base_offset);
-        if (offset < end_offset && (record.key_size < 0 || (drops_tombstones && record.value_size < 0) ||
-                                    offset < last_offset(self, record.key, (size_t)record.key_size)))
-            continue;
-        memcpy(PyBytes_AS_STRING(body) + size, record.start, (size_t)(record.end - record.start));
-        size += record.end - record.start;
-        kept++;
-        has_tombstone = has_tombstone || record.value_size < 0;
-        if (record.timestamp_delta > newest) newest = record.timestamp_delta;
+    bool are_good = false;
+    if (body) {
+        const uint8_t *p = data.buf;
+        kept.body = (uint8_t *)PyBytes_AS_STRING(body);
+        PyThreadState *thread = begin_parse(data.len);
+        are_good = keep_records(self, p, p + data.len, count, base_offset, &kept);
+        end_parse(thread);
     }
-    end_parse(thread);
-    bool are_good = body && !count && p == end;
     PyBuffer_Release(&data);
-    if (are_good && _PyBytes_Resize(&body, size) == 0)
-        found = Py_BuildValue("LOLO", kept, has_tombstone ? Py_True : Py_False, newest, body);
+    if (are_good && _PyBytes_Resize(&body, kept.size) == 0)
+        found = Py_BuildValue("LOLO", kept.count, kept.has_tombstone ? Py_True : Py_False, kept.newest, body);
     Py_XDECREF(body);
     if (found || PyErr_Occurred()) return found;
     Py_RETURN_NONE;
+}
+
+/* The next batch, if compaction needs nothing but its records to decide on it. */
+static bool read_plain_batch(SegmentReader *reader, StoredBatch *batch, int32_t *count) {
+    if (!read_batch(reader, batch)) return false;
+    *count = (int32_t)get32(batch->data + AT_RECORD_COUNT);
+    return !(batch->attributes & (IS_COMPRESSED | IS_TRANSACTIONAL | IS_CONTROL | HAS_HORIZON));
+}
+
+static PyObject *note_batches(KeyOffsets *self, PyObject *args) {
+    SegmentReader reader = {0};
+    long long first_dirty, key_limit, end_offset = 0;
+    if (!PyArg_ParseTuple(args, "iLLLL", &reader.descriptor, &reader.position, &reader.end, &first_dirty, &key_limit))
+        return NULL;
+    Py_BEGIN_ALLOW_THREADS;
+    StoredBatch batch;
+    int32_t count;
+    for (int64_t done = 0; done < STEP_BYTES && read_plain_batch(&reader, &batch, &count);
+         done += batch.size, reader.position += batch.size) {
+        if (batch.last_offset >= first_dirty &&
+            ((long long)self->count + count > key_limit ||
+             note_records(self, batch.data + AT_RECORDS, batch.data + batch.size, count, batch.base_offset) != 1))
+            break;
+        if (batch.last_offset >= end_offset) end_offset = batch.last_offset + 1;
+    }
+    close_reader(&reader);
+    Py_END_ALLOW_THREADS;
+    return Py_BuildValue("LL", reader.position, end_offset);
+}
+
+/* Writes the header before the records that stay. False if their largest timestamp does not fit into it. */
+static bool pack_header(const StoredBatch *batch, const Kept *kept) {
+    uint8_t *header = kept->body - AT_RECORDS;
+    int64_t largest = batch->max_timestamp, base = (int64_t)get64(batch->data + AT_BASE_TIMESTAMP);
+    if (!(batch->attributes & HAS_APPEND_TIME) && __builtin_add_overflow(base, kept->newest, &largest)) return false;
+    memcpy(header, batch->data, AT_RECORDS);
+    put32(header + AT_LENGTH, (uint32_t)(AT_RECORDS - AT_LEADER_EPOCH + kept->size));
+    put64(header + AT_MAX_TIMESTAMP, (uint64_t)largest);
+    put32(header + AT_RECORD_COUNT, (uint32_t)kept->count);
+    put32(header + AT_CRC, crc32c(header + AT_ATTRIBUTES, (size_t)(AT_RECORDS - AT_ATTRIBUTES + kept->size)));
+    return true;
+}
+
+static PyObject *keep_batches(KeyOffsets *self, PyObject *args) {
+    SegmentReader reader = {0};
+    long long end_offset, stop_offset;
+    if (!PyArg_ParseTuple(args, "iLLLL", &reader.descriptor, &reader.position, &reader.end, &end_offset, &stop_offset))
+        return NULL;
+    uint8_t *out = NULL;
+    int64_t size = 0, capacity = 0;
+    Py_BEGIN_ALLOW_THREADS;
+    StoredBatch batch;
+    int32_t count;
+    for (int64_t done = 0; done < STEP_BYTES && read_plain_batch(&reader, &batch, &count);
+         done += batch.size, reader.position += batch.size) {
+        if (batch.last_offset >= stop_offset) break;
+        if (size + batch.size > capacity) {
+            uint8_t *larger = PyMem_RawRealloc(out, (size_t)(capacity = 2 * size + batch.size));
+            if (!larger) break;
+            out = larger;
+        }
+        Kept kept = {.body = out + size + AT_RECORDS, .end_offset = end_offset};
+        if (!keep_records(self, batch.data + AT_RECORDS, batch.data + batch.size, count, batch.base_offset, &kept))
+            break;
+        if (!kept.count) continue;
+        if (kept.has_tombstone || !pack_header(&batch, &kept)) break;
+        size += AT_RECORDS + kept.size;
+    }
+    close_reader(&reader);
+    Py_END_ALLOW_THREADS;
+    PyObject *result = Py_BuildValue("Ly#", reader.position, out ? (char *)out : "", (Py_ssize_t)size);
+    PyMem_RawFree(out);
+    return result;
 }
 
 static PyObject *set(KeyOffsets *self, PyObject *args) {
@@ -209,6 +304,8 @@ static PyMethodDef methods[] = {
      "What stays of a batch: number of records, whether one has no value, the largest timestamp delta, and the "
      "records. "
      "None if the records are not well-formed."},
+    {"note_batches", (PyCFunction)note_batches, METH_VARARGS, "As `note`, for the plain batches from a position on."},
+    {"keep_batches", (PyCFunction)keep_batches, METH_VARARGS, "As `keep`, for the plain batches from a position on."},
     {"set", (PyCFunction)set, METH_VARARGS, "Remember the offset of a key."},
     {"is_older", (PyCFunction)is_older, METH_VARARGS, "Whether a later offset of the key is known."},
     {NULL},

@@ -1,5 +1,5 @@
 /* Looks for a batch in a segment, from a position that an index gives: see `Segment.find`. */
-#include "native.h"
+#include "segment_reader.h"
 
 #include <unistd.h>
 
@@ -43,4 +43,4 @@ static PyMethodDef methods[] = {
     {NULL},
 };
 
-int add_scan(PyObject *module) { return PyModule_AddFunctions(module, methods); }
+int add_scan(PyObject *module) { return PyModule_AddFunctions(module, methods) < 0 ? -1 : add_recovery(module); }

@@ -25,6 +25,7 @@ from corral.kafka.records.budget import Budget
 from corral.kafka.records.summary import largest_record_timestamp
 from corral.system.disk.filesystem import FileSystem, replace_file
 from corral.system.errors import DiskError, StorageError
+from corral.system.native import NATIVE
 
 log = logging.getLogger(__name__)
 
@@ -46,8 +47,11 @@ def check_next(file: OpenFile, checked: CheckedTimes, size: int) -> CheckedTimes
         marks = (*marks, (end, largest))
     budget = Budget()
     problem: ProtocolError | StorageError | None = None
+    until = checked.size + _MARK_BYTES
+    if NATIVE is not None:
+        end, largest = NATIVE.skip_right_timestamps(file.descriptor, end, size, until, largest)
     try:
-        for number, (position, header) in enumerate(read_headers(file, end, size), 1):
+        for number, (position, header) in enumerate(read_headers(file, end, size) if end < until else (), 1):
             try:
                 timestamp = largest_record_timestamp(file.read(position, header.size), header, budget)
             except ProtocolError as error:
@@ -55,7 +59,7 @@ def check_next(file: OpenFile, checked: CheckedTimes, size: int) -> CheckedTimes
             has_wrong_header = has_wrong_header or timestamp != header.max_timestamp
             largest = max(largest, timestamp)
             end = position + header.size
-            if max(end - checked.size, budget.decompressed_bytes // 16) >= _MARK_BYTES:
+            if end >= until or budget.decompressed_bytes // 16 >= _MARK_BYTES:
                 break
             if not number % _TURN_BATCHES:
                 time.sleep(0)

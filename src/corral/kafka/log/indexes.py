@@ -87,6 +87,17 @@ class IndexFile:
         self._recent += self.entry.pack(first, second)
         self.count += 1
         self._last = first, second
+        self._save_if_many()
+
+    def extend(self, entries: bytes) -> None:
+        """Add encoded entries at the end."""
+        if entries:
+            self._recent += entries
+            self.count += len(entries) // self.entry.size
+            self._last = None
+            self._save_if_many()
+
+    def _save_if_many(self) -> None:
         if self.count - self._saved >= _MEMORY_ENTRIES:
             self.save()
             del self._recent[: -_MEMORY_ENTRIES // 2 * self.entry.size]

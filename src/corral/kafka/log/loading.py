@@ -36,6 +36,7 @@ from corral.kafka.log.segment import Segment
 from corral.kafka.records.batch import CRC_START, HEADER_BYTES, BatchHeader
 from corral.system.disk.filesystem import FileSystem, write_fully
 from corral.system.errors import DiskError, StorageError
+from corral.system.native import NATIVE
 
 log = logging.getLogger(__name__)
 
@@ -202,7 +203,13 @@ class _Loading:
         next_offset = segment.base_offset
         reason = ""
         try:
-            for position, header in segment.headers():
+            while True:
+                start = position
+                position, next_offset = segment.index_intact(start, next_offset, limit, self._index_interval)
+                if position == start:
+                    break
+                self._progress(position - start)
+            for position, header in segment.headers(start):
                 if not next_offset <= header.base_offset <= header.last_offset < limit:
                     reason = f"its offset is {header.base_offset}, not from {next_offset} to {limit}"
                 elif self._checksum(segment, position, header) != header.crc:
@@ -304,8 +311,7 @@ class _Loading:
 
     def _build_indexes(self, segment: Segment) -> None:
         segment.clear_indexes()
-        for position, header in segment.headers():
-            segment.index(position, header.size, header.last_offset, header.max_timestamp, self._index_interval)
+        segment.index_from(0, self._index_interval)
         segment.seal()
 
     def _find_end(self, segment: Segment) -> int:
@@ -344,10 +350,19 @@ class _Loading:
         """Add the epochs of the batches from a segment on, and drop those of batches that are gone."""
         epochs.truncate_to(end)
         for segment in segments if first is not None else [each for each in segments if each in unchecked]:
-            for _, header in segment.headers():
-                if header.leader_epoch >= 0 and (epochs.latest is None or header.leader_epoch > epochs.latest):
-                    epochs.assign(header.leader_epoch, header.base_offset)
+            position = 0
+            while newer := _next_epoch(segment, position, -1 if epochs.latest is None else max(epochs.latest, -1)):
+                position, header = newer
+                epochs.assign(header.leader_epoch, header.base_offset)
+                position += header.size
         epochs.delete_before(start)
+
+
+def _next_epoch(segment: Segment, position: int, epoch: int) -> tuple[int, BatchHeader] | None:
+    """The first batch from a position on with a newer leader epoch."""
+    if NATIVE is not None and position < segment.size:
+        position = NATIVE.skip_leader_epoch(segment.file().descriptor, position, segment.size, epoch)
+    return next((batch for batch in segment.headers(position) if batch[1].leader_epoch > epoch), None)
 
 
 def _unused_name(path: Path) -> Path:

@@ -248,6 +248,14 @@ class Segment:
         self._write(batch, self.size)
         self.note(len(batch), last_offset, max_timestamp, index_interval)
 
+    def append_batches(self, batches: Data, index_interval: int) -> None:
+        """Write any number of batches at the end."""
+        position = self.size
+        self._write(batches, position)
+        self.size += len(batches)
+        self._next_offset = -1
+        self.index_from(position, index_interval)
+
     def note(self, size: int, last_offset: int, max_timestamp: int, index_interval: int) -> None:
         """Add a batch at the end. :meth:`write_noted` has to follow before anything else uses the segment."""
         position = self.size
@@ -281,6 +289,30 @@ class Segment:
             self.add_index_entries(last_offset, position)
             self._unindexed_bytes = 0
         self._unindexed_bytes += size
+
+    def index_intact(self, position: int, next_offset: int, limit: int, interval: int) -> tuple[int, int]:
+        """:meth:`index` some megabytes of batches that have right checksums and ascending offsets below ``limit``.
+
+        Returns the position and the offset after them. Without the C extension it indexes none.
+        """
+        if NATIVE is None or position >= self.size:
+            return position, next_offset
+        last = self.time_index.last
+        end, next_offset, self._unindexed_bytes, largest, offsets, times = NATIVE.index_batches(
+            *(self.file().descriptor, position, self.size, self.base_offset, next_offset, min(limit, NO_OFFSET)),
+            *(interval, self._unindexed_bytes, self.largest_timestamp, last[0] if last else NO_TIMESTAMP),
+        )
+        self._largest = LargestTimestamp(*largest)
+        self.offset_index.extend(offsets)
+        self.time_index.extend(times)
+        return end, next_offset
+
+    def index_from(self, position: int, interval: int) -> None:
+        """:meth:`index` all batches from a position on. Raises StorageError."""
+        while (end := self.index_intact(position, self.base_offset, NO_OFFSET, interval)[0]) > position:
+            position = end
+        for start, header in self.headers(position):
+            self.index(start, header.size, header.last_offset, header.max_timestamp, interval)
 
     def add_index_entries(self, last_offset: int, position: int) -> None:
         """Add a batch to the offset index, and the largest timestamp until now to the time index."""

@@ -7,16 +7,19 @@ A record without a value (a tombstone) deletes its key. It stays for ``delete.re
 that meets it, so that consumers learn of the deletion. The time when it may go, the delete horizon, stands in the
 batch. Markers of transactions whose records are gone are treated in the same way.
 
-The work is done in a thread. It often gives the interpreter to the event loop.
+The work is done in a thread. The C extension handles runs of plain batches without the GIL, and the codecs release it,
+too. Python code often offers the GIL to the event loop.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from corral.kafka.log.cleaner.key_offsets import make_key_offsets
 from corral.kafka.log.config import LogConfig
@@ -33,11 +36,13 @@ from corral.kafka.log.files import (
 from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import read_marker
 from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
-from corral.kafka.log.segment import Segment, read_headers
+from corral.kafka.log.segment import NO_OFFSET, Segment, read_headers
 from corral.kafka.records.batch import (
     CODEC_MASK,
+    CONTROL,
     HAS_DELETE_HORIZON,
     HEADER_BYTES,
+    TRANSACTIONAL,
     BatchHeader,
     RawRecord,
     checksum,
@@ -57,6 +62,11 @@ _TURN_S: Final = 0.000_2
 _FILLED: Final = 0.9
 _LONGEST_SPAN: Final = 2**31
 """Offsets in an index are relative to the first segment of a group and have 31 bits."""
+_WRITE_BYTES: Final = 1 << 20
+_NOT_PLAIN: Final = CODEC_MASK | TRANSACTIONAL | CONTROL | HAS_DELETE_HORIZON
+
+_InBulk: TypeAlias = Callable[[OpenFile, int, int, BatchHeader], int]
+"""Handles plain batches of a file, from a position (with this header) up to a size. Returns where it has stopped."""
 
 
 class CompactionCancelledError(Exception):
@@ -144,6 +154,7 @@ class Compaction:
         self._aborted_later = [AbortedTransaction(*pair, end_offset, end_offset) for pair in aborted_later]
         self._config = config
         self._producers = producers
+        self._last_of_producers = sorted(last.offset for last in producers.values() if last.offset is not None)
         self._filesystem = filesystem
         self._now_ms = now_ms
         self._last_offsets = make_key_offsets()
@@ -155,7 +166,8 @@ class Compaction:
         """Let the thread stop after the batch that it works on."""
         self._is_cancelled = True
 
-    def _batches(self, source: Source) -> Iterator[tuple[BatchHeader, bytes]]:
+    def _batches(self, source: Source, in_bulk: _InBulk) -> Iterator[tuple[BatchHeader, bytes]]:
+        """The batches that ``in_bulk`` leaves."""
         until = time.monotonic() + _TURN_S
         try:
             file = OpenFile(self._filesystem, source.path)
@@ -164,9 +176,14 @@ class Compaction:
                 raise
             # Retention has deleted the segment, or the log has moved.
             raise CompactionCancelledError from None
-        for position, header in read_headers(file, 0, source.size):
+        headers = read_headers(file, 0, source.size)
+        while following := next(headers, None):
+            position, header = following
             if self._is_cancelled:
                 raise CompactionCancelledError
+            if not header.attributes & _NOT_PLAIN and (end := in_bulk(file, position, source.size, header)) > position:
+                headers = read_headers(file, end, source.size)
+                continue
             batch = file.read(position, header.size)
             if checksum(batch) != header.crc:
                 # What is written again would get a valid checksum.
@@ -195,7 +212,7 @@ class Compaction:
         for source in self._sources:
             if source.end_offset <= self._first_dirty:
                 continue
-            for header, batch in self._batches(source):
+            for header, batch in self._batches(source, self._note_in_bulk):
                 if header.is_control:
                     transactions.end(header)
                 elif not transactions.is_aborted(header) and header.last_offset >= self._first_dirty:
@@ -205,6 +222,12 @@ class Compaction:
                 self.end_offset = max(self.end_offset, header.last_offset + 1)
             # The last batches of a segment may be gone.
             self.end_offset = max(self.end_offset, source.end_offset)
+
+    def _note_in_bulk(self, file: OpenFile, position: int, size: int, _first: BatchHeader) -> int:
+        limit = self._key_limit
+        end, end_offset = self._last_offsets.note_batches(file.descriptor, position, size, self._first_dirty, limit)
+        self.end_offset = max(self.end_offset, end_offset)
+        return end
 
     def _note_keys(self, header: BatchHeader, batch: bytes) -> None:
         last_offsets, base = self._last_offsets, header.base_offset
@@ -245,13 +268,21 @@ class Compaction:
         out = _Output(self._directory, first, self._filesystem, self._config.index_interval_bytes)
         try:
             for source in group:
-                for header, batch in self._batches(source):
+                for header, batch in self._batches(source, partial(self._keep_in_bulk, out)):
                     kept = self._keep(header, batch, out)
                     if kept is not None:
                         out.append(kept)
         finally:
             out.close()
         return out.segment
+
+    def _keep_in_bulk(self, out: _Output, file: OpenFile, position: int, size: int, first: BatchHeader) -> int:
+        # The last batch of a producer keeps its header, so the run ends before it.
+        later = bisect_left(self._last_of_producers, first.last_offset)
+        stop = self._last_of_producers[later] if later < len(self._last_of_producers) else NO_OFFSET
+        end, kept = self._last_offsets.keep_batches(file.descriptor, position, size, self.end_offset, stop)
+        out.append(kept)
+        return end
 
     def _keep(self, header: BatchHeader, batch: bytes, out: _Output) -> Data | None:
         """What stays of a batch: all of it, a part, only its header, or None."""
@@ -329,6 +360,7 @@ class _Output:
 
     def __init__(self, directory: Path, first: Segment, filesystem: FileSystem, index_interval: int) -> None:
         self.aborted: list[AbortedTransaction] = []
+        self._unwritten = bytearray()
         self._filesystem = filesystem
         self._index_interval = index_interval
         self._directory = directory
@@ -336,12 +368,19 @@ class _Output:
             remove_if_present(directory / (file_name(first.base_offset, ending) + CLEANED), filesystem)
         self.segment = Segment.create(directory, first.base_offset, filesystem, OpenFiles(), first.created_ms, CLEANED)
 
-    def append(self, batch: Data) -> None:
-        header = BatchHeader.at(batch)
-        self.segment.append(batch, header.last_offset, header.max_timestamp, self._index_interval)
+    def append(self, batches: Data) -> None:
+        self._unwritten += batches
+        if len(self._unwritten) >= _WRITE_BYTES:
+            self._write()
+
+    def _write(self) -> None:
+        batches, self._unwritten = self._unwritten, bytearray()
+        if batches:
+            self.segment.append_batches(batches, self._index_interval)
 
     def close(self) -> None:
         """Write the indexes and sync everything."""
+        self._write()
         segment = self.segment
         for entry in self.aborted:
             transaction_index.append(segment.path(TRANSACTION_INDEX), entry, self._filesystem)

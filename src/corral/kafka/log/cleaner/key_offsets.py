@@ -47,6 +47,20 @@ class KeyOffsets:
         """
         return None
 
+    def note_batches(self, descriptor: int, position: int, size: int, first_dirty: int, limit: int) -> tuple[int, int]:
+        """Remember the keys of the next plain batches of a file, without the GIL, up to ``limit`` keys in all.
+
+        Returns the position and the offset after them. Plain: no compression, transaction or delete horizon.
+        """
+        return position, 0
+
+    def keep_batches(self, descriptor: int, position: int, size: int, end_offset: int, stop: int) -> tuple[int, bytes]:
+        """Compact the next plain batches below the offset ``stop`` that keep no tombstone, without the GIL.
+
+        Returns the position after them, and what stays.
+        """
+        return position, b""
+
 
 def _digest(key: bytes) -> bytes:
     # A short key cannot be taken for a digest: those are longer by one byte.

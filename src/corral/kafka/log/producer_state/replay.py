@@ -7,7 +7,8 @@ only the log still knows.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+import struct
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -23,9 +24,10 @@ from corral.kafka.log.producer_state.producers import (
     read_marker,
 )
 from corral.kafka.log.segment import Segment
-from corral.kafka.records.batch import BatchHeader
+from corral.kafka.records.batch import HEADER, BatchHeader, make_header
 from corral.system.disk.filesystem import FileSystem, remove_if_present
 from corral.system.errors import DiskError, StorageError
+from corral.system.native import NATIVE
 
 log = logging.getLogger(__name__)
 
@@ -33,6 +35,7 @@ _WINDOW_BYTES: Final = 64 << 10
 """How much of a log is searched at a time, from its end to its beginning."""
 _SEARCHED_BATCHES: Final = 10_000
 """How many of the newest batches are searched for one that a producer has sent again. It takes about 20 ms."""
+_SELECTED: Final = struct.Struct(">q" + HEADER.format.removeprefix(">"))
 
 
 def find_snapshots(directory: Path) -> list[int]:
@@ -86,7 +89,7 @@ def load_producers(
 
 def _replay(segment: Segment, producers: Producers, offset: int, filesystem: FileSystem, *, is_checked: bool) -> None:
     found = segment.find(offset)
-    for position, header in segment.headers(found[0]) if found else ():
+    for position, header in _decisive_batches(segment, found[0]) if found else ():
         if header.producer_id < 0:
             continue
         if not header.is_control:
@@ -97,6 +100,18 @@ def _replay(segment: Segment, producers: Producers, offset: int, filesystem: Fil
         if ended is not None and ended.is_aborted and is_checked:
             transaction_index.append(segment.path(TRANSACTION_INDEX), producers.aborted(ended), filesystem)
             segment.has_aborted = True
+
+
+def _decisive_batches(segment: Segment, position: int) -> Iterator[tuple[int, BatchHeader]]:
+    """The batches from a position on. The C extension omits those that leave no trace in a producer's state."""
+    while NATIVE is not None and position < segment.size:
+        end, selected = NATIVE.select_producer_batches(segment.file().descriptor, position, segment.size)
+        if end == position:
+            break
+        for fields in _SELECTED.iter_unpack(selected):
+            yield fields[0], make_header(fields[1:])
+        position = end
+    yield from segment.headers(position)
 
 
 def from_offset(segments: Sequence[Segment], offset: int) -> Sequence[Segment]:

@@ -1,0 +1,47 @@
+#include "segment_reader.h"
+
+#include <unistd.h>
+
+#include "checksums.h"
+
+enum { FORMAT = 2, FIRST_READ = 4 << 10, LONGEST_READ_AHEAD = 256 << 10, LARGEST_BATCH = 32 << 20 };
+
+/* The next `size` bytes. Reads grow while the batches are small, so a caller that stops early has wasted little. */
+static const uint8_t *peek(SegmentReader *reader, int64_t size) {
+    int64_t at = reader->position - reader->start;
+    if (at + size <= reader->held) return reader->buffer + at;
+    if (!reader->read_ahead || at > reader->held + FIRST_READ)
+        reader->read_ahead = FIRST_READ;
+    else if (reader->read_ahead < LONGEST_READ_AHEAD)
+        reader->read_ahead *= 2;
+    int64_t wanted = size + reader->read_ahead;
+    if (wanted > reader->capacity) {
+        uint8_t *larger = PyMem_RawRealloc(reader->buffer, (size_t)wanted);
+        if (!larger) return NULL;
+        reader->buffer = larger;
+        reader->capacity = wanted;
+    }
+    reader->start = reader->position;
+    reader->held = pread(reader->descriptor, reader->buffer, (size_t)wanted, reader->position);
+    return reader->held >= size ? reader->buffer : NULL;
+}
+
+bool read_header(SegmentReader *reader, StoredBatch *batch) {
+    const uint8_t *data = reader->position < reader->end ? peek(reader, AT_RECORDS) : NULL;
+    if (!data || data[AT_MAGIC] != FORMAT) return false;
+    int64_t size = AT_LEADER_EPOCH + (int64_t)(int32_t)get32(data + AT_LENGTH), base = (int64_t)get64(data);
+    int32_t delta = (int32_t)get32(data + AT_LAST_OFFSET_DELTA);
+    if (size < AT_RECORDS || size > reader->end - reader->position) return false;
+    if (base < 0 || base >= INT64_MAX - INT32_MAX || delta < 0) return false;
+    *batch = (StoredBatch){
+        data, size, base, base + delta, (int64_t)get64(data + AT_MAX_TIMESTAMP), get16(data + AT_ATTRIBUTES)};
+    return true;
+}
+
+bool read_batch(SegmentReader *reader, StoredBatch *batch) {
+    if (!read_header(reader, batch) || batch->size > LARGEST_BATCH) return false;
+    const uint8_t *data = batch->data = peek(reader, batch->size);
+    return data && crc32c(data + AT_ATTRIBUTES, (size_t)(batch->size - AT_ATTRIBUTES)) == get32(data + AT_CRC);
+}
+
+void close_reader(SegmentReader *reader) { PyMem_RawFree(reader->buffer); }

@@ -142,6 +142,9 @@ def use_messaging(plain, brokers, other, zookeeper):
     plain.corral(f"acl add --allow-principal User:ada --producer --topic orders -b {brokers}")
     plain.environment["CORRAL_PASSWORD"] = "secret"
     plain.corral(f"user create ada -b {brokers}")
+    plain.corral(f"quota list -b {brokers}")
+    plain.corral(f"config describe --all-brokers -b {brokers}")
+    plain.corral("token --help")
     assert plain.corral("simulate --kafka --seed 1 --minutes 0.01 --no-faults -q")
 
 

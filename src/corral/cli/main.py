@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from corral.cli.vocabulary import apply_vocabulary
 from corral.ops.errors import OpsError, UsageError
 from corral.version import __version__
 
@@ -44,6 +45,9 @@ SECTIONS: Final = {
         "group": Subcommand("corral.cli.messaging.group", "Consumer groups, on any broker of Kafka's protocol."),
         "acl": Subcommand("corral.cli.messaging.acl", "ACLs of topics and groups, on any broker of Kafka's protocol."),
         "user": Subcommand("corral.cli.messaging.user", "SCRAM users, on any broker of Kafka's protocol."),
+        "quota": Subcommand("corral.cli.messaging.quota", "Client quotas, on any broker of Kafka's protocol."),
+        "config": Subcommand("corral.cli.messaging.config", "Dynamic configs of brokers, groups and topics."),
+        "token": Subcommand("corral.cli.messaging.token", "Delegation tokens, on any broker of Kafka's protocol."),
         "shell": Subcommand("corral.cli.shell.entry", "Znodes: all commands of Apache's zkCli, and more."),
     },
     "Copy and evaluate": {
@@ -97,7 +101,17 @@ class Subcommands(click.Group):
             return None
         command = getattr(importlib.import_module(self._subcommands[cmd_name].module), cmd_name.replace("-", "_"))
         assert isinstance(command, click.Command)
+        apply_vocabulary(command, (cmd_name,) if self.name == "corral" else (self.name or "", cmd_name))
         return command
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find a command. Click's suggestions for a misspelt one know only commands that are loaded."""
+        try:
+            return super().resolve_command(ctx, args)
+        except click.NoSuchCommand as error:
+            raise click.NoSuchCommand(error.command_name, possibilities=self._subcommands, ctx=ctx) from None
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command. An error of an operation becomes a message and an exit status."""

@@ -57,6 +57,15 @@ BROKER_COMMANDS = [
     (f"user create {{name}} {KAFKA}", ""),
     (f"user list {KAFKA}", "alice"),
     (f"user delete {{name}} {KAFKA}", ""),
+    (f"quota alter --user {{name}} --set producer_byte_rate=1000 {KAFKA}", "changed"),
+    (f"quota list {KAFKA}", "producer_byte_rate"),
+    (f"quota delete --user {{name}} {KAFKA}", "deleted"),
+    (f"config alter --topic {{name}} --set segment.ms=999999999 {KAFKA}", "changed"),
+    (f"config describe --topic {{name}} {KAFKA}", "segment.ms"),
+    *(
+        (f"token {words} {KAFKA}", "Error: .*DELEGATION_TOKEN_")
+        for words in ("create", "list", "renew absent", "delete absent")
+    ),
     (f"cluster status {KAFKA}", ""),
     ("doctor {source} --command-config {file}", "nothing is wrong"),
     ("console shop={source} --port 0 --users {home}/users --command-config {file}", "{name}"),

@@ -82,6 +82,8 @@ class TaskSettings:
     """Where changes go instead of to the target."""
     start_at: str | None = None
     """Where a new task begins, without a snapshot: GTIDs, or ``FILE:OFFSET``."""
+    truncates: bool = False
+    """Whether a record tells that DDL has removed the rows of a table."""
 
     @property
     def writes_records(self) -> bool:
@@ -113,6 +115,7 @@ _KEYS: Final = (
     "conflicts",
     "newest_by",
     "writers",
+    "truncates",
 )
 _OWN_PROPERTIES: Final = frozenset(
     {"bootstrap.servers", "metadata.broker.list", "transactional.id", "group.id", "isolation.level"}
@@ -142,6 +145,8 @@ def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
     start_at = _typed(name, table, "start_at", str, None)
     if start_at is not None and (not start_at.strip() or table.get("first_copy") is not False):
         raise ReplicationError(f"{name}.start_at needs GTIDs or FILE:OFFSET, and first_copy = false")
+    if "truncates" in table and topics is None and webhook is None:
+        raise ReplicationError(f"{name}.truncates is for topics and webhooks: a database always follows a TRUNCATE")
     return TaskSettings(
         name,
         _read_address(f"{name}.source", table.get("source")),
@@ -161,6 +166,7 @@ def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
         topics=topics,
         webhook=webhook,
         start_at=start_at,
+        truncates=_typed(name, table, "truncates", bool, False),
     )
 
 

@@ -4,32 +4,27 @@ from __future__ import annotations
 
 import itertools
 import json
-import subprocess
 from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from corral.mysql.binlog import stream
-from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.checks.task import check_task
+from corral.mysql.errors import BinlogError, ConflictError, PurgedError, ReplicationError
 from corral.mysql.schema.selection import Selection
-from corral.mysql.settings import Topics, Webhook, read_task
+from corral.mysql.settings import Webhook, read_task
 from corral.mysql.sinks.webhook import WebhookClient
 from corral.mysql.source import start_position
 from corral.mysql.source.database import Source
-from corral.testing import Broker
 from tests.support.interop.databases import Database
-from tests.support.interop.java_programs import compiled
-from tests.support.interop.peers import KAFKA_JARS, LOOPBACK
+from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
-from tests.support.mysql.columns import definition, inserts
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 
 @pytest.fixture(scope="module")
@@ -42,6 +37,20 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
 def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
     with Database("mysql-8.4", tmp_path_factory.mktemp("sinks") / "t", 8) as database:
         yield database
+
+
+def set_gtid_mode(database: Database, mode: str) -> None:
+    steps = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"]
+    database.run(*(f"SET GLOBAL gtid_mode = {step}" for step in (steps if mode == "ON" else steps[::-1])))
+
+
+@pytest.fixture
+def plain(target: Database) -> Iterator[Database]:
+    """MySQL without GTIDs, as it is by default before version 9."""
+    set_gtid_mode(target, "OFF")
+    yield target
+    if target.run("SELECT @@gtid_mode") != (("ON",),):
+        set_gtid_mode(target, "ON")
 
 
 class Hook:
@@ -58,7 +67,8 @@ class Hook:
         self.task.notes = self
 
     def _take(self, body: Any) -> None:
-        self.requests.setdefault(body["number"], [(change["op"], change["key"]["id"]) for change in body["changes"]])
+        changes = [(change["op"], change["key"] and change["key"]["id"]) for change in body["changes"]]
+        self.requests.setdefault(body["number"], changes)
 
     def read(self) -> str:
         return self.notes
@@ -98,7 +108,8 @@ def test_a_new_task_starts_at_a_position(
         "file_offset": {f"{at.file}:{at.offset + 1}": "no transaction begins", "other.000001:4": "has no binlog"},
     }
     for text, message in wrong[form].items():
-        with starting(text) as task, pytest.raises(ReplicationError, match=message):
+        assert [message in finding.problem for finding in check_task(starting(text).settings)] == [True]
+        with hook.task as task, pytest.raises(ReplicationError, match=message):
             task.fail()
     assert not hook.notes
     with starting(at.gtids if form == "gtids" else f"{at.file}:{at.offset}"):
@@ -107,6 +118,102 @@ def test_a_new_task_starts_at_a_position(
     with hook.task:
         database.run(f"INSERT INTO {form}.t VALUES (4)")
         hook.expect(("c", 3), ("c", 4))
+
+
+def test_a_database_follows_a_source_without_gtids(plain: Database, source: Database) -> None:
+    plain.run(
+        "CREATE DATABASE n",
+        "CREATE TABLE n.t (id INT PRIMARY KEY, v INT)",
+        "INSERT INTO n.t VALUES (1, 1), (2, 2)",
+        "CREATE TABLE n.heap AS SELECT 1 AS v",
+    )
+    task = Task(plain, source, "n", include=("n",))
+    assert ["cannot follow a failover" in each.problem for each in check_task(task.settings)] == [True, False]
+    # The snapshot must not pass a row whose transaction may be in the binlog already.
+    with plain.connect() as writer, writer.cursor() as cursor:
+        cursor.execute("BEGIN")
+        cursor.execute("DELETE FROM n.t WHERE id = 2")
+        with task:
+            waits = "SELECT 1 FROM performance_schema.data_lock_waits"
+            until(task, lambda: plain.run(waits))
+            cursor.execute("COMMIT")
+            task.catch_up()
+    plain.run("INSERT INTO n.heap VALUES (2)", "FLUSH BINARY LOGS", "ALTER TABLE n.t ADD w INT", "UPDATE n.t SET w = 1")
+    with task:
+        task.catch_up()
+    assert difference(plain, source, "n.t", "n.heap") == []
+    stored = "UPDATE corral_replicator.tasks SET position = REPLACE(position, '{}', '{}') WHERE name = 'n'"
+    ((uuid,),) = plain.run("SELECT @@server_uuid")
+    source.run(stored.format(uuid, "other"))
+    with task, pytest.raises(BinlogError, match="another server"):
+        task.fail()
+    source.run(stored.format("other", uuid))
+    # The source gets GTIDs. A reader by GTIDs would miss the first of these rows.
+    plain.run("INSERT INTO n.heap VALUES (3)")
+    set_gtid_mode(plain, "ON")
+    with task, pytest.raises(ReplicationError, match="until the task has caught up"):
+        task.fail()
+    plain.run("SET GLOBAL gtid_mode = ON_PERMISSIVE")
+    with task:
+        task.catch_up()
+    plain.run("SET GLOBAL gtid_mode = ON", "INSERT INTO n.heap VALUES (4)")
+    with task:
+        until(task, lambda: source.run("SELECT 1 FROM n.heap WHERE v = 4"))
+    assert difference(plain, source, "n.heap") == []
+    plain.run("FLUSH BINARY LOGS")
+    last = plain.run("SHOW BINARY LOGS")[-1][0]
+    # The server keeps a file until it notices that its reader is gone.
+    wait_until(lambda: len(plain.run(f"PURGE BINARY LOGS TO '{last}'", "SHOW BINARY LOGS")) == 1, limit_s=LIMIT_S)
+    with task, pytest.raises(PurgedError):
+        task.fail()
+
+
+def test_records_begin_at_an_offset_without_gtids(plain: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    hook = Hook(plain, "offsets", monkeypatch)
+    plain.run("INSERT INTO offsets.t VALUES (1)")
+    file, offset, *_ = plain.run("SHOW BINARY LOGS")[-1]
+    plain.run("INSERT INTO offsets.t VALUES (2)")
+    hook.task.settings = replace(hook.task.settings, start_at=f"{file}:{offset}", first_copy=False)
+    with hook.task:
+        hook.expect(("c", 2))
+    plain.run("DELETE FROM offsets.t")
+    with hook.task:
+        hook.expect(("c", 2), ("d", 1), ("d", 2))
+
+
+def test_rows_that_ddl_or_a_cascade_removes(
+    source: Database, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    hook = Hook(source, "gone", monkeypatch)
+    task = hook.task
+    with task:
+        until(task, lambda: task.status and not task.status.tables_left)
+        source.run("TRUNCATE gone.t", "INSERT INTO gone.t VALUES (1)")
+        hook.expect(("c", 1))
+        until(task, lambda: json.loads(hook.notes)["ends_with"] is None)
+    assert "set truncates = true" in caplog.text
+    task.settings = replace(task.settings, truncates=True)
+    expected = [("c", 1), ("t", None), ("c", 1), ("c", 7), ("t", None), ("r", 7)]
+    with task:
+        source.run(
+            "USE gone",
+            "TRUNCATE t",
+            "ALTER TABLE t PARTITION BY RANGE (id)"
+            " (PARTITION a VALUES LESS THAN (5), PARTITION b VALUES LESS THAN (9))",
+            "INSERT INTO t VALUES (1), (7)",
+            "ALTER TABLE t DROP PARTITION a",
+        )
+        hook.expect(*expected)
+        source.run(
+            "USE gone",
+            "CREATE TABLE up (id INT PRIMARY KEY)",
+            "CREATE TABLE down (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES up (id) ON DELETE CASCADE)",
+            "INSERT INTO up VALUES (3)",
+            "DELETE FROM up",
+        )
+        hook.expect(*expected, ("c", 3), ("d", 3))
+    assert "a change of gone.up can change gone.down through a foreign key" in caplog.text
+    assert ["children of gone.up" in finding.problem for finding in check_task(task.settings)] == [True]
 
 
 def test_a_start_position_excludes_a_snapshot() -> None:
@@ -177,39 +284,3 @@ def test_a_table_is_added_while_the_source_is_never_idle(
     task.settings = replace(task.settings, selection=Selection(("busy",)))
     with task:
         until(task, lambda: source.run("INSERT INTO busy.a VALUES ()") or target.run("SHOW TABLES FROM busy LIKE 'b'"))
-
-
-def test_kafka_connect_reads_records_and_heartbeats(source: Database, tmp_path: Path) -> None:
-    def read(topic: str, count: int) -> list[Any]:
-        messages: list[Any] = []
-        with closing(Consumer({"bootstrap.servers": broker.address, "group.id": "test"})) as consumer:
-            until(task, lambda: topic in consumer.list_topics(timeout=LIMIT_S).topics)
-            consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
-            until(task, lambda: messages.extend(consumer.consume(count, 0.2)) or len(messages) >= count)
-        return messages[:count]
-
-    mode = "SET sql_mode='ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone='+00:00'"
-    source.run("CREATE DATABASE c", "USE c", mode, definition("old"), *inserts("old"))
-    ((count,),) = source.run("SELECT COUNT(*) FROM c.old")
-    task = Task(source, source, "c", include=("c",))
-    with Broker(num_partitions=1) as broker:
-        task.settings = replace(task.settings, topics=Topics(broker.address, "p", heartbeat_s=1, schemas=True))
-        with task:
-            old = read("p.c.old", count)
-            source.run("USE c", mode, definition("new"), *inserts("new"))
-            new = read("p.c.new", count)
-            heartbeats = read("__debezium-heartbeat.p", 2)
-    assert json.loads(heartbeats[0].key())["payload"] == {"serverName": "p"}
-    # The snapshot and the binlog give the same schema.
-    assert json.loads(old[0].value())["schema"] == json.loads(new[0].value().replace(b"p.c.new", b"p.c.old"))["schema"]
-    lines = [part for message in (*old, *new, *heartbeats) for part in (message.key(), message.value())]
-    command = compiled("ConnectRecords", KAFKA_JARS, tmp_path)
-    output = subprocess.run(command, input=b"\n".join(lines), stdout=subprocess.PIPE, check=True).stdout
-    for line, converted in zip(lines, output.splitlines(), strict=True):
-        sent = json.loads(line)["payload"]
-        sent.pop("transaction", None)
-        for name, value in (sent.get("after") or {}).items():
-            if isinstance(value, int) and value >= 2**63:
-                # BIGINT UNSIGNED wraps around, as in Debezium.
-                sent["after"][name] = value - 2**64
-        assert json.loads(converted)["payload"] == sent

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.binlog.positions import Position
@@ -19,7 +20,6 @@ from corral.mysql.servers import Address
 from corral.mysql.settings import TaskSettings, Topics, read_task
 from corral.mysql.sinks import topic_sink
 from corral.mysql.sinks.base import Checkpoint, SinkContext
-from corral.mysql.sinks.change_records import Record
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.testing import Broker
 from tests.support.interop.databases import Database
@@ -243,16 +243,15 @@ def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: p
 
     def partition_of_a_key(name: str) -> int:
         sink = opened(name)
-        monkeypatch.setattr(
-            sink, "_delivered", lambda _, message: partitions.setdefault(message.topic(), message.partition())
-        )
-        sink.write(TableName("db", name), [Record(b"user0", b"v")], None)
+        sink.write(TableName("db", name), [(b"user0", b"v", None)], None)
         monkeypatch.setattr(topic_sink, "_FULL_S", -1)
         assert sink.is_full
         commit(sink, 9)
-        return partitions[f"p.db.{name}"]
+        with closing(Consumer({"bootstrap.servers": broker.address, "group.id": "test"})) as consumer:
+            ends = [consumer.get_watermark_offsets(TopicPartition(f"p.db.{name}", n), LIMIT_S)[1] for n in range(6)]
+        (partition,) = [number for number, end in enumerate(ends) if end]
+        return partition
 
-    partitions: dict[str, int] = {}
     with Broker(num_partitions=6) as broker:
         topics = Topics(broker.address, "p")
         first = opened("a")
@@ -275,5 +274,4 @@ def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: p
         assert opened("a").checkpoint.position.offset == 2
         # Java's client and librdkafka put this key there.
         assert [partition_of_a_key(name) for name in ("a", "old")] == [3, 5]
-        partitions.clear()
         assert partition_of_a_key("old") == 5

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Self
 import pymysql
 
 from corral.mysql.binlog.gtids import GtidSet
-from corral.mysql.binlog.positions import Position
+from corral.mysql.binlog.positions import FILE_AND_OFFSET, Position
 from corral.mysql.pipeline.run import Replication, Status
 from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
@@ -82,6 +82,9 @@ class Task:
         """Wait until all that the source has now is at the target."""
         variable = "@@gtid_binlog_pos" if self.source.is_mariadb else "@@GLOBAL.gtid_executed"
         ((wanted,),) = self.source.run(f"SELECT {variable}")
+        if not self.source.is_mariadb and self.source.run("SELECT @@gtid_mode") != (("ON",),):
+            file, offset = self.source.run("SHOW BINARY LOGS")[-1][:2]
+            wanted = f"{file}:{offset}"
         limit = time.monotonic() + LIMIT_S
         while True:
             if self.error is not None:
@@ -114,6 +117,8 @@ class Task:
 
 def _has_reached(position: str, wanted: str) -> bool:
     """Whether a position has everything that is wanted. It may have more, because tasks write to the log as well."""
+    if match := FILE_AND_OFFSET.fullmatch(position):
+        return Position(match[1], int(match[2]), "").has(wanted, is_mariadb=False)
     if ":" in wanted:
         return GtidSet(wanted) <= GtidSet(position)
     reached, asked = (

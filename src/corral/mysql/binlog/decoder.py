@@ -105,7 +105,7 @@ class Decoder:
         elif header.type == _FORMAT:
             data = data[:-4]
         if header.type == _PAYLOAD:
-            return self._unpack(header.position, data)
+            return self._unpack(header, data)
         event = self._event(header, data)
         return [] if event is None else [event]
 
@@ -171,7 +171,8 @@ class Decoder:
             text = _inflated(text)
         if self._describe is not None and not text.startswith((b"BEGIN", b"COMMIT", b"SAVEPOINT")):
             self._known.clear()
-        return Query(header, data[schema : schema + schema_size].decode(), text, read_session(data[variables:schema]))
+        database, thread = data[schema : schema + schema_size].decode(), int.from_bytes(data[19:23], "little")
+        return Query(header, database, text, read_session(data[variables:schema]), thread)
 
     def _map_table(self, data: bytes) -> None:
         table = self._table(data[19 + self._head_size(_TABLE_MAP, 8) :])
@@ -218,9 +219,9 @@ class Decoder:
         body, start = (_inflated(data[fields.at :]), 0) if is_compressed else (data, fields.at)
         rows = rows_reader(table, images, is_partial=header.type == _PARTIAL_UPDATE)(body, start, len(body))
         logs_cascades = bool(flags & 0x10) and not self._is_mariadb
-        return Rows(header, change, table, rows, data, checks_foreign_keys=not flags & 2, logs_cascades=logs_cascades)
+        return Rows(header, change, table, rows, data, not flags & 2, logs_cascades, header.start)
 
-    def _unpack(self, end: int, data: bytes) -> list[Event]:
+    def _unpack(self, whole: Header, data: bytes) -> list[Event]:
         """The events of a transaction that MySQL has compressed as a whole. In the file they all end together."""
         fields = Fields(data, 19)
         algorithm = 0
@@ -241,7 +242,9 @@ class Decoder:
             header = Header._make(_HEADER.unpack_from(content, at))
             if header.size < _HEADER.size or at + header.size > len(content):
                 raise CorruptEventError("a compressed transaction is damaged: an event has a wrong size")
-            event = self._event(header._replace(position=end), content[at : at + header.size])
+            event = self._event(header._replace(position=whole.position), content[at : at + header.size])
+            if isinstance(event, Rows):
+                event.offset = whole.start
             if event is not None:
                 events.append(event)
             at += header.size

@@ -24,6 +24,11 @@ class Header(NamedTuple):
     """Where the event ends in its file; 0 if it is not in a file."""
     flags: int
 
+    @property
+    def start(self) -> int:
+        """Where the event begins in its file."""
+        return (self.position - self.size) % 2**32
+
 
 @dataclass(slots=True)
 class Rotation:
@@ -99,6 +104,8 @@ class Query:
     text: bytes
     """In the character set of the session."""
     session: Session
+    thread: int = 0
+    """The id of the connection."""
 
 
 class Change(Enum):
@@ -124,6 +131,8 @@ class Rows:
     """Whether the source checked foreign keys, and so changed rows of other tables that are not in the log."""
     logs_cascades: bool = False
     """MySQL 9.6 and later: the rows that foreign keys have changed are in the log, too."""
+    offset: int = 0
+    """Where the event begins in its file, or the compressed transaction that contains it."""
 
     @property
     def images(self) -> list[tuple[Row | None, Row | None]]:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import asdict, dataclass
 from typing import Final
 
+from corral.mysql.binlog.gtids import parse_position
+
 SKIP: Final = "skip"
 """What a person asks for in place of a position: to leave out the next transaction."""
+FILE_AND_OFFSET: Final = re.compile(r"([^:,]+\.\d+):(\d+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,14 +21,34 @@ class Position:
     file: str
     offset: int
     gtids: str
-    """All transactions up to here, as the server shows them. They are valid on its replicas, too."""
+    """All transactions up to here, as the server shows them. They are valid on its replicas, too.
+
+    For a reader without GTIDs it is ``FILE:OFFSET``, which is valid only on ``server``."""
     server: str = ""
     """The server to which file and offset belong."""
     announced: str = ""
     """A schema change that comes next in the log, and is already where the changes go: it has come from there."""
 
+    @classmethod
+    def without_gtids(cls, file: str, offset: int, server: str) -> Position:
+        """A position that is bound to one server."""
+        return cls(file, offset, f"{file}:{offset}", server)
+
     def __str__(self) -> str:
-        return f"{self.gtids} ({self.file}:{self.offset})"
+        return f"{self.gtids} ({self.file}:{self.offset})" if self.has_gtids else self.gtids
+
+    @property
+    def has_gtids(self) -> bool:
+        """Whether the log is read by GTIDs from here."""
+        return self.gtids != f"{self.file}:{self.offset}"
+
+    def has(self, transactions: str, *, is_mariadb: bool) -> bool:
+        """Whether transactions are before this position: GTIDs, or those up to ``FILE:OFFSET``."""
+        if match := FILE_AND_OFFSET.fullmatch(transactions):
+            return Position(match[1], int(match[2]), "").place <= self.place
+        return self.has_gtids and (
+            parse_position(transactions, is_mariadb=is_mariadb) <= parse_position(self.gtids, is_mariadb=is_mariadb)
+        )
 
     @property
     def place(self) -> tuple[int, int]:

@@ -76,8 +76,10 @@ class Stream:
             self._register(server_id)
             if server.is_mariadb:
                 self._ask_mariadb(start, server_id)
-            else:
+            elif start.has_gtids:
                 self._ask_mysql(start, server_id)
+            else:
+                self._ask_by_offset(start, server_id, server.identity)
         except BaseException:
             self.close()
             raise
@@ -103,6 +105,16 @@ class Stream:
         gtids = GtidSet(start.gtids).encode()
         payload = struct.pack("<HIIQI", _BY_GTID, server_id, 0, 4, len(gtids)) + gtids
         send_command(self._connection, _DUMP_BY_GTID, payload)
+
+    def _ask_by_offset(self, start: Position, server_id: int, identity: str) -> None:
+        if identity != start.server:
+            raise BinlogError(
+                f"the source is another server now ({identity}, not {start.server}), and without GTIDs {start} says"
+                " nothing about its log: find the same transaction there, and continue with `task rewind`"
+            )
+        if start.offset >= 2**32:
+            raise BinlogError(f"no replica can begin at {start}, beyond 4 GiB: `task rewind` to the next file, at 4")
+        send_command(self._connection, _DUMP, struct.pack("<IHI", start.offset, 0, server_id) + start.file.encode())
 
     def decode_again(self, table: bytes, data: bytes) -> Rows:
         """See :meth:`Decoder.decode_again`."""

@@ -95,6 +95,13 @@ class Column:
     members: tuple[bytes, ...] | None = None
     """The values of an ENUM or SET, in the character set of the column."""
     is_nullable: bool = True
+    is_point: bool = False
+    """Whether its type is POINT, and not another GEOMETRY."""
+
+    @property
+    def bits(self) -> int:
+        """The size of a BIT column."""
+        return self.metadata[0] + 8 * self.metadata[1]
 
 
 @dataclass(slots=True, eq=False)
@@ -173,13 +180,16 @@ def _add(kind: int, value: Fields, columns: tuple[Column, ...], *, is_mariadb: b
         for index, column in enumerate(numeric):
             column.unsigned = bool(bits[index >> 3] & 128 >> (index & 7))
     elif kind in (2, 3):
-        kinds = (Kind.STRING, Kind.GEOMETRY) if is_mariadb else (Kind.STRING,)
+        kinds = (Kind.STRING, Kind.GEOMETRY) if is_mariadb else (Kind.STRING, Kind.VECTOR)
         _add_collations(kind == 2, value, [column for column in columns if column.kind in kinds])
     elif kind in (10, 11):
         _add_collations(kind == 10, value, [column for column in columns if column.kind in (Kind.ENUM, Kind.SET)])
     elif kind == 4:
         for column in columns:
             column.name = value.take(value.length()).decode()
+    elif kind == 7:
+        for column in columns:
+            column.is_point = column.kind is Kind.GEOMETRY and value.length() == 1
     elif kind in (5, 6):
         for column in columns:
             if column.kind is (Kind.SET if kind == 5 else Kind.ENUM):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.binlog.events import Commit, Heartbeat, Query, Rotation, TransactionStart, XaPrepare
 from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.positions import Position
+from corral.mysql.errors import ReplicationError
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event
@@ -16,36 +18,42 @@ _BEGINNINGS: Final = (b"BEGIN", b"XA START", b"XA BEGIN")
 _ENDS: Final = (b"COMMIT", b"ROLLBACK")
 
 
+@dataclass(slots=True)
+class Transaction:
+    """Where changes come from."""
+
+    id: str
+    """The GTID, or ``FILE:OFFSET`` for a reader without GTIDs; see :meth:`Position.has`. Empty for the snapshot."""
+    file: str
+    gtid: str | None = None
+    committed_at_us: int | None = None
+    thread: int | None = None
+    """The connection that has made it. MariaDB does not log it."""
+
+
 class Tracker:
     """Follows the events of a source, and knows the position after each transaction."""
 
     def __init__(self, start: Position, server: Server) -> None:
         self._is_mariadb = server.is_mariadb
         self._server = server.identity
-        self._gtids = parse_position(start.gtids, is_mariadb=server.is_mariadb)
+        self._gtids = parse_position(start.gtids, is_mariadb=server.is_mariadb) if start.has_gtids else None
         self._file, self._offset = start.file, start.offset
-        self._gtid: str | None = None
         self._stands_alone = False
+        self.transaction = Transaction("", start.file)
+        """The one that has begun last."""
         self.is_in_transaction = False
         """Whether a transaction has begun that has not ended."""
 
     @property
     def position(self) -> Position:
         """The end of the last event that was followed. Valid between transactions."""
+        if self._gtids is None:
+            return Position.without_gtids(self._file, self._offset, self._server)
         return Position(self._file, self._offset, str(self._gtids), self._server)
 
-    @property
-    def file(self) -> str:
-        """The file that the source reads from."""
-        return self._file
-
-    @property
-    def gtid(self) -> str | None:
-        """The id of the transaction that has begun last."""
-        return self._gtid
-
     def follow(self, event: Event) -> bool:
-        """Note an event. Returns whether it ends a transaction."""
+        """Note an event. Returns whether it ends a transaction. Raises ReplicationError."""
         if isinstance(event, Rotation):
             self._file, self._offset = event.file, event.position
             return False
@@ -56,21 +64,31 @@ class Tracker:
         if event.header.position:
             self._offset = event.header.position
         if isinstance(event, TransactionStart):
-            self._gtid = event.gtid
-            self._stands_alone = event.stands_alone
-            # MySQL says BEGIN afterwards.
-            self.is_in_transaction = self._is_mariadb and not event.stands_alone
+            self._begin(event)
             return False
         if isinstance(event, Query):
             word = event.text[:8].upper()
             if not self.is_in_transaction and word.startswith(_BEGINNINGS) and not self._stands_alone:
                 self.is_in_transaction = True
+                self.transaction.thread = event.thread
                 return False
             return self._end() if not self.is_in_transaction or event.text.upper() in _ENDS else False
         return self._end() if isinstance(event, Commit | XaPrepare) else False
 
+    def _begin(self, event: TransactionStart) -> None:
+        name = f"{self._file}:{self._offset}" if self._gtids is None else event.gtid
+        if name is None:
+            raise ReplicationError(
+                f"the source does not use GTIDs any more: continue without them by `task rewind` to"
+                f" {self._file}:{event.header.start}"
+            )
+        self.transaction = Transaction(name, self._file, event.gtid, event.committed_at_us)
+        self._stands_alone = event.stands_alone
+        # MySQL says BEGIN afterwards.
+        self.is_in_transaction = self._is_mariadb and not event.stands_alone
+
     def _end(self) -> bool:
         self.is_in_transaction = False
-        if self._gtid is not None:
-            self._gtids.add(self._gtid)
+        if self._gtids is not None and self.transaction.id:
+            self._gtids.add(self.transaction.id)
         return True

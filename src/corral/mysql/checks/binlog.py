@@ -41,8 +41,9 @@ def check_binlog(settings: TaskSettings, source: Source) -> Iterator[Finding]:
             "the records need the names of columns, which the log of the source does not have",
             "SET GLOBAL binlog_row_metadata='FULL'; also in its my.cnf; MySQL 5.7 cannot do it",
         )
-    if not source.server.is_mariadb and source.variable("gtid_mode") != "ON":
-        yield Finding(True, "the source has no GTIDs", _GTID_STEPS)
+    if not source.has_gtids:
+        effect = "a two-way task needs them" if settings.two_way else "the task cannot follow a failover"
+        yield Finding(settings.two_way, f"the source has no GTIDs, and {effect}", _GTID_STEPS)
     yield from check_replica(source)
     yield from _check_filters(settings, source)
 

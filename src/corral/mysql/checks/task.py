@@ -10,14 +10,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
+from corral.mysql.binlog.events import Heartbeat, TransactionStart
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog
+from corral.mysql.errors import HopelessError
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE
 from corral.mysql.schema.tables import read_variable
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
 from corral.mysql.sinks.kinds import sink_class
 from corral.mysql.source.database import Source
+from corral.mysql.source.start_position import read_position, resolve_position
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -78,8 +81,7 @@ def _reach(side: str, address: Address, findings: list[Finding]) -> Any:
 
 def _check_source(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
     yield from check_binlog(settings, source)
-    has_gtids = source.server.is_mariadb or source.variable("gtid_mode") == "ON"
-    if source.variable("log_bin") != "OFF" and has_gtids:
+    if source.variable("log_bin") != "OFF":
         yield from _check_log_rights(settings, source, connection)
     yield from _check_tables(settings, source, connection, names)
     yield from _check_letter_case(settings.selection, source)
@@ -109,6 +111,21 @@ def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -
             f"GRANT REPLICATION SLAVE ON *.* TO {user}",
             may_pass=True,
         )
+    else:
+        yield from _check_start(settings, source)
+
+
+def _check_start(settings: TaskSettings, source: Source) -> Iterator[Finding]:
+    if settings.start_at is None:
+        return
+    try:
+        start = resolve_position(source, read_position(settings.start_at))
+        source.check_log(start)
+        # MariaDB judges a position only when it is asked for its log.
+        with Stream(settings.source, start, settings.replica_id ^ 1) as stream:
+            next(event for event in stream if isinstance(event, TransactionStart | Heartbeat))
+    except (HopelessError, pymysql.MySQLError) as error:
+        yield Finding(True, f"start_at: {error.args[-1]}", "correct start_at, or remove it if the task has begun")
 
 
 def _check_tables(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
@@ -176,7 +193,8 @@ def _check_hidden(selection: Selection, source: Source, names: list[TableName]) 
 
 
 def _check_cascades(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
-    if not source.server.is_mariadb and source.server.number >= (9, 6, 0):
+    if source.variable("innodb_native_foreign_keys") == "OFF":
+        # MySQL from 9.6 on logs what its foreign keys do, unless it leaves them to InnoDB.
         return
     keys = source.foreign_keys(settings.selection)
     copied = set(names)

@@ -10,7 +10,6 @@ from functools import cache
 from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.events import Heartbeat, Query, Rows, TransactionStart
-from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.errors import ReplicationError
 from corral.mysql.pipeline.status import Reporter, Status
@@ -130,9 +129,7 @@ class Pipeline:
         tracker = self._tracker
         is_end = tracker.follow(event)
         if isinstance(event, TransactionStart):
-            if event.gtid is None:
-                raise ReplicationError("the source does not use GTIDs any more: set gtid_mode=ON")
-            self._is_known = self._is_replaying and self._has(self._position, event.gtid)
+            self._is_known = self._is_replaying and self._has(self._position, tracker.transaction.id)
         elif isinstance(event, Rows) and not self._is_known:
             self._apply_rows(event)
         elif isinstance(event, Query) and not self._is_known:
@@ -143,7 +140,7 @@ class Pipeline:
             return
         self._is_replaying = False
         self._position = tracker.position
-        gtid = tracker.gtid if is_end else None
+        gtid = tracker.transaction.id if is_end else None
         if is_end or not self._sink.has_changes:
             self._reach(gtid)
         if self._is_skipping:
@@ -171,7 +168,7 @@ class Pipeline:
         for rows in (event,) if schema is None or schema.row_end is None else without_history(event, schema.row_end):
             self._snapshot.note_rows(rows, name)
             self._changed_rows += len(rows.rows)
-            sink.write_rows(rows, name, tracker.gtid or "", tracker.file)
+            sink.write_rows(rows, name, tracker.transaction)
 
     def _apply_statement(self, event: Query) -> None:
         statement = self._statements.read(event)
@@ -179,16 +176,15 @@ class Pipeline:
             self._skip(statement.text)
         elif statement is not None:
             self._statements.check(statement)
-            self._sink.apply_ddl(statement, event, self._tracker.gtid or "")
+            self._sink.apply_ddl(statement, event, self._tracker.transaction)
 
     def _skip(self, change: str) -> None:
         self._is_skipping = True
-        log.warning("left out of transaction %s: %s", self._tracker.gtid, change)
+        log.warning("left out of transaction %s: %s", self._tracker.transaction.id, change)
 
     def _has(self, position: Position, gtids: str) -> bool:
         """Whether all of these transactions are before a position."""
-        is_mariadb = self._source.server.is_mariadb
-        return parse_position(gtids, is_mariadb=is_mariadb) <= parse_position(position.gtids, is_mariadb=is_mariadb)
+        return position.has(gtids, is_mariadb=self._source.server.is_mariadb)
 
     def _reach(self, gtid: str | None) -> None:
         read_from = self.read_from if self._is_replaying else next(iter(self._prepared_after.values()), None)

@@ -227,6 +227,11 @@ def _explained(reason: str) -> Exception:
             f"another reader of the source has the same server_id: set another one for this task ({reason})",
         )
         return same_id
+    if "anonymous transaction when @@GLOBAL.GTID_MODE" in reason:
+        return ReplicationError(
+            "the source sends no transactions from before gtid_mode=ON: set gtid_mode=ON_PERMISSIVE until the task has"
+            f" caught up ({reason})"
+        )
     if "purged" in reason or "Could not find" in reason:
         return PurgedError(f"the source has deleted a part of its log before it was copied: {reason}")
     return ReplicationError(f"the source cannot continue its log: {reason}")

@@ -41,13 +41,17 @@ class Charsets:
 
     def decode(self, data: bytes, charset: str) -> str:
         """The text of a string. A character that Unicode lacks is ``?``, as in the server's results."""
-        if charset in _UNICODE:
-            return data.decode(_UNICODE[charset], "replace")
+        return self.decoder(charset)(data)
+
+    def decoder(self, charset: str) -> Callable[[bytes], str]:
+        """The function that decodes strings in a character set."""
         if charset not in self._decoders:
             self._decoders[charset] = self._decoder(charset)
-        return self._decoders[charset](data)
+        return self._decoders[charset]
 
     def _decoder(self, charset: str) -> Callable[[bytes], str]:
+        if codec := _UNICODE.get(charset):
+            return lambda data: data.decode(codec, "replace")
         if charset not in _MULTIBYTE:
             table: Any = "".join(self._convert([bytes([byte]) for byte in range(256)], charset))
             return lambda data: codecs.charmap_decode(data, "replace", table)[0]

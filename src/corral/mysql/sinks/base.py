@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event, Query, Rows
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
+    from corral.mysql.binlog.tracker import Transaction
     from corral.mysql.findings import Finding
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import TableName
@@ -127,11 +128,11 @@ class Sink(ABC):
         """The best known definition of a table at the current position."""
 
     @abstractmethod
-    def write_rows(self, event: Rows, name: TableName, gtid: str, file: str) -> None:
-        """Take changed rows of the transaction ``gtid`` in the binlog ``file``."""
+    def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
+        """Take changed rows."""
 
     @abstractmethod
-    def apply_ddl(self, statement: Statement, event: Query, gtid: str) -> None:
+    def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
         """Follow DDL, and restart the snapshot of the pending tables that it changes."""
 
     # The snapshot

@@ -2,199 +2,135 @@
 
 from __future__ import annotations
 
-import base64
-import json
-import struct
 import time
-from contextlib import suppress
-from datetime import date, datetime
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from json.encoder import encode_basestring as json_string
+from typing import TYPE_CHECKING, Any, TypeAlias
 
+from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
-from corral.mysql.binlog.tables import BINARY, Kind
 from corral.mysql.errors import ReplicationError
+from corral.mysql.sinks.json_columns import json_writer
 from corral.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
-    from corral.mysql.binlog.events import Rows
+    from corral.mysql.binlog.events import Header, Rows
     from corral.mysql.binlog.rows import Row
-    from corral.mysql.binlog.tables import Column, Table
+    from corral.mysql.binlog.tables import Table
+    from corral.mysql.binlog.tracker import Transaction
+    from corral.mysql.sinks.json_columns import Decoders
 
-Decode: TypeAlias = "Callable[[bytes, int | None], str]"
-
-_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - values without a time zone are compared with it
-
-
-class Record(NamedTuple):
-    """A record for the topic of a table."""
-
-    key: bytes | None
-    """None if the table has no primary key."""
-    value: bytes | None
-    """None is a tombstone: compaction may forget the key."""
-    headers: tuple[tuple[str, bytes | None], ...] = ()
+Record: TypeAlias = "tuple[bytes | None, bytes | None, list[tuple[str, Any]] | None]"
+"""Key, value and headers. A table without a primary key has no key, and a tombstone has no value."""
 
 
-def change_records(
-    event: Rows,
-    origin: Mapping[str, Any],
-    decode: Decode,
-    *,
-    is_snapshot: bool = False,
-    hidden: frozenset[str] = frozenset(),
-    names: Mapping[str, str] | None = None,
-) -> Iterator[Record]:
-    """The records for an event.
+class Envelopes:
+    """Writes what the records of a table have besides its rows."""
 
-    Args:
-        event: the change.
-        origin: completes the field ``source``.
-        decode: gives the text of a string with a collation.
-        is_snapshot: whether the snapshot has read the rows.
-        hidden: columns that are left out.
-        names: what columns are called in the records, if not as at the source, by their names in small letters.
-    """
-    table = event.table
-    if not table.is_named:
-        raise ReplicationError(
-            "topics need the names of columns in the log: set binlog_row_metadata=FULL at the source"
+    def __init__(self, server: str, schema: str, table: str) -> None:
+        """``server`` is Debezium's logical name of the source."""
+        self._names = (
+            f',"source":{{"version":"{__version__}","connector":"mysql","name":{json_string(server)},'
+            f'"db":{json_string(schema)},"table":{json_string(table)},"sequence":null,"query":null,'
         )
-    labels = column_labels(table, hidden, names or {})
-    key_labels = [labels[index] for index in table.primary_key or ()]
-    if None in key_labels:
-        raise ReplicationError(f"a column of the primary key of {table.schema}.{table.name} cannot be hidden")
-    source = {
-        "version": __version__,
-        "connector": "mysql",
-        "ts_ms": event.header.timestamp * 1000,
-        "ts_us": event.header.timestamp * 10**6,
-        "ts_ns": event.header.timestamp * 10**9,
-        "snapshot": "true" if is_snapshot else "false",
-        "db": table.schema,
-        "table": table.name,
-        "server_id": event.header.server_id,
-        "pos": event.header.position,
-        "thread": None,
-        "query": None,
-        **origin,
-    }
-    for number, (before, after) in enumerate(event.images):
-        images = [_image(table.columns, labels, row, decode) for row in (before, after)]
-        keys = [_key(key_labels, image) for image in images]
-        envelope = {"before": images[0], "after": images[1], "source": source | {"row": number}}
-        if before is not None and after is not None and keys[0] != keys[1]:
+
+    def around_row(self, header: Header, offset: int, transaction: Transaction) -> tuple[str, str]:
+        """The text between the images and the row's number, and between that number and the operation."""
+        micros = transaction.committed_at_us or header.timestamp * 10**6
+        now = time.time_ns()
+        gtid = f'"{transaction.gtid}"' if transaction.gtid else "null"
+        return (
+            f'{self._names}"ts_ms":{micros // 1000},"ts_us":{micros},"ts_ns":{micros}000,'
+            f'"snapshot":"{"false" if transaction.id else "true"}","server_id":{header.server_id},"gtid":{gtid},'
+            f'"file":{json_string(transaction.file)},"pos":{offset},"thread":{transaction.thread or "null"},"row":'
+        ), f'}},"transaction":null,"ts_ms":{now // 10**6},"ts_us":{now // 1000},"ts_ns":{now},"op":'
+
+    def truncate(self, header: Header, transaction: Transaction) -> Record:
+        """The record that says that all rows are gone."""
+        source, end = self.around_row(header, header.start, transaction)
+        return None, f'{{"before":null,"after":null{source}0{end}"t"}}'.encode(), None
+
+
+class RecordEncoder:
+    """Makes the records of one version of a table."""
+
+    def __init__(self, table: Table, labels: Sequence[str | None], server: str, decoders: Decoders) -> None:
+        """``labels`` has the name of each column in the records; None if it is hidden."""
+        if not table.is_named:
+            raise ReplicationError(
+                "topics need the names of columns in the log: set binlog_row_metadata=FULL at the source"
+            )
+        if any(labels[index] is None for index in table.primary_key or ()):
+            raise ReplicationError(f"a column of the primary key of {table.schema}.{table.name} cannot be hidden")
+        self.table = table
+        self.labels = labels
+        self.decoders = decoders
+        self._envelopes = Envelopes(server, table.schema, table.name)
+        self._values = [json_writer(column, decoders) for column in table.columns]
+        self._writers: dict[tuple[bool, ...], tuple[Callable[[Row], str], Callable[[Row], bytes | None]]] = {}
+
+    def records(self, event: Rows, transaction: Transaction) -> list[Record]:
+        """The records for an event. A transaction without an id is a step of the snapshot."""
+        source, end = self._envelopes.around_row(event.header, event.offset, transaction)
+        if event.change is Change.UPDATE:
+            return self._updates(event.rows, source, end)
+        image, key = self._writers_for(event.rows[0])
+        if not transaction.id:
+            rest = f'{source}0{end}"r"}}'
+            return [(key(row), f'{{"before":null,"after":{image(row)}{rest}'.encode(), None) for row in event.rows]
+        if event.change is Change.INSERT:
+            return [
+                (key(row), f'{{"before":null,"after":{image(row)}{source}{number}{end}"c"}}'.encode(), None)
+                for number, row in enumerate(event.rows)
+            ]
+        records: list[Record] = []
+        for number, row in enumerate(event.rows):
+            old = key(row)
+            records.append((old, f'{{"before":{image(row)},"after":null{source}{number}{end}"d"}}'.encode(), None))
+            if old is not None:
+                records.append((old, None, None))
+        return records
+
+    def _updates(self, rows: list[tuple[Row, Row]], source: str, end: str) -> list[Record]:
+        (old_image, old_key), (new_image, new_key) = map(self._writers_for, rows[0])
+        records: list[Record] = []
+        for number, (old_row, new_row) in enumerate(rows):
+            old, new = old_key(old_row), new_key(new_row)
+            before, after, rest = old_image(old_row), new_image(new_row), f"{source}{number}{end}"
+            if old == new:
+                records.append((new, f'{{"before":{before},"after":{after}{rest}"u"}}'.encode(), None))
+                continue
             # For consumers that go by the key these are two rows.
-            new_key, old_key = (("__debezium.newkey", keys[1]),), (("__debezium.oldkey", keys[0]),)
-            yield Record(keys[0], _value(envelope | {"after": None}, "d"), new_key)
-            yield Record(keys[0], None, new_key)
-            yield Record(keys[1], _value(envelope | {"before": None}, "c"), old_key)
-            continue
-        operation = "r" if is_snapshot else "c" if before is None else "d" if after is None else "u"
-        key = keys[0] if after is None else keys[1]
-        yield Record(key, _value(envelope, operation))
-        if after is None and key is not None:
-            yield Record(key, None)
+            records += [
+                (old, f'{{"before":{before},"after":null{rest}"d"}}'.encode(), [("__debezium.newkey", new)]),
+                (old, None, [("__debezium.newkey", new)]),
+                (new, f'{{"before":null,"after":{after}{rest}"c"}}'.encode(), [("__debezium.oldkey", old)]),
+            ]
+        return records
 
+    def _writers_for(self, row: Row) -> tuple[Callable[[Row], str], Callable[[Row], bytes | None]]:
+        """What writes the image and the key of rows that have the same columns as this one."""
+        absent = tuple([value is ABSENT for value in row])
+        if absent not in self._writers:
+            key = self.table.primary_key
+            if any(absent[index] for index in key or ()):
+                raise ReplicationError(
+                    f"the log lacks the key of {self.table.schema}.{self.table.name}: set binlog_row_image=FULL at the"
+                    " source, and let its clients connect again"
+                )
+            shown = [index for index, label in enumerate(self.labels) if label is not None and not absent[index]]
+            self._writers[absent] = self._compile(shown), self._compile(key, ".encode()") if key else lambda _: None
+        return self._writers[absent]
 
-def column_labels(table: Table, hidden: frozenset[str], names: Mapping[str, str]) -> list[str | None]:
-    """The name of each column in records; None if it is hidden."""
-    return [
-        None if column.name in hidden else names.get(str(column.name).lower(), str(column.name))
-        for column in table.columns
-    ]
-
-
-def _value(envelope: dict[str, Any], operation: str) -> bytes:
-    now = time.time_ns()
-    times = {"ts_ms": now // 10**6, "ts_us": now // 10**3, "ts_ns": now}
-    return _json(envelope | {"op": operation, **times, "transaction": None})
-
-
-def _json(value: object) -> bytes:
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
-
-
-def _key(labels: Sequence[str | None], image: dict[str, Any] | None) -> bytes | None:
-    if not labels or image is None:
-        return None
-    return _json({label: image.get(str(label)) for label in labels})
-
-
-def _image(
-    columns: tuple[Column, ...],
-    labels: Sequence[str | None],
-    row: Row | None,
-    decode: Decode,
-) -> dict[str, Any] | None:
-    if row is None:
-        return None
-    return {
-        label: None if value is None else _converted(column, value, decode)
-        for column, label, value in zip(columns, labels, row, strict=True)
-        if value is not ABSENT and label is not None
-    }
-
-
-def _converted(column: Column, value: Any, decode: Decode) -> Any:
-    kind = column.kind
-    if kind is Kind.STRING:
-        if column.collation == BINARY:
-            return base64.b64encode(value).decode()
-        return decode(value, column.collation)
-    if kind is Kind.DECIMAL:
-        return f"{value:f}"
-    if kind in (Kind.ENUM, Kind.SET):
-        members = [decode(member, column.collation) for member in column.members or ()]
-        if kind is Kind.ENUM:
-            return members[value - 1] if value else ""
-        return ",".join(member for bit, member in enumerate(members) if value >> bit & 1)
-    if kind is Kind.BITS:
-        bits = column.metadata[0] + 8 * column.metadata[1]
-        return bool(value) if bits == 1 else base64.b64encode(value.to_bytes((bits + 7) // 8, "little")).decode()
-    if kind is Kind.GEOMETRY:
-        return {"wkb": base64.b64encode(value[4:]).decode(), "srid": int.from_bytes(value[:4], "little") or None}
-    if kind is Kind.VECTOR:
-        return [_float32(number) for (number,) in struct.iter_unpack("<f", value)]
-    if kind in _MOMENTS:
-        moment = _moment(column, value)
-        if moment is None and not column.is_nullable:
-            return "1970-01-01T00:00:00Z" if kind is Kind.TIMESTAMP else 0
-        return moment
-    return _float32(value) if kind is Kind.FLOAT else value
-
-
-def _float32(value: float) -> float:
-    """The shortest decimal that is the same FLOAT."""
-    exact = struct.pack("<f", value)
-    for digits in range(6, 10):
-        short = float(f"{value:.{digits}g}")
-        with suppress(OverflowError):
-            if struct.pack("<f", short) == exact:
-                return short
-    return value
-
-
-_MOMENTS: Final = (Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP)
-
-
-def _moment(column: Column, value: str) -> int | str | None:
-    """A date or a time. Those that no calendar has, such as 0000-00-00, are None."""
-    if column.kind is Kind.TIME:
-        hours, minutes, seconds = value.lstrip("-").split(":")
-        whole, _, fraction = seconds.partition(".")
-        micros = (int(hours) * 3600 + int(minutes) * 60 + int(whole)) * 1_000_000 + int(fraction.ljust(6, "0"))
-        return -micros if value.startswith("-") else micros
-    try:
-        if column.kind is Kind.DATE:
-            return (date.fromisoformat(value) - _EPOCH.date()).days
-        moment = datetime.fromisoformat(value)
-    except ValueError:
-        return None
-    if column.kind is Kind.TIMESTAMP:
-        return f"{value.replace(' ', 'T')}Z"
-    passed = moment - _EPOCH
-    micros = (passed.days * 86400 + passed.seconds) * 1_000_000 + passed.microseconds
-    digits = column.metadata[0] if column.metadata else 0
-    return micros if digits > 3 else micros // 1000
+    def _compile(self, indexes: Iterable[int], suffix: str = "") -> Any:
+        """A function that writes these columns of a row as an object. It is generated, as in ``binlog.rows``."""
+        names: dict[str, object] = {}
+        members, values = [], []
+        for index in indexes:
+            names[f"write{index}"] = self._values[index]
+            members.append(json_string(str(self.labels[index])).replace("%", "%%") + ":%s")
+            value = f"row[{index}]" if self._values[index] is None else f"write{index}(row[{index}])"
+            values.append(f"'null' if row[{index}] is None else {value},")
+        names["template"] = f"{{{','.join(members)}}}"
+        return eval(f"lambda row: (template % ({' '.join(values)})){suffix}", names)

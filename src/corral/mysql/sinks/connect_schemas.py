@@ -10,14 +10,14 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import BINARY, Kind
-from corral.mysql.sinks.change_records import Record
+from corral.mysql.sinks.json_columns import time_unit
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from corral.mysql.binlog.tables import Column
+    from corral.mysql.sinks.change_records import Record, RecordEncoder
+    from corral.mysql.sinks.json_columns import Decoders
 
-    from corral.mysql.binlog.tables import Column, Table
-
-_INTEGERS: Final = {1: ("int16", "int16"), 2: ("int16", "int32"), 9: ("int32", "int32"), 3: ("int32", "int64")}
+_INTEGERS: Final = {1: ("int8", "int16"), 2: ("int16", "int32"), 9: ("int32", "int32"), 3: ("int32", "int64")}
 """Signed and unsigned, by the type's number in the protocol."""
 _PLAIN: Final = {Kind.FLOAT: "float", Kind.DOUBLE: "double", Kind.DECIMAL: "string"}
 _NAMED: Final = {
@@ -29,63 +29,95 @@ _NAMED: Final = {
     Kind.SET: ("string", "data.EnumSet"),
     Kind.JSON: ("string", "data.Json"),
 }
-_TIMES: Final = dict.fromkeys(("ts_ms", "ts_us", "ts_ns"), "int64")
-_SOURCE: Final = {
-    **dict.fromkeys(("version", "connector", "name", "snapshot", "db", "table", "gtid", "file", "query"), "string"),
-    **dict.fromkeys(("server_id", "pos", "thread"), "int64"),
-    **_TIMES,
-    "row": "int32",
-}
+_ORDER: Final = (
+    "type",
+    "fields",
+    "items",
+    "keys",
+    "values",
+    "optional",
+    "name",
+    "version",
+    "doc",
+    "parameters",
+    "default",
+    "field",
+)
+"""As the converter writes them. The bytes of a key decide its partition."""
+_SOURCE: Final = (
+    "version:string connector:string name:string ts_ms:int64 snapshot:string? db:string sequence:string? ts_us:int64?"
+    " ts_ns:int64? table:string? server_id:int64 gtid:string? file:string pos:int64 row:int32 thread:int64?"
+    " query:string?"
+)
+_SNAPSHOTS: Final = "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"
 
 
 class ConnectSchemas:
     """Adds the schemas of one version of a table to its records."""
 
-    def __init__(self, topic: str, table: Table, labels: Sequence[str | None]) -> None:
-        """``labels`` has the name of each column in the records; None if it is hidden."""
-        fields = [
-            _column_schema(column) | {"field": label, "optional": column.is_nullable}
-            for column, label in zip(table.columns, labels, strict=True)
-        ]
+    def __init__(self, topic: str, encoder: RecordEncoder | None) -> None:
+        """Without ``encoder``, the columns are not known, and the records have no rows."""
+        fields = []
+        key: tuple[int, ...] = ()
+        if encoder is not None:
+            key = encoder.table.primary_key or ()
+            for column, label in zip(encoder.table.columns, encoder.labels, strict=True):
+                fields.append(
+                    _column_schema(column, encoder.decoders) | {"field": label, "optional": column.is_nullable}
+                )
         row = _struct(f"{topic}.Value", [field for field in fields if field["field"] is not None])
+        snapshot = _named("string", "data.Enum") | {"parameters": {"allowed": _SNAPSHOTS}, "default": "false"}
+        source = [field | snapshot if field["field"] == "snapshot" else field for field in _fields(_SOURCE)]
+        block = _struct("event.block", _fields("id:string total_order:int64 data_collection_order:int64"))
         envelope = [
             row | {"field": "before", "optional": True},
             row | {"field": "after", "optional": True},
-            _struct("io.debezium.connector.mysql.Source", _fields(_SOURCE)) | {"field": "source"},
-            *_fields({"op": "string", **_TIMES}),
+            _struct("io.debezium.connector.mysql.Source", source) | {"field": "source", "version": 1},
+            block | {"field": "transaction", "optional": True, "version": 1},
+            *_fields("op:string ts_ms:int64? ts_us:int64? ts_ns:int64?"),
         ]
-        self._key = _head(_struct(f"{topic}.Key", [fields[index] for index in table.primary_key or ()]))
-        self._value = _head(_struct(f"{topic}.Envelope", envelope))
+        self._key = _head(_struct(f"{topic}.Key", [fields[index] for index in key]))
+        self._value = _head(_struct(f"{topic}.Envelope", envelope) | {"version": 2})
 
     def wrap(self, record: Record) -> Record:
-        """The record with schemas. A tombstone stays one."""
+        """The record with schemas. A tombstone stays one, and the headers are keys."""
         key, value, headers = record
-        return Record(key and self._key + key + b"}", value and self._value + value + b"}", headers)
+        headers = headers and [(name, self._key + other + b"}") for name, other in headers]
+        return key and self._key + key + b"}", value and self._value + value + b"}", headers
 
 
 def heartbeat_record(prefix: str, *, has_schemas: bool) -> Record:
     """Debezium's heartbeat."""
     key, value = b'{"serverName":"%s"}' % prefix.encode(), b'{"ts_ms":%d}' % (time.time_ns() // 10**6)
     if has_schemas:
-        name = "io.debezium.connector.common"
-        key = _head(_struct(f"{name}.ServerNameKey", _fields({"serverName": "string"}))) + key + b"}"
-        value = _head(_struct(f"{name}.Heartbeat", _fields({"ts_ms": "int64"}))) + value + b"}"
-    return Record(key, value)
+        name, version = "io.debezium.connector.common", {"version": 1}
+        key = _head(_struct(f"{name}.ServerNameKey", _fields("serverName:string")) | version) + key + b"}"
+        value = _head(_struct(f"{name}.Heartbeat", _fields("ts_ms:int64")) | version) + value + b"}"
+    return key, value, None
 
 
 def _head(schema: dict[str, Any]) -> bytes:
-    return b'{"schema":' + json.dumps(schema, ensure_ascii=False, separators=(",", ":")).encode() + b',"payload":'
+    text = json.dumps(_ordered(schema), ensure_ascii=False, separators=(",", ":"))
+    return b'{"schema":' + text.encode() + b',"payload":'
+
+
+def _ordered(schema: dict[str, Any]) -> dict[str, Any]:
+    return {
+        key: list(map(_ordered, schema[key])) if key == "fields" else schema[key] for key in _ORDER if key in schema
+    }
 
 
 def _struct(name: str, fields: list[dict[str, Any]]) -> dict[str, Any]:
     return {"type": "struct", "fields": fields, "optional": False, "name": name}
 
 
-def _fields(types: dict[str, str]) -> list[dict[str, Any]]:
-    return [{"type": type_, "optional": True, "field": name} for name, type_ in types.items()]
+def _fields(text: str) -> list[dict[str, Any]]:
+    """Fields from ``NAME:TYPE ...``. The type of an optional one ends with ``?``."""
+    pairs = [each.split(":") for each in text.split()]
+    return [{"type": type_.rstrip("?"), "optional": type_.endswith("?"), "field": name} for name, type_ in pairs]
 
 
-def _column_schema(column: Column) -> dict[str, Any]:
+def _column_schema(column: Column, decoders: Decoders) -> dict[str, Any]:
     kind = column.kind
     if kind is Kind.INTEGER:
         return {"type": _INTEGERS.get(column.type, ("int64", "int64"))[bool(column.unsigned)]}
@@ -94,17 +126,28 @@ def _column_schema(column: Column) -> dict[str, Any]:
     if kind in _PLAIN:
         return {"type": _PLAIN[kind]}
     if kind is Kind.BITS:
-        bits = column.metadata[0] + 8 * column.metadata[1]
-        return (
-            {"type": "boolean"} if bits == 1 else _named("bytes", "data.Bits") | {"parameters": {"length": str(bits)}}
-        )
+        bits = _named("bytes", "data.Bits") | {"parameters": {"length": str(column.bits)}}
+        return {"type": "boolean"} if column.bits == 1 else bits
     if kind is Kind.DATETIME:
-        return _named("int64", "time.MicroTimestamp" if column.metadata[:1] > b"\3" else "time.Timestamp")
+        return _named("int64", "time.MicroTimestamp" if time_unit(column).microseconds == 1 else "time.Timestamp")
     if kind is Kind.GEOMETRY:
-        return _named("struct", "data.geometry.Geometry") | {"fields": _fields({"wkb": "bytes", "srid": "int32"})}
+        return _geometry_schema(is_point=column.is_point)
     if kind is Kind.VECTOR:
         return _named("array", "data.FloatVector") | {"items": {"type": "float", "optional": False}}
+    if kind in (Kind.ENUM, Kind.SET):
+        allowed = ",".join(text.replace(",", "\\,") for text in map(decoders(column.collation), column.members or ()))
+        return _named(*_NAMED[kind]) | {"parameters": {"allowed": allowed}}
     return _named(*_NAMED[kind])
+
+
+def _geometry_schema(*, is_point: bool) -> dict[str, Any]:
+    if is_point:
+        fields = _fields("x:double y:double wkb:bytes? srid:int32?")
+        return _named("struct", "data.geometry.Point") | {"fields": fields, "doc": "Geometry (POINT)"}
+    text = {"type": "string", "optional": False}
+    extensions = {"type": "map", "keys": text, "values": text, "optional": True, "field": "extensions"}
+    fields = [*_fields("wkb:bytes srid:int32?"), extensions]
+    return _named("struct", "data.geometry.Geometry") | {"fields": fields, "doc": "Geometry", "version": 2}
 
 
 def _named(type_: str, name: str) -> dict[str, Any]:

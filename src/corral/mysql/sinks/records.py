@@ -6,23 +6,29 @@ import logging
 import time
 from abc import abstractmethod
 from dataclasses import replace
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 from corral.mysql.binlog.events import Change, Header, Rows
+from corral.mysql.binlog.tracker import Transaction
+from corral.mysql.findings import some
+from corral.mysql.schema.changes import Action
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.sinks.base import Sink
-from corral.mysql.sinks.change_records import change_records, column_labels
+from corral.mysql.sinks.change_records import Envelopes, RecordEncoder
+from corral.mysql.source.cascades import unlogged_effects
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
     from corral.mysql.binlog.events import Query
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
 
 log = logging.getLogger("corral.replicator")
@@ -31,8 +37,16 @@ log = logging.getLogger("corral.replicator")
 class RecordSink(Sink):
     """Turns rows into records. A subclass adds :meth:`write`, ``open``, ``close`` and the commits of :class:`Sink`."""
 
+    def __init__(self, context: SinkContext) -> None:
+        super().__init__(context)
+        settings = context.settings
+        self._server = settings.name if settings.topics is None else settings.topics.prefix
+        self._encoders: dict[TableName, tuple[RecordEncoder, TableName]] = {}
+        """For the last version of each table, with its name after ``rename``."""
+        self._warned: set[TableName] = set()
+
     @abstractmethod
-    def write(self, table: TableName, records: Iterable[Record], gtid: str | None) -> None:
+    def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
         """Take records for a table's name after ``rename``. They are of the snapshot if ``gtid`` is None."""
 
     def start(self, position: Position, *, is_new: bool) -> None:
@@ -52,14 +66,36 @@ class RecordSink(Sink):
         # Only MariaDB has columns and rows that must be left out.
         return self._source.cached_schema(name) if self._source.server.is_mariadb else None
 
-    def write_rows(self, event: Rows, name: TableName, gtid: str, file: str) -> None:
-        self._write(event, name, gtid, file)
+    def follow_cascades(self, event: Rows, name: TableName) -> None:
+        if name in self._warned:
+            return
+        children = list(filter(self._selection.has, unlogged_effects(self._source, self._selection, event, name)))
+        if children:
+            self._warned.add(name)
+            log.warning(
+                "a change of %s can change %s through a foreign key. The log does not show that, so no records do",
+                name,
+                some(children),
+            )
 
-    def apply_ddl(self, statement: Statement, event: Query, gtid: str) -> None:
-        if statement.has_words("TRUNCATE", "EXCHANGE") or (
-            statement.has_words("DROP") and statement.has_words("PARTITION")
-        ):
-            log.warning("rows may have changed without records: %s", statement.text)
+    def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
+        known = self._encoders.get(name)
+        if known is None or known[0].table is not event.table:
+            known = self._encoders[name] = self._encoder(event.table, name), self._selection.target(name)
+        encoder, target = known
+        self.write(target, self._encode(encoder.records(event, transaction), target, encoder), transaction.id or None)
+
+    def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
+        emptied = [name for name in _emptied(statement) if self._selection.has(name)]
+        if emptied and not self._settings.truncates:
+            log.warning("rows have changed without records (set truncates = true to get them): %s", statement.text)
+        for name in emptied if self._settings.truncates else ():
+            target = self._selection.target(name)
+            record = Envelopes(self._server, *name).truncate(event.header, transaction)
+            self.write(target, self._encode([record], target, None), transaction.id)
+            if statement.action in (Action.ALTER_TABLE, Action.MOVE_PARTITION):
+                # The log does not tell which rows remain.
+                self.restart_snapshot(name)
         names, moves = statement.tables, statement.moves
         if self._snapshot.pending.keys().isdisjoint(names):
             # A table that replaces a selected one is the result of an online schema change, and has the same rows.
@@ -68,8 +104,8 @@ class RecordSink(Sink):
             self.restart_snapshot(name)
 
     def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
-        header = Header(int(time.time()), 0, 0, 0, position.offset, 0)
-        self._write(Rows(header, Change.INSERT, table, rows, b""), name, None, position.file)
+        event = Rows(Header(int(time.time()), 0, 0, 0, 0, 0), Change.INSERT, table, rows, b"", offset=position.offset)
+        self.write_rows(event, name, Transaction("", position.file))
 
     def end_step(self, name: TableName, state: TableState | None) -> None:
         if self.has_changes or not self._snapshot.pending:
@@ -79,27 +115,27 @@ class RecordSink(Sink):
         self._snapshot.interrupt([name])
         self._snapshot.update(name, TableState())
 
-    def _write(self, event: Rows, name: TableName, gtid: str | None, file: str) -> None:
-        settings, names, target = self._settings, self._selection.column_names(name), self._selection.target(name)
-        columns = [str(column.name) for column in event.table.columns]
+    def _encoder(self, table: Table, name: TableName) -> RecordEncoder:
+        names = self._selection.column_names(name)
+        columns = [str(column.name) for column in table.columns]
         hidden = self._selection.hidden_columns(name, columns)
         if self._source.server.is_mariadb and is_hash_column(columns[-1], None):
             hidden |= {column for column in columns if is_hash_column(column, self.schema(name))}
-        records = change_records(
-            event,
-            {"name": settings.name if settings.topics is None else settings.topics.prefix, "gtid": gtid, "file": file},
-            self._source.decode,
-            is_snapshot=gtid is None,
-            hidden=hidden,
-            names=names,
-        )
-        self.write(target, self._encode(records, target, event.table, column_labels(event.table, hidden, names)), gtid)
+        labels = [None if column in hidden else names.get(column.lower(), column) for column in columns]
+        return RecordEncoder(table, labels, self._server, self._source.decoder)
 
-    def _encode(
-        self, records: Iterable[Record], name: TableName, table: Table, labels: list[str | None]
-    ) -> Iterable[Record]:
-        """For a sink whose records have another format than plain JSON."""
+    def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
+        """For a sink whose records have another format than plain JSON. Without ``encoder`` they have no rows."""
         return records
+
+
+def _emptied(statement: Statement) -> list[TableName]:
+    """The tables that lose rows by DDL."""
+    if statement.action in (Action.TRUNCATE_TABLE, Action.DROP_TABLE, Action.MOVE_PARTITION):
+        return statement.tables
+    pairs = set(pairwise(token.word for token in statement.tokens))
+    loses_partition = not pairs.isdisjoint([("DROP", "PARTITION"), ("TRUNCATE", "PARTITION")])
+    return statement.tables[:1] if loses_partition or statement.replaces else []
 
 
 def tables_to_json(tables: Mapping[TableName, TableState]) -> dict[str, Any]:

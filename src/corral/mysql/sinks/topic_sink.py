@@ -24,20 +24,19 @@ from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError, UnreachableError, check_version
 from corral.mysql.sinks.base import Checkpoint
-from corral.mysql.sinks.change_records import Record
 from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
 from corral.mysql.sinks.topic_clients import CLIENT_ID, check_topics, client_properties, topic_name
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator
 
-    from corral.mysql.binlog.tables import Table
     from corral.mysql.findings import Finding
     from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import SinkContext
+    from corral.mysql.sinks.change_records import Record, RecordEncoder
 
 _LIMIT_S: Final = 30.0
 _ABORT_S: Final = 5.0
@@ -50,6 +49,8 @@ _PARTITIONER, _UNVERSIONED_PARTITIONER = JAVA_PARTITIONER, "consistent_random"
 _TIMEOUTS_MS: Final = (900_000, 60_000)
 """For transactions: the most that brokers allow by default, and the clients' default for brokers that allow less."""
 _DELIVERY_MS: Final = 60_000
+_QUEUED_BYTES: Final = 8 * 1024 * 1024
+"""About this much waits for the brokers at most. A limit of librdkafka would also refuse a single larger record."""
 
 
 class TopicSink(RecordSink):
@@ -65,7 +66,7 @@ class TopicSink(RecordSink):
         task, topics = context.settings.name, context.settings.topics
         assert topics is not None
         self._topics = topics
-        self._schemas: dict[TableName, tuple[Table, ConnectSchemas]] = {}
+        self._schemas: dict[TableName, tuple[RecordEncoder | None, ConnectSchemas]] = {}
         self._heartbeat_due_s = 0.0
         self.idle_commit_s = min(self.idle_commit_s, topics.heartbeat_s or self.idle_commit_s)
         self._prefix = topics.prefix
@@ -79,10 +80,12 @@ class TopicSink(RecordSink):
         self._metadata: dict[str, Any] = {}
         self._tables: dict[str, TableName] = {}
         """The table of each topic."""
+        self._topic_names: dict[TableName, str] = {}
         self._owner = threading.get_ident()
         self._is_open = False
         self._opened = 0.0
         self._timeout_ms = 0
+        self._queued_bytes = 0
         self._error: tuple[KafkaError, str] | None = None
         """The first record that was not delivered: why, and its topic."""
 
@@ -113,7 +116,12 @@ class TopicSink(RecordSink):
                 "delivery.timeout.ms": min(self._timeout_ms, _DELIVERY_MS),
                 "partitioner": self._partitioner,
             }
-            required = {"transactional.id": f"corral-replicator-{self._name}", "error_cb": self._note_error}
+            required = {
+                "transactional.id": f"corral-replicator-{self._name}",
+                "error_cb": self._note_error,
+                "on_delivery": self._delivered,
+                "delivery.report.only.error": True,
+            }
             self._producer = make_producer(self._properties, defaults, required)
             try:
                 self._producer.init_transactions(_LIMIT_S)
@@ -152,6 +160,8 @@ class TopicSink(RecordSink):
             if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
                 # The task continues by itself when the limit is higher.
                 text += ": raise max.message.bytes of the topic, or hide the large column"
+            elif error.code() == KafkaError.INVALID_RECORD:
+                text += ": a compacted topic needs keys, which truncates and tables without a primary key lack"
             elif self._is_open and (time.monotonic() - self._opened) * 1000 > self._timeout_ms:
                 text += (
                     f": a transaction has taken more than {self._timeout_ms} ms: raise transaction.timeout.ms in"
@@ -265,7 +275,7 @@ class TopicSink(RecordSink):
         """Store an event until its transaction is committed at the source."""
         value = len(table).to_bytes(4, "big") + table + data
         self._kept.setdefault(transaction, []).append(value)
-        self._produce(self._positions, [Record(self._kept_key(transaction, number), value)])
+        self._produce(self._positions, [(self._kept_key(transaction, number), value, None)])
 
     def kept(self, transaction: str) -> Iterator[tuple[bytes, bytes]]:
         """The events of a prepared transaction."""
@@ -276,47 +286,53 @@ class TopicSink(RecordSink):
     def forget(self, transaction: str) -> None:
         """Delete the events of a prepared transaction."""
         for number in reversed(range(len(self._kept.pop(transaction, ())))):
-            self._produce(self._positions, [Record(self._kept_key(transaction, number), None)])
+            self._produce(self._positions, [(self._kept_key(transaction, number), None, None)])
 
     def _kept_key(self, transaction: str, number: int) -> bytes:
         return json.dumps([self._name, transaction, number]).encode()
 
     # Records
 
-    def write(self, table: TableName, records: Iterable[Record], gtid: str | None) -> None:
-        topic = topic_name(self._prefix, table)
-        if self._tables.setdefault(topic, table) != table:
-            raise ReplicationError(f"{self._tables[topic]} and {table} would share the topic {topic}: rename one")
+    def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
+        topic = self._topic_names.get(table)
+        if topic is None:
+            topic = topic_name(self._prefix, table)
+            if self._tables.setdefault(topic, table) != table:
+                raise ReplicationError(f"{self._tables[topic]} and {table} would share the topic {topic}: rename one")
+            self._topic_names[table] = topic
         self._produce(topic, records)
 
-    def _encode(
-        self, records: Iterable[Record], name: TableName, table: Table, labels: list[str | None]
-    ) -> Iterable[Record]:
+    def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
         if not self._topics.schemas:
             return records
-        if name not in self._schemas or self._schemas[name][0] is not table:
-            self._schemas[name] = table, ConnectSchemas(topic_name(self._prefix, name), table, labels)
-        return map(self._schemas[name][1].wrap, records)
+        # A truncate keeps the schema of the records before it, if there were any.
+        if name not in self._schemas or encoder not in (None, self._schemas[name][0]):
+            self._schemas[name] = encoder, ConnectSchemas(topic_name(self._prefix, name), encoder)
+        return list(map(self._schemas[name][1].wrap, records))
 
-    def _produce(self, topic: str, records: Iterable[Record]) -> None:
-        with self._explained():
+    def _produce(self, topic: str, records: list[Record]) -> None:
+        producer = self._producer
+        try:
+            if not self._is_open:
+                producer.begin_transaction()
+                self._is_open, self._opened = True, time.monotonic()
+            produce, queued = producer.produce, self._queued_bytes
             for key, value, headers in records:
-                if not self._is_open:
-                    self._producer.begin_transaction()
-                    self._is_open, self._opened = True, time.monotonic()
-                while True:
-                    try:
-                        self._producer.produce(
-                            topic, value, key, headers=list(headers) or None, on_delivery=self._delivered
-                        )
-                        break
-                    except BufferError:
-                        self._producer.poll(0.1)
-                    except KafkaException as error:
-                        self._poll_errors()
-                        self._error = self._error or (error.args[0], topic)
-                        raise
-            self._producer.poll(0)
+                try:
+                    produce(topic, value, key) if headers is None else produce(topic, value, key, headers=headers)
+                except BufferError:
+                    producer.flush()
+                    produce(topic, value, key, headers=headers)
+                queued += len(value or b"")
+                if queued > _QUEUED_BYTES:
+                    queued = 0
+                    producer.flush()
+            self._queued_bytes = queued
+        except KafkaException as error:
+            self._poll_errors()
+            self._error = self._error or (error.args[0], topic)
+            with self._explained():
+                raise
 
     def _delivered(self, error: KafkaError | None, message: Any) -> None:
         # After one failure, the client purges the other records.
@@ -333,18 +349,18 @@ class TopicSink(RecordSink):
         metadata = {"version": _VERSION, "partitioner": self._partitioner, "patterns": self._reached.patterns}
         if metadata != self._metadata:
             self._metadata = metadata
-            self._produce(self._positions, [Record(self._metadata_key, json.dumps(metadata).encode())])
+            self._produce(self._positions, [(self._metadata_key, json.dumps(metadata).encode(), None)])
         if self._topics.heartbeat_s and time.monotonic() >= self._heartbeat_due_s:
             self._heartbeat_due_s = time.monotonic() + self._topics.heartbeat_s
             heartbeat = heartbeat_record(self._prefix, has_schemas=self._topics.schemas)
             self._produce(f"__debezium-heartbeat.{self._prefix}", [heartbeat])
-        self._produce(self._positions, [Record(self._name.encode(), json.dumps(checkpoint).encode())])
+        self._produce(self._positions, [(self._name.encode(), json.dumps(checkpoint).encode(), None)])
         with self._explained():
             self._producer.flush()
             if self._error is not None:
                 raise KafkaException(self._error[0])
             self._producer.commit_transaction(_LIMIT_S)
-        self._is_open = False
+        self._is_open, self._queued_bytes = False, 0
 
 
 def _checkpoint(data: bytes) -> Checkpoint:

@@ -21,7 +21,7 @@ from corral.mysql.sinks.webhook import WebhookClient
 from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
 
     from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
@@ -95,15 +95,15 @@ class WebhookSink(RecordSink):
     def close(self) -> None:
         self._client.close()
 
-    def write(self, table: TableName, records: Iterable[Record], gtid: str | None) -> None:
+    def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
         start = b'{"table":' + json.dumps(str(table), ensure_ascii=False).encode() + b',"key":'
-        for record in records:
-            if record.value is None:
+        for key, value, _ in records:
+            if value is None:
                 continue
             if self.is_full:
                 self._send_part(gtid)
-            change = start + (record.key or b"null") + b"," + record.value[1:]
-            size = record.value.rindex(b',"source":{')
+            change = start + (key or b"null") + b"," + value[1:]
+            size = value.rindex(b',"source":{')
             self._changes.append((change, size))
             self._size += size
 

@@ -64,6 +64,7 @@ class Source:
         self.charsets = Charsets(self.query)
         self.folds_names = self.variable("lower_case_table_names") == "1"
         """Whether the server turns names of databases and tables into small letters."""
+        self.has_gtids = self.server.is_mariadb or self.variable("gtid_mode") == "ON"
         self._foreign_keys: ForeignKeys | None = None
         self._schemas: dict[TableName, TableSchema | None] = {}
 
@@ -73,7 +74,8 @@ class Source:
         query(
             connection,
             "SET SESSION time_zone = '+00:00', character_set_results = NULL, sql_mode = 'ALLOW_INVALID_DATES',"
-            f" sql_quote_show_create = 1, sql_auto_is_null = 0, sql_select_limit = {2**64 - 1}",
+            f" sql_quote_show_create = 1, sql_auto_is_null = 0, sql_select_limit = {2**64 - 1},"
+            " innodb_lock_wait_timeout = 1",
         )
         return connection
 
@@ -87,9 +89,9 @@ class Source:
         """End the connection."""
         disconnect(self._connection)
 
-    def decode(self, data: bytes, collation: int | None) -> str:
-        """The text of a string in the log."""
-        return self.charsets.decode(data, self.collations.get(collation or 0, ("", "utf8mb4"))[1])
+    def decoder(self, collation: int | None) -> Callable[[bytes], str]:
+        """The function that decodes strings in the log."""
+        return self.charsets.decoder(self.collations.get(collation or 0, ("", "utf8mb4"))[1])
 
     def variable(self, name: str) -> str | None:
         """A global setting; None if the server does not have it."""
@@ -109,6 +111,8 @@ class Source:
         if not status:
             raise ReplicationError("the source writes no binary log: start it with log_bin")
         file, offset = status[0][0].decode(), int(status[0][1])
+        if not self.has_gtids:
+            return Position.without_gtids(file, offset, self.server.identity)
         if self.server.is_mariadb:
             ((gtids,),) = query(self._connection, f"SELECT BINLOG_GTID_POS({text_literal(file)}, {offset})")
         else:
@@ -140,6 +144,15 @@ class Source:
         """
         if self.server.is_mariadb:
             return
+        if not position.has_gtids:
+            if position.server == self.server.identity:
+                self._check_file(position)
+            return
+        if not self.has_gtids:
+            raise ReplicationError(
+                f"the source does not use GTIDs any more: set gtid_mode=ON, or continue without them by `task rewind`"
+                f" to {position.file}:{position.offset}"
+            )
         copied = text_literal(position.gtids)
         ((purged, unknown),) = query(
             self._connection,
@@ -149,6 +162,18 @@ class Source:
             raise PurgedError(f"the source has deleted these transactions before they were copied: {purged.decode()}")
         if unknown:
             raise ReplicationError(f"the source lacks transactions that were copied already: {unknown.decode()}")
+
+    def _check_file(self, position: Position) -> None:
+        if self.position().place < position.place:
+            raise ReplicationError(
+                f"the source lacks transactions that were copied already: its log ends before {position}"
+            )
+        if position.file not in self.log_files():
+            raise PurgedError(f"the source has deleted {position.file} before it was copied")
+
+    def log_files(self) -> dict[str, int]:
+        """The size of each file of the log."""
+        return {row[0].decode(): int(row[1]) for row in self.query("SHOW BINARY LOGS")}
 
     def log_kept_s(self) -> float:
         """After how many seconds the server deletes its log; 0: never."""
@@ -293,6 +318,7 @@ class TableReader:
                     else None,
                     name=column.name,
                     is_nullable=column.is_nullable,
+                    is_point=column.data_type == "point",
                     unsigned=column.is_unsigned,
                     collation=BINARY
                     if column.charset is None
@@ -304,14 +330,15 @@ class TableReader:
         )
         """The table that the rows have, as in an event."""
 
-    def read(self, rest: str | None, limit: int) -> list[tuple[Any, ...]]:
-        """The next rows in the order of the key, of those that fulfil the condition ``rest``."""
+    def read(self, rest: str | None, limit: int, *, locks: bool = False) -> list[tuple[Any, ...]]:
+        """The next rows in the order of the key, of those that fulfil the condition ``rest``.
+
+        With ``locks``, it waits for the transactions that are changing them.
+        """
         order = ", ".join(quoted(self._columns[index].name) for index in self._key)
         where = f" WHERE {rest}" if rest else ""
-        rows = read_rows(
-            self._connection, f"SELECT {self._expressions} FROM {self._name}{where} ORDER BY {order} LIMIT {limit}"
-        )
-        return self._parsed(rows)
+        select = f"SELECT {self._expressions} FROM {self._name}{where} ORDER BY {order} LIMIT {limit}"
+        return self._parsed(read_rows(self._connection, f"{select} LOCK IN SHARE MODE" if locks else select))
 
     def read_where(self, condition: str) -> list[tuple[Any, ...]]:
         """The rows that fulfil a condition."""

@@ -9,6 +9,9 @@ A table is read in chunks, in the order of its key. For each chunk:
 
 So at every position the sink has a subset of the source's rows, and an interrupted snapshot continues with the next
 chunk. A table without a key is read whole, from one consistent read.
+
+Without GTIDs, MySQL does not tell what is visible. Step 2 then is a locking read: a transaction that is in the binlog
+keeps its locks until it is visible.
 """
 
 from __future__ import annotations
@@ -18,6 +21,8 @@ import time
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -35,6 +40,9 @@ _MISSING_S: Final = 10 * RENAMING_S
 _FIRST_ROWS: Final = 200
 _MIN_ROWS: Final = 10
 _MAX_ROWS: Final = 20_000
+_MAX_LOCKED_ROWS: Final = 1000
+_LOCKED: Final = (1205, 1213)
+"""The errors for a lock wait timeout and a deadlock."""
 _CHUNK_BYTES: Final = 512 * 1024
 """One writer of a target database can take this much, so the next chunk is read while this one is inserted."""
 
@@ -181,7 +189,16 @@ class Snapshot:
         if schema is None:
             return _Missing({name}, self._source.position())
         # A table without a key has lost it in DDL that is still ahead in the binlog.
-        return self._read_chunk(schema) if schema.key and self._source.shows_all_before(position) else None
+        if not schema.key or (position.has_gtids and not self._source.shows_all_before(position)):
+            return None
+        try:
+            return self._read_chunk(schema, locks=not position.has_gtids)
+        except pymysql.OperationalError as error:
+            if error.args[0] not in _LOCKED:
+                raise
+            log.info("the snapshot of %s waits for a transaction that has locked rows of it", name)
+            self._limit = max(_MIN_ROWS, self._limit // 4)
+            return None
 
     def _begin_table(self) -> SnapshotStep | _Missing | None:
         if self.pending.keys().isdisjoint(self._order):
@@ -212,16 +229,17 @@ class Snapshot:
         names = [column.name for column in reader.table.columns]
         return replace(reader.table, primary_key=tuple(map(names.index, schema.record_key)) or None)
 
-    def _read_chunk(self, schema: TableSchema) -> SnapshotStep:
+    def _read_chunk(self, schema: TableSchema, *, locks: bool) -> SnapshotStep:
         if self._reader is None or self._reader[0] != schema:
             reader = self._source.reader(schema, with_generated=self._for_records)
             self._reader = schema, reader, self._table(schema, reader)
         _, reader, table = self._reader
-        rows = reader.read(self.pending[schema.name].rest, self._limit)
+        rows = reader.read(self.pending[schema.name].rest, self._limit, locks=locks)
         end = self._source.position()
         is_last = len(rows) < self._limit
         result = TableState(Phase.DONE) if is_last else TableState(Phase.COPYING, reader.rest_after(rows[-1]))
         size = sum(len(value) if isinstance(value, bytes | str) else 8 for row in rows[::10] for value in row) * 10
-        self._limit = max(_MIN_ROWS, min(_MAX_ROWS, len(rows) * _CHUNK_BYTES // max(size, 1)))
+        most = _MAX_LOCKED_ROWS if locks else _MAX_ROWS
+        self._limit = max(_MIN_ROWS, min(most, len(rows) * _CHUNK_BYTES // max(size, 1)))
         key = {str(table.columns[index].name).lower(): index for index in reader.table.primary_key or ()}
         return SnapshotStep(schema.name, end, result, table=table, batches=[rows], key=key)

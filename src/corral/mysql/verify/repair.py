@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
-from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.sinks.database.target import Target
@@ -71,11 +70,13 @@ class Repair:
     def _wait_for_task(self) -> None:
         """Wait until the task has applied what the source has done up to now."""
         is_mariadb = self._source.server.is_mariadb
-        wanted = parse_position(self._source.position().gtids, is_mariadb=is_mariadb)
+        end = self._source.position()
         limit = time.monotonic() + self._patience_s
         while True:
             position = self._target.stored_position()
-            if position is not None and wanted <= parse_position(position.gtids, is_mariadb=is_mariadb):
+            if position is not None and (
+                position.has(end.gtids, is_mariadb=is_mariadb) if position.has_gtids else end.place <= position.place
+            ):
                 return
             if time.monotonic() >= limit:
                 raise ReplicationError(

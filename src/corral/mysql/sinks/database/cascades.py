@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.events import Change
-from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.errors import ReplicationError
 from corral.mysql.sinks.database.copied_tables import Treatment
+from corral.mysql.source.cascades import unlogged_effects
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.events import Rows
@@ -50,13 +50,8 @@ class Cascades:
 
     def effects(self, event: Rows, name: TableName) -> dict[TableName, set[TableName]]:
         """The copied tables that an event may have changed unseen, each with the tables that lead to it."""
-        if event.change is Change.INSERT or event.logs_cascades or not event.checks_foreign_keys:
-            return {}
-        keys = self._source.foreign_keys(self._selection)
-        if not keys.is_parent(name):
-            return {}
-        columns = None if event.change is Change.DELETE else self._changed(event, name, keys.referenced_columns(name))
-        return {child: via for child, via in keys.effects(name, columns).items() if self._target_of(child) is not None}
+        effects = unlogged_effects(self._source, self._selection, event, name)
+        return {child: via for child, via in effects.items() if self._target_of(child) is not None}
 
     def follow(self, event: Rows, name: TableName) -> None:
         """Call this before an event of any table is applied. Raises ReplicationError."""
@@ -90,20 +85,6 @@ class Cascades:
             if gaps and self._tables.treatment(child) is not Treatment.SKIP and self._exists(child):
                 return child, min(gaps, key=lambda table: self._target_of(table) is not None)
         return None
-
-    def _changed(self, event: Rows, name: TableName, referenced: frozenset[str]) -> frozenset[str]:
-        """The referenced columns that an update has changed."""
-        names = [column.name for column in event.table.columns]
-        if not event.table.is_named:
-            schema = self._source.cached_schema(name)
-            if schema is None or len(schema.columns) + schema.hash_keys != len(names):
-                return referenced
-            names = [column.name for column in schema.columns]
-        return frozenset(
-            column
-            for index, column in enumerate(str(each).lower() for each in names)
-            if column in referenced and any(new[index] not in (ABSENT, old[index]) for old, new in event.rows)
-        )
 
     def _target_of(self, name: TableName) -> TableName | None:
         if name not in self._targets:

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Event, Query, Rows
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
+    from corral.mysql.binlog.tracker import Transaction
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.sinks.base import Checkpoint, SinkContext
@@ -130,7 +131,7 @@ class DatabaseSink(Sink):
     def schema(self, name: TableName) -> TableSchema | None:
         return self._target.schema(self._target_name(name))
 
-    def write_rows(self, event: Rows, name: TableName, gtid: str, file: str) -> None:
+    def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
         target = self._target_name(name)
         if self._tables.treatment(name) is Treatment.PARTLY:
             self._target.apply_partly(event, target)
@@ -138,8 +139,8 @@ class DatabaseSink(Sink):
             is_parent = event.change is Change.DELETE and self._source.foreign_keys(self._selection).is_parent(name)
             self._target.apply(event, target, has_parents=self._cascades.can_check(event, name), is_parent=is_parent)
 
-    def apply_ddl(self, statement: Statement, event: Query, gtid: str) -> None:
-        self._ddl.apply(statement, event, gtid)
+    def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
+        self._ddl.apply(statement, event, transaction.id)
 
     def create_table(self, name: TableName, definition: str) -> None:
         self._tables.create(name, definition)

@@ -17,11 +17,14 @@ export PYTHONDONTWRITEBYTECODE =
 # The first seed for `make soak`, different each time.
 SEED ?= $(shell date +%s)
 
-.PHONY: run test check sanitize slow control soak endure bench wheels clean
+.PHONY: run demo test check sanitize slow control soak endure bench wheels clean
 
 run: $(INSTALLED)
 	@$(BIN)/corral broker --free-ports --console-port 8090 --data-dir $(DATA) $(if $(PORT),--zookeeper-port $(PORT)) || { status=$$?; \
 		echo "For another port or data directory: make run PORT=2182 DATA=./corral-data-2182" >&2; exit $$status; }
+
+demo: $(VENV)/.demo
+	@$(BIN)/corral demo $(ARGS)
 
 test: $(READY)
 	$(BIN)/pytest --numprocesses $(WORKERS) --dist worksteal $(ARGS)
@@ -61,6 +64,11 @@ $(INSTALLED): pyproject.toml constraints.txt setup.py $(wildcard native/*)
 	@echo "Installing Corral into $(VENV); the next time this is done already."
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(PIP) --editable .
+	@touch $@
+
+$(VENV)/.demo: $(INSTALLED)
+	@echo "Installing the timeline's libraries."
+	@$(PIP) --editable '.[timeline]'
 	@touch $@
 
 $(READY): $(INSTALLED)

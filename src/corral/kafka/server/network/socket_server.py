@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.config.addresses import Address
     from corral.kafka.server.config.model import BrokerConfig
     from corral.kafka.server.network.connections import Connections
+    from corral.kafka.server.requests.dispatch import Dispatcher
     from corral.system.host import Machine
     from corral.system.repeated_warnings import RateLimitedLog
     from corral.system.tls.handshakes import Handshakes
@@ -117,6 +118,21 @@ class SocketServer:
         self._on_disconnect = on_disconnect
         for name, listener in self._listeners.items():
             await listener.serve(lambda name=name: Connection(self, name), self._handshakes(name))  # type: ignore[misc]
+
+    async def accept(self, dispatcher: Dispatcher, on_disconnect: Callable[[Connection], None]) -> None:
+        """Accept connections. Requests that need the cluster's metadata wait for :meth:`open_to_clients`."""
+        await self.serve(dispatcher.handle, dispatcher.produce_again, dispatcher.produce_run, on_disconnect)
+
+    def intercept(self, dispatch: Handle, wants_produce: Callable[[], bool]) -> None:
+        """Pass requests to ``dispatch`` instead of the dispatcher; all Produce requests only while it wants them."""
+        produce_again, produce_run = self.produce_again, self.produce_run
+        self.dispatch = dispatch
+        self.produce_again = lambda connection, data, start, end: (
+            None if wants_produce() else produce_again(connection, data, start, end)
+        )
+        self.produce_run = lambda connection, data, start, end: (
+            (start, None) if wants_produce() else produce_run(connection, data, start, end)
+        )
 
     def open_to_clients(self, on_endpoints: Callable[[tuple[Endpoint, ...]], None]) -> None:
         """Handle the requests that have waited. ``on_endpoints`` gets the endpoints now, and after each change."""

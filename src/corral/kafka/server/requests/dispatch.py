@@ -29,7 +29,7 @@ from corral.kafka.quotas.throttling import HANDLING_TIME
 from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.fetch.handler import fetch
 from corral.kafka.server.metrics.requests import FOLLOWER
-from corral.kafka.server.produce.handler import produce
+from corral.kafka.server.produce.handler import produce, produce_again, produce_run
 from corral.kafka.server.requests.authorization import admit
 from corral.kafka.server.requests.limits import CONTROL_REQUESTS, check_request, elements_max
 from corral.kafka.server.requests.request import Request
@@ -107,6 +107,8 @@ class Dispatcher:
         self._table = table
         self._tasks: set[asyncio.Task[None]] = set()
         self._huge = asyncio.Semaphore(_HUGE_AT_ONCE)
+        self.produce_again = functools.partial(produce_again, produce_context)
+        self.produce_run = functools.partial(produce_run, produce_context)
         self.versions = versions
         """The versions that the broker serves, by API key."""
 

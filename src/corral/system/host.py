@@ -6,6 +6,7 @@ import asyncio
 import os
 import random
 import socket
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -30,6 +31,11 @@ def user_name() -> str:
         return getpass.getuser()
     except (KeyError, OSError):
         return str(os.getuid())
+
+
+def _is_exiting() -> bool:
+    """Thread pools take no jobs while Python runs the functions of ``atexit``, which may stop a server."""
+    return not threading.main_thread().is_alive()
 
 
 class Machine:
@@ -57,13 +63,20 @@ class Machine:
 
     async def run_aside(self, job: Callable[[], object]) -> None:
         """Run one job in a thread, while the event loop goes on. Raises what the job raises."""
-        await asyncio.to_thread(job)
+        if _is_exiting():
+            job()
+        else:
+            await asyncio.to_thread(job)
 
     def run_all(self, jobs: Iterable[Callable[[], object]]) -> None:
         """Run jobs that wait for a disk, several at a time, and return when all are done. Raises the first error.
 
         A file system makes syncs that come together durable in one go.
         """
+        if _is_exiting():
+            for job in jobs:
+                job()
+            return
         with ThreadPoolExecutor(_JOBS_AT_A_TIME, "disk") as pool:
             for running in [pool.submit(job) for job in jobs]:
                 running.result()

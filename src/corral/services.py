@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from corral.kafka.monitor.admin_port import AdminPort
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.server.network.connection import Connection
+    from corral.kafka.server.quorum import Quorum
     from corral.system.metrics.exposition import Metric
     from corral.zookeeper.server.connection import Connection as ClientConnection
     from corral.zookeeper.server.server import Server
@@ -43,6 +44,8 @@ class Services:
         self.broker: Broker | None = None
         self.admin_port: AdminPort | None = None
         """Open if the configuration asks for it."""
+        self.quorum: Quorum | None = None
+        """Set by a Kafka 4 node."""
         self._client: client.Client | None = None
         self._is_coordinating = False
         self._watches: list[asyncio.Task[None]] = []
@@ -126,13 +129,13 @@ class Services:
         self.broker = self.make_broker(zookeeper)
         await self.broker.start()
         self._watches = [asyncio.create_task(self._end_with_either())]
-        if self.broker.authorizer is not None:
+        if self.broker.authorizer is not None and self.config.node is None:
             is_private = self.config.zookeeper_client.is_private
             self._watches.append(asyncio.create_task(warn_while_exposed(zookeeper, is_private=is_private)))
 
     def make_broker(self, zookeeper: client.Client) -> Broker:
         """The broker of these services; not started."""
-        return Broker(self.config, zookeeper, self._machine)
+        return Broker(self.config, zookeeper, self._machine, self.quorum)
 
     async def _end_with_either(self) -> None:
         """Neither service is of use without the other."""

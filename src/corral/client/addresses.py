@@ -79,5 +79,6 @@ class HostList:
         return address
 
     def prefer(self, address: Address) -> None:
-        """Make ``address`` the next server."""
-        self._next = self.addresses.index(address)
+        """Make ``address`` the next server, if it is still one of them."""
+        if address in self.addresses:
+            self._next = self.addresses.index(address)

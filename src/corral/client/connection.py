@@ -22,9 +22,10 @@ from corral.jute.primitives import JuteError, Reader, write_boolean
 from corral.jute.records import ConnectRequest, ConnectResponse, GetSaslRequest, SetSaslResponse, WatcherEvent
 from corral.sasl.exchange import AuthenticationError
 from corral.system.net.address import is_ip_address
+from corral.system.net.preamble import Preamble, RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
     from ssl import SSLContext
 
     from corral.sasl.exchange import ClientExchange
@@ -489,6 +490,7 @@ async def dial(
     read_only: bool,
     ssl: SSLContext | None,
     revocation: Revocation | None,
+    introduce: Callable[[Preamble, str], Awaitable[object]] | None = None,
     timeout: float,
     max_reply_bytes: int,
 ) -> tuple[Connection, ConnectResponse, bool]:
@@ -499,6 +501,7 @@ async def dial(
     Raises:
         OSError: the server cannot be reached, or closes the connection.
         TimeoutError: the server does not answer in time.
+        AuthFailedError: a controller listener refuses the client.
     """
     loop = asyncio.get_running_loop()
     out = bytearray(request.to_bytes())
@@ -508,11 +511,11 @@ async def dial(
         async with asyncio.timeout(timeout):
             where = (host, address.port)
             name = address.host if ssl is not None else None
-            if revocation is None:
+            if revocation is None and introduce is None:
                 await loop.create_connection(lambda: connection, *where, ssl=ssl, server_hostname=name)
             else:
-                transport, _ = await loop.create_connection(asyncio.Protocol, *where, ssl=ssl, server_hostname=name)
-                await _begin_if_valid(connection, transport, revocation)
+                _, preamble = await loop.create_connection(Preamble, *where, ssl=ssl, server_hostname=name)
+                await _begin(connection, preamble, revocation, introduce)
             response, server_is_read_only = await connection.welcome
     except BaseException:
         connection.abort("the attempt to connect was cancelled")
@@ -520,14 +523,21 @@ async def dial(
     return connection, response, server_is_read_only
 
 
-async def _begin_if_valid(connection: Connection, transport: asyncio.Transport, revocation: Revocation) -> None:
-    """A server whose certificate was revoked must not see the password of the session. Raises OSError."""
+async def _begin(
+    connection: Connection,
+    preamble: Preamble,
+    revocation: Revocation | None,
+    introduce: Callable[[Preamble, str], Awaitable[object]] | None,
+) -> None:
+    """A server whose certificate was revoked must not see a password. Raises OSError, AuthFailedError."""
     try:
-        await revocation.check(transport.get_extra_info("ssl_object"))
-    except BaseException:
-        transport.abort()
+        if revocation is not None:
+            await revocation.check(preamble.transport.get_extra_info("ssl_object"))
+        if introduce is not None:
+            await introduce(preamble, connection.address.host)
+    except BaseException as error:
+        preamble.transport.abort()
+        if isinstance(error, RefusedError | AuthenticationError):
+            raise AuthFailedError(f"{connection.address}: {error}") from None
         raise
-    if transport.is_closing():
-        raise ConnectionResetError("the server closed the connection")
-    transport.set_protocol(connection)
-    connection.connection_made(transport)
+    preamble.hand_over(connection)

@@ -314,7 +314,7 @@ class SessionKeeper:
         backoff = Backoff(self.settings.backoff_first, self.settings.backoff_max, self._random)
         failed = 0
         while True:
-            if failed == len(self._hosts):
+            if failed >= len(self._hosts):
                 failed = 0
                 await asyncio.sleep(backoff.next())
             address = self._hosts.next()
@@ -335,8 +335,9 @@ class SessionKeeper:
             except (OSError, UnicodeError) as error:
                 # UnicodeError: the host name is not valid.
                 failed += 1
-                self._failures[address] = _cause(error)
-                log.info("%s: %s", address, self._failures[address])
+                cause = _cause(error)
+                log.log(logging.DEBUG if cause == self._failures[address] else logging.INFO, "%s: %s", address, cause)
+                self._failures[address] = cause
                 continue
             if connection is None:
                 # The server answered that the session has expired: begin a new one at once.
@@ -351,6 +352,10 @@ class SessionKeeper:
                 # accepts them and then fails would come back without a pause.
                 backoff.reset()
             await asyncio.sleep(backoff.next())
+
+    def use_servers(self, addresses: Iterable[Address]) -> None:
+        """Choose among these servers from the next connection on."""
+        self._hosts = HostList(addresses, self._random)
 
     async def _connect(self, address: Address) -> Connection | None:
         """Try each address of a server. Returns None if the server says that the session has expired."""
@@ -386,6 +391,7 @@ class SessionKeeper:
             read_only=settings.read_only,
             ssl=self._context(),
             revocation=settings.revocation,
+            introduce=settings.introduce,
             timeout=timeout,
             max_reply_bytes=settings.max_reply_bytes,
         )

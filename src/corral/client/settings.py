@@ -6,12 +6,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
     from ssl import SSLContext
 
     from corral.client.results import Acl
     from corral.client.security import KerberosLogin, Login
     from corral.system.net.address import Address
+    from corral.system.net.preamble import Preamble
     from corral.system.tls.revocation import Revocation
 
 _INT_MAX: Final = 0x7FFFFFFF
@@ -50,6 +51,8 @@ class Settings:
     heartbeat: bool
     default_acl: Callable[[str], Sequence[Acl]] | None = None
     """The access rights of new znodes, by path; None: every client may do everything."""
+    introduce: Callable[[Preamble, str], Awaitable[object]] | None = None
+    """Runs the preamble of a controller listener with a host. Raises OSError and AuthenticationError."""
 
     def __post_init__(self) -> None:
         for name in _POSITIVE:

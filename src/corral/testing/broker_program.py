@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from corral.client import Client
     from corral.kafka.server.config import BrokerConfig
-    from corral.kafka.server.network.connection import Connection, PendingResponse
+    from corral.kafka.server.network.connection import PendingResponse
     from corral.zookeeper.server.config import ServerConfig
 
 _PRODUCE: Final = 0
@@ -62,22 +62,7 @@ class FailingBroker(Broker):
     async def start(self) -> None:
         """Start, and step between the listeners and the handlers."""
         await super().start()
-        server = self.socket_server
-        produce_again, produce_run = server.produce_again, server.produce_run
-
-        def produce_again_unless_failing(
-            connection: Connection, data: memoryview, start: int, end: int
-        ) -> bytes | PendingResponse | None:
-            return None if self.failures.get(_PRODUCE) else produce_again(connection, data, start, end)
-
-        def produce_run_unless_failing(
-            connection: Connection, data: memoryview, position: int, end: int
-        ) -> tuple[int, bytes | None]:
-            return (position, None) if self.failures.get(_PRODUCE) else produce_run(connection, data, position, end)
-
-        server.dispatch = self._dispatch
-        server.produce_again = produce_again_unless_failing
-        server.produce_run = produce_run_unless_failing
+        self.socket_server.intercept(self._dispatch, lambda: bool(self.failures.get(_PRODUCE)))
 
     def _dispatch(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
         failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= _HEADER_BYTES else None

@@ -61,9 +61,10 @@ def test_every_setting_has_kafkas_name_and_default() -> None:
         for field in fields(group):
             declaration = field.metadata.get("declaration")
             if declaration is None:
-                assert (
-                    name == "" and field.name in {*GROUPS, "texts", "environment"}
-                ) or field.name == "max_open_files", field.name
+                assert (name == "" and field.name in {*GROUPS, "texts", "environment"}) or field.name in (
+                    "max_open_files",
+                    "node",
+                ), field.name
                 continue
             known = known_keys().get(declaration.key)
             if known is None:

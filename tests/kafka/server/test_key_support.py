@@ -193,8 +193,6 @@ def test_the_file_of_a_kraft_node_serves_no_client_at_the_controllers_port(tmp_p
         "advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n"
         "listener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT\nlistener.name.controller.ssl.client.auth=required"
     )
-    with pytest.raises(OpsError, match=r"line 1.* needs zookeeper\.connect or --zookeeper"):
-        BrokerArguments(path).read()
     config, (warning,) = BrokerArguments(path, zookeeper="localhost:1").read()
     assert "left out" in warning
     assert [address.port for address in (*config.network.addresses, *config.network.advertised_addresses)] == [9092] * 2

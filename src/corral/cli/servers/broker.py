@@ -37,7 +37,10 @@ _LISTENING_ERRORS: Final = (errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EACCES)
 
 def announce(services: Services) -> None:
     """Say where clients connect, and what can be tried."""
-    assert services.broker is not None
+    if services.broker is None:
+        assert services.config.node is not None
+        click.echo(f"Corral {__version__} is ready as a controller on {services.config.node.own_address}.")
+        return
     (endpoint, *_) = services.broker.endpoints
     place = str(Address(endpoint.host, endpoint.port))
     option = "" if place == DEFAULT_ADDRESS else f" -b {place}"
@@ -62,7 +65,8 @@ def started(services: Services) -> None:
 def _warn_of_too_few_brokers(services: Services) -> None:
     """A lone broker with Kafka's defaults takes records, but its consumer groups wait for ever."""
     broker = services.broker
-    assert broker is not None
+    if broker is None or (broker.config.node is not None and len(broker.config.node.controllers) > 1):
+        return
     replicas = broker.config.internal_topics.offsets_topic_replication_factor
     if len(broker.metadata.brokers) == 1 and replicas > 1 and OFFSETS not in broker.metadata.topics:
         log.warning(
@@ -76,6 +80,9 @@ def _warn_of_too_few_brokers(services: Services) -> None:
 def explain(error: OSError, config: BrokerConfig, args: BrokerArguments) -> str:
     """Why a broker, or the coordination service beside it, cannot listen."""
     places = [(address.host, address.port, "--port or listeners") for address in config.network.addresses]
+    if (node := config.node) is not None:
+        controller = [(*each.address, "listeners") for each in node.listeners if each.address is not None]
+        places = [*(places if node.is_broker else ()), *controller]
     if args.has_own_zookeeper:
         places.append(("127.0.0.1", args.own_zookeeper_port, "--zookeeper-port"))
     if isinstance(error, socket.gaierror):
@@ -103,9 +110,9 @@ def is_known_host(host: str) -> bool:
 def broker(args: BrokerArguments, free_ports: bool, log_level: str) -> None:
     """Run a broker for Kafka's clients in the foreground until it gets SIGTERM or SIGINT.
 
-    PROPERTIES is the server.properties of Apache Kafka 3.9. Without one the broker is for this machine only, on
-    127.0.0.1:9092, with its data in ./corral-data, and a coordination service runs beside it on 127.0.0.1:2181.
-    Options win over the file.
+    PROPERTIES is the server.properties of Apache Kafka: with zookeeper.connect, or with process.roles for a node of
+    Kafka 4, which needs no other service. Without one the broker is for this machine only, on 127.0.0.1:9092, with its
+    data in ./corral-data, and a coordination service runs beside it on 127.0.0.1:2181. Options win over the file.
     """
     log_to_stderr(log_level)
     if free_ports:
@@ -124,7 +131,8 @@ def broker(args: BrokerArguments, free_ports: bool, log_level: str) -> None:
                 lambda running: started(running.service),
             )
     except (client.ConnectionLoss, client.AuthFailedError) as error:
-        raise click.ClickException(f"no connection to the coordination service: {error}") from error
+        service = "the coordination service" if reading.config.node is None else "the controllers"
+        raise click.ClickException(f"no connection to {service}: {error}") from error
     except client.NoAuthError as error:
         raise click.ClickException(
             f"ZooKeeper refuses this broker: {error}. All brokers need the identity that owns their znodes;"

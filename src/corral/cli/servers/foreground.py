@@ -1,29 +1,15 @@
 """What programs in the foreground share: the log on standard error, and how users type the command."""
 
-import logging
 import os
 import sys
 from pathlib import Path
 from typing import Final
 
+from corral.system.log_lines import OneLineFormatter, log_to_stderr
+
+__all__ = ["LEVELS", "OneLineFormatter", "announce_console", "log_to_stderr", "own_command"]
+
 LEVELS: Final = ("debug", "info", "warning", "error")
-
-
-class OneLineFormatter(logging.Formatter):
-    """Writes each event on one line, also one with a traceback: line ends become ``\\n``."""
-
-    def __init__(self) -> None:
-        super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")
-
-    def format(self, record: logging.LogRecord) -> str:
-        """Format a record as one line."""
-        return super().format(record).replace("\r", "\\r").replace("\n", "\\n")
-
-
-def log_to_stderr(level: str) -> None:
-    handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(OneLineFormatter())
-    logging.basicConfig(level=level.upper(), handlers=[handler])
 
 
 def own_command() -> str:

@@ -6,7 +6,6 @@ Parts are built as soon as what they need exists: the settings, then the event l
 from __future__ import annotations
 
 import asyncio
-import functools
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -20,7 +19,7 @@ from corral.kafka.controller.channel import ControllerChannel
 from corral.kafka.controller.lost_disks import wait_for_other_leaders
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
-from corral.kafka.log.checkpoints import read_identities
+from corral.kafka.log.checkpoints import RECOVERY_POINTS, read_identities
 from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.metadata.internal_topics import OFFSETS, fill_in_share_state
 from corral.kafka.metadata.registration import propose_cluster_id
@@ -78,7 +77,6 @@ from corral.kafka.server.network.socket_server import SocketServer
 from corral.kafka.server.offset_search import OffsetSearch
 from corral.kafka.server.produce.batch_work import BatchWork
 from corral.kafka.server.produce.context import ProduceContext
-from corral.kafka.server.produce.handler import produce_again, produce_run
 from corral.kafka.server.reconfiguration import Reconfigurer
 from corral.kafka.server.requests.dispatch import Dispatcher
 from corral.kafka.server.requests.request import Handler
@@ -94,6 +92,7 @@ from corral.system.repeated_warnings import RateLimitedLog
 if TYPE_CHECKING:
     from corral.kafka.log.config import LogConfig
     from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.server.quorum import Quorum
     from corral.kafka.tiers.contents import StoredTopic
     from corral.kafka.tiers.tiers import Tiers
 
@@ -106,11 +105,15 @@ _JOIN_WAIT_MS: Final = 10_000
 class Broker:
     """The parts are plain attributes. Those that the constructor does not build exist once :meth:`start` returns."""
 
-    def __init__(self, config: BrokerConfig, zookeeper: Client, machine: Machine | None = None) -> None:
+    def __init__(
+        self, config: BrokerConfig, zookeeper: Client, machine: Machine | None = None, quorum: Quorum | None = None
+    ) -> None:
         """``zookeeper`` must be connected before the start, and closed after the stop."""
         machine = machine or Machine()
         self.config = config
         self.zookeeper = zookeeper
+        self.quorum = quorum
+        """The controllers of a Kafka 4 node; None with ``zookeeper.connect``."""
         self.clock = machine.clock
         self.stopped = asyncio.Event()
         self.is_started = False
@@ -282,7 +285,11 @@ class Broker:
         if self.tokens is not None:
             await self.tokens.start(lambda: self.metadata.controller_id == self.node_id)
         self.replicas.broker_id = self.node_id
-        if None in identities:
+        # A node's directory gets its identity before it has records, also after a lost disk.
+        is_only_formatted = config.node is not None and not all(
+            (directory / RECOVERY_POINTS).exists() for directory in config.storage.directories
+        )
+        if None in identities or is_only_formatted:
             configs = self.member.topic_configs
             await wait_for_other_leaders(
                 self.zookeeper,
@@ -432,12 +439,7 @@ class Broker:
             self.request_times,
             self.throttling,
         )
-        await self.socket_server.serve(
-            self.dispatcher.handle,
-            functools.partial(produce_again, produce),
-            functools.partial(produce_run, produce),
-            self.share_groups.disconnected,
-        )
+        await self.socket_server.accept(self.dispatcher, self.share_groups.disconnected)
 
     def _build_handlers(self) -> dict[int, Handler]:
         """Give each family of ``handlers/table.py`` the parts that it uses."""

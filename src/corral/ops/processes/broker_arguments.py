@@ -75,7 +75,8 @@ class BrokerArguments(NamedTuple):
     def has_own_zookeeper(self) -> bool:
         """Whether a coordination service runs beside the broker, in the same process."""
         keys = {text.partition("=")[0].strip() for text in (*self.overrides, *self.overrides_from_environment)}
-        return self.properties is None and self.zookeeper is None and "zookeeper.connect" not in keys
+        is_named = self.zookeeper is not None or not keys.isdisjoint({"zookeeper.connect", "process.roles"})
+        return self.properties is None and not is_named
 
     def as_arguments(self) -> list[str]:
         """The command line for ``corral broker``."""

@@ -71,6 +71,11 @@ class Ensemble:
         return 2 * won > counted
 
     @property
+    def shares_ports(self) -> bool:
+        """Whether some member has one port for followers and elections, as the controller of a Kafka 4 node does."""
+        return any(address.shares_port for member in self.members.values() for address in member.addresses)
+
+    @property
     def has_unnamed_members(self) -> bool:
         """Whether some member has the address ``0.0.0.0``, which only that member itself can use."""
         return any(_is_unnamed(member) for member in self.members.values())
@@ -134,7 +139,7 @@ def parse_ensemble(text: str) -> Ensemble:
         if key == "version":
             version = _number(value, line, 16)
         elif kind == "server":
-            member = parse_member(key, value)
+            member = parse_member(key, value, may_share_port=True)
             members[member.server_id] = member
         elif kind == "group":
             groups[_number(number, line)] = frozenset(_number(part, line) for part in value.split(":"))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from corral.zookeeper.quorum.forwarded_writes import ForwardedWrites
 from corral.zookeeper.quorum.member_server import MemberServer
 from corral.zookeeper.quorum.packets import PacketType, encode_sessions, pack
-from corral.zookeeper.server.sessions import SessionTracker, first_session_id
+from corral.zookeeper.server.sessions import SessionTracker
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -74,8 +74,7 @@ class LearnerServer(MemberServer):
         return self.forwarding
 
     def _make_tracker(self) -> SessionTracker:
-        first_id = first_session_id(self.server_id, self.clock.monotonic_ms(), self.tree.sessions)
-        self.learner_sessions = LearnerSessions(self.config.tick_time_ms, first_id)
+        self.learner_sessions = LearnerSessions(self.config.tick_time_ms, self._first_session_id())
         return self.learner_sessions
 
     def membership_figures(self) -> Iterator[tuple[str, object]]:

@@ -11,6 +11,7 @@ import ssl
 from typing import TYPE_CHECKING, TypeVar
 
 from corral.system.net.dialing import dial
+from corral.system.net.listeners import listen
 from corral.system.repeated_warnings import RateLimitedLog
 from corral.zookeeper.quorum.member_logins import MemberLogins
 
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corral.system.host import Machine
+    from corral.system.net.listeners import Listener
     from corral.system.tls.contexts import Contexts
     from corral.system.tls.handshakes import Handshakes
     from corral.zookeeper.server.config import QuorumConfig
@@ -32,6 +34,7 @@ class MemberSecurity:
     def __init__(self, quorum: QuorumConfig, tls: QuorumTlsConfig, machine: Machine) -> None:
         """Raises ConfigError if the certificates cannot be used."""
         self._tls = tls
+        self._machine = machine
         self.limited_log = RateLimitedLog(machine.clock)
         self.logins = MemberLogins(quorum, machine.nonce, self.limited_log)
         self.handshakes: Handshakes | None = None
@@ -58,8 +61,12 @@ class MemberSecurity:
         """Whether connections to other members use TLS."""
         return self._contexts is not None
 
+    async def listen(self, host: str | None, port: int, *, for_elections: bool) -> Listener:
+        """Take the port for elections or for learners. Raises OSError."""
+        return await listen(self._machine, host, port)
+
     async def dial(
-        self, factory: Callable[[], P], host: str, port: int, *, timeout_s: float
+        self, factory: Callable[[], P], host: str, port: int, *, timeout_s: float, for_elections: bool = False
     ) -> tuple[asyncio.Transport, P]:
         """Connect to another member. Raises OSError, also if its certificate is refused."""
         if self._contexts is None:
@@ -87,11 +94,11 @@ class MemberSecurity:
     async def dial_stream(
         self, host: str, port: int, *, timeout_s: float
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Connect as :meth:`dial` does, and return the two streams of asyncio. Raises OSError."""
+        """Connect for elections, and return the two streams of asyncio. Raises OSError."""
         loop = asyncio.get_running_loop()
         reader = asyncio.StreamReader(loop=loop)
         transport, protocol = await self.dial(
-            lambda: asyncio.StreamReaderProtocol(reader, loop=loop), host, port, timeout_s=timeout_s
+            lambda: asyncio.StreamReaderProtocol(reader, loop=loop), host, port, timeout_s=timeout_s, for_elections=True
         )
         return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 

@@ -55,8 +55,16 @@ class Peer:
         init_limit: int = 10,
         sync_limit: int = 5,
         machine: Machine | None = None,
+        security: MemberSecurity | None = None,
+        client_port: ClientPort | None = None,
+        votes_without_history: bool = True,
     ) -> None:
+        """``security`` and ``client_port`` replace the member's own ports.
+
+        Without ``votes_without_history``, a member that has no data only joins a leader that others have elected.
+        """
         self.me = me
+        self._votes_without_history = votes_without_history
         self.ensemble = ensemble
         own = ensemble.members.get(me)
         if own is not None and any(address.host in ANY_ADDRESSES for address in own.addresses):
@@ -85,11 +93,11 @@ class Peer:
             listens_at=self._listens_at,
             files=self._files,
             machine=machine,
-            security=MemberSecurity(config.quorum, config.quorum_tls, machine),
+            security=security or MemberSecurity(config.quorum, config.quorum_tls, machine),
             hello_timeout_s=(sync_limit * config.tick_time_ms if hello_timeout_ms < 0 else hello_timeout_ms) / 1000,
         )
         self.elector.moved = self._members_changed
-        self.client_port = ClientPort(config, machine)
+        self.client_port = client_port or ClientPort(config, machine)
         self._chance = machine.chance
         self.term: Leader | Learning | None = None
         self.read_only: ReadOnlyServer | None = None
@@ -98,6 +106,8 @@ class Peer:
         self.stopped = asyncio.Event()
         self._runner: asyncio.Task[None] | None = None
         self.admin_ports: AdminPorts | None = None
+        self.is_open = False
+        """Whether the database has been recovered."""
         self._leader: int | None = None
         """The member that this one follows; itself if it leads."""
 
@@ -108,6 +118,11 @@ class Peer:
     def role(self) -> Role:
         """The present role."""
         return self.elector.election.role
+
+    @property
+    def leader(self) -> int | None:
+        """The member that leads, if this one serves clients."""
+        return None if self.server is None else self._leader
 
     @property
     def port(self) -> int:
@@ -132,6 +147,7 @@ class Peer:
             # Take the client port first: a second server on it must not touch the data of the first.
             await self.client_port.open()
             self._database.open(loop)
+            self.is_open = True
             if self._files is not None:
                 self._remember(self._files)
             await self.elector.start()
@@ -286,7 +302,10 @@ class Peer:
         if self.config.read_only_mode_enabled:
             reading = asyncio.get_running_loop().create_task(self._serve_read_only(), name="corral-read-only")
         try:
-            elected = await self.elector.elect(self.history.last_zxid, self.history.current_epoch)
+            epoch = self.history.current_epoch
+            # A vote with zxid -1 is not counted (ZOOKEEPER-261).
+            zxid = self.history.last_zxid if epoch or self._votes_without_history else -1
+            elected = await self.elector.elect(zxid, epoch)
         finally:
             if reading is not None:
                 reading.cancel()

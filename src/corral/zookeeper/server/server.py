@@ -32,7 +32,7 @@ from corral.zookeeper.server.quota_metrics import namespace
 from corral.zookeeper.server.reaper import Reaper
 from corral.zookeeper.server.request_gate import RequestGate
 from corral.zookeeper.server.sasl import SaslLogins
-from corral.zookeeper.server.sessions import Session, SessionTracker, first_session_id
+from corral.zookeeper.server.sessions import Session, SessionTracker, first_session_id, first_wide_session_id
 from corral.zookeeper.server.stats import ReplySizes, ServerStats
 from corral.zookeeper.server.words import FourLetterWords, data_and_log_sizes
 from corral.zookeeper.storage.files import ACCEPTED_EPOCH, CURRENT_EPOCH, read_number, write_number
@@ -286,9 +286,13 @@ class Server:
         """Whether an unknown session may be a local one of some member; a standalone server has no local sessions."""
         return False
 
+    def _first_session_id(self) -> int:
+        first_id = first_wide_session_id if self.config.has_wide_server_ids else first_session_id
+        return first_id(self.server_id, self.clock.monotonic_ms(), self.tree.sessions)
+
     def _make_tracker(self) -> SessionTracker:
         now_ms = self.clock.monotonic_ms()
-        tracker = SessionTracker(self.config.tick_time_ms, first_session_id(self.server_id, now_ms, self.tree.sessions))
+        tracker = SessionTracker(self.config.tick_time_ms, self._first_session_id())
         for session_id, timeout_ms in self.tree.sessions.items():
             tracker.add(session_id, timeout_ms, now_ms)
         return tracker

@@ -50,6 +50,12 @@ def first_session_id(server_id: int, monotonic_ms: int, living: Iterable[int] = 
     return number - (1 << 64) if number >= 1 << 63 else number
 
 
+def first_wide_session_id(server_id: int, monotonic_ms: int, living: Iterable[int] = ()) -> int:
+    """Like :func:`first_session_id`, with the server id in the upper 32 bits and the time in the lower 31."""
+    own = (each for each in living if each >> 32 == server_id)
+    return max(server_id << 32 | monotonic_ms & 0x7FFFFFFF, max(own, default=0)) + 1
+
+
 class Session:
     """A live session. ``connection`` is the one that holds it, if it is connected."""
 

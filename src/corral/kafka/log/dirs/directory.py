@@ -40,11 +40,13 @@ _MARKED_DIRECTORY: Final = re.compile(r"(.+)-([0-9]+)\.[0-9a-f]{32}(-delete|-fut
 _LONGEST_NAME: Final = 255
 KRAFT_METADATA: Final = "__cluster_metadata-0"
 """The metadata log of a KRaft node. It is named like a partition, but it is not one."""
+QUORUM_DATA: Final = "__cluster_metadata-1"
+"""The metadata of Corral's own node. Apache's broker skips all directories of this topic, and refuses other names."""
 
 
 def partition_of(name: str) -> PartitionKey | None:
     """The partition whose log a directory has; None for any other directory."""
-    found = None if name == KRAFT_METADATA else _LOG_DIRECTORY.fullmatch(name)
+    found = None if name in (KRAFT_METADATA, QUORUM_DATA) else _LOG_DIRECTORY.fullmatch(name)
     return (found[1], int(found[2])) if found else None
 
 

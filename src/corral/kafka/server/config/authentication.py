@@ -135,7 +135,24 @@ def read_own_mechanism(
             f"{_BETWEEN_BROKERS}={name} is none of the mechanisms of the listener {listener}, which brokers use",
             _BETWEEN_BROKERS,
         )
-    module, _, bearer, kerberos = mechanisms[name]
+    return _login(name, listener, mechanisms[name], _BETWEEN_BROKERS)
+
+
+def read_client_mechanism(
+    settings: AuthenticationSettings, listener: str, name: str, chosen_by: str, texts: Mapping[str, str]
+) -> SaslSettings:
+    """How this node authenticates at a listener of others. The key ``chosen_by`` names the mechanism.
+
+    Raises ConfigError.
+    """
+    if name not in MECHANISMS:
+        raise ConfigError(f"{chosen_by}={name} is refused; accepted is {', '.join(MECHANISMS)}", chosen_by)
+    mechanisms = read_mechanisms(settings, listener, {**texts, prefix_of(listener) + _ENABLED: name})
+    return _login(name, listener, mechanisms[name], chosen_by)
+
+
+def _login(name: str, listener: str, mechanism: Mechanism, chosen_by: str) -> SaslSettings:
+    module, _, bearer, kerberos = mechanism
     options = module.options if module is not None else {}
     key = f"{prefix_of(listener, name)}{_JAAS}"
     if name == "OAUTHBEARER":
@@ -152,7 +169,7 @@ def read_own_mechanism(
             options = {**options, "serviceName": kerberos.sasl_kerberos_service_name}
         if "serviceName" not in options:
             raise ConfigError(
-                "sasl.kerberos.service.name is missing: the first part of the principals of brokers", _BETWEEN_BROKERS
+                "sasl.kerberos.service.name is missing: the first part of the principals of brokers", chosen_by
             )
     elif module is None or not {"username", "password"} <= options.keys():
         raise ConfigError(f"{key} needs username and password, with which this broker logs in at others", key)

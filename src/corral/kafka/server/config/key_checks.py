@@ -36,7 +36,7 @@ def check_key(key: str, text: str) -> str | None:
     """The warning about a key without a listener prefix, if it needs one. Raises ConfigError if it is refused."""
     if key == "inter.broker.protocol.version" and not text.startswith("3.9"):
         return f"{key}={text} has no effect; Corral speaks that of 3.9"
-    if key in EFFECTIVE or key in NO_EFFECT or key in (_JAAS, _CONTROL_PLANE):
+    if key in EFFECTIVE or key in NO_EFFECT or key in KRAFT or key in (_JAAS, _CONTROL_PLANE):
         return None
     if key in RESTRICTED:
         _check_restricted(key, key, text)
@@ -50,12 +50,19 @@ def check_key(key: str, text: str) -> str | None:
     return _check_unknown(key)
 
 
-def check_dependent_key(key: str, text: str, config: BrokerConfig) -> str | None:
-    """The warning about a key whose effect depends on other settings. Raises ConfigError if it is refused."""
+def check_dependent_key(
+    key: str, text: str, config: BrokerConfig, controllers: NetworkSettings | None = None
+) -> str | None:
+    """The warning about a key whose effect depends on other settings. Raises ConfigError if it is refused.
+
+    ``controllers`` has the controller listeners of a node.
+    """
     if not text:
         return None
     network = config.network
     protocols = {address.listener: network.protocol(address.listener) for address in network.addresses}
+    if controllers is not None:
+        protocols |= {address.listener: controllers.protocol(address.listener) for address in controllers.addresses}
     has_sasl = any(protocol.startswith("SASL_") for protocol in protocols.values())
     if key in (_JAAS, _CONTROL_PLANE):
         # Kafka ignores the first key too. The second must not ask for more protection than the controller gets.

@@ -45,7 +45,7 @@ NO_EFFECT: Final = _keys(
     sasl.login.refresh.buffer.seconds sasl.login.refresh.min.period.seconds sasl.login.refresh.window.factor
     sasl.login.refresh.window.jitter sasl.login.retry.backoff.max.ms sasl.login.retry.backoff.ms
     """
-    # KRaft's quorum and its log, which a broker with a coordination service does not have.
+    # KRaft's quorum and its log. A node reads some of them: see NodeKeys.
     """
     broker.heartbeat.interval.ms broker.session.timeout.ms controller.performance.always.log.threshold.ms
     controller.performance.sample.period.ms controller.quorum.append.linger.ms controller.quorum.auto.join.enable
@@ -99,7 +99,7 @@ IGNORED: Final = _keys(
 KRAFT: Final = _keys(
     "controller.listener.names controller.quorum.bootstrap.servers controller.quorum.voters process.roles"
 )
-"""Keys that make a KRaft node. See :mod:`corral.kafka.server.config.kraft_keys`."""
+"""Keys that make a KRaft node. See :mod:`corral.kafka.server.config.node`."""
 
 
 class Restriction(NamedTuple):

@@ -31,6 +31,7 @@ from corral.kafka.server.config.authentication import (
     read_own_mechanism,
 )
 from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
+from corral.kafka.server.config.node import NodeSettings
 from corral.kafka.server.config.password_encoder import EncoderSettings
 from corral.kafka.server.config.tls import TlsKeys, tls_of
 from corral.kafka.server.config.zookeeper_client import ZooKeeperClientSettings
@@ -267,6 +268,8 @@ class BrokerConfig:
     authorizer: AuthorizerSettings = field(default_factory=AuthorizerSettings)
     admin: AdminSettings = field(default_factory=AdminSettings)
     console: ConsoleSettings = field(default_factory=ConsoleSettings)
+    node: NodeSettings | None = None
+    """Set for the file of a Kafka 4 node; None with ``zookeeper.connect``."""
     texts: Mapping[str, str] = field(default_factory=dict, repr=False)
     """All given settings by key, with references resolved. Passwords and system properties are among them."""
     environment: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)

@@ -23,6 +23,8 @@ from corral.kafka.server.config.key_support import KRAFT
 from corral.kafka.server.config.kraft_keys import without_kraft
 from corral.kafka.server.config.listener_keys import LISTENER_PREFIX
 from corral.kafka.server.config.model import GROUPS, PLACES, BrokerConfig, NetworkSettings, Place
+from corral.kafka.server.config.node import ROLES
+from corral.kafka.server.config.node_reading import NodeFile
 from corral.system.settings.doubts import comment_hint, doubt_about_path
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import printable_key
@@ -41,7 +43,7 @@ FLAG_VARIABLES: Final = ("KAFKA_OPTS",)
 """The variables in which Kafka's scripts take options for the JVM."""
 
 _SYNONYMS: Final = {"node.id": "broker.id"}
-_PATHS: Final = ("log.dirs", "log.dir")
+_PATHS: Final = ("log.dirs", "log.dir", "metadata.log.dir")
 _MAY_BE_EMPTY: Final = ("broker.rack", "max.connections.per.ip.overrides", "replica.selector.class")
 """An empty value means that the key is not set. For other keys it is more likely a variable that was not set."""
 _KEYS_OF_PROPERTIES: Final = {
@@ -122,9 +124,12 @@ class _Assembly:
             self._choose(entry)
         try:
             self._resolve()
-            self._leave_out_kraft()
-            config = self._build()
-            self._check_flags(config.network)
+            if self._texts.get(ROLES) and not self._texts.get("zookeeper.connect"):
+                config = self._build_node()
+            else:
+                self._leave_out_kraft()
+                config = self._build()
+            self._check_flags(config)
             self._doubt_paths()
         except ConfigError as error:
             raise self._placed(error) from None
@@ -154,7 +159,18 @@ class _Assembly:
                 " because Corral keeps the cluster's metadata in the coordination service"
             )
 
-    def _build(self) -> BrokerConfig:
+    def _build_node(self) -> BrokerConfig:
+        file = NodeFile(self._texts)
+        self._check_keys(file.warning_about)
+        self._texts = file.broker_texts()
+        config = file.complete(self._build(file))
+        assert config.node is not None
+        for listener in config.node.listeners:
+            if listener.tls is not None:
+                make_context(listener.tls, is_server=listener.address is not None)
+        return config
+
+    def _build(self, node: NodeFile | None = None) -> BrokerConfig:
         texts = {key: text for key, text in self._texts.items() if text or key not in _MAY_BE_EMPTY}
         # Keys come before values, because a misspelt key explains a missing one.
         self._check_keys(lambda key, text: None if key.startswith(LISTENER_PREFIX) else check_key(key, text))
@@ -162,17 +178,24 @@ class _Assembly:
         for key, text in texts.items():
             for place in PLACES.get(key, ()):
                 values.setdefault(place.group, {})[place.field.name] = _parse(text, place)
-        if not texts.get("zookeeper.connect"):
-            raise ConfigError("zookeeper.connect is missing", "zookeeper.connect")
+        if node is None and not texts.get("zookeeper.connect"):
+            raise ConfigError(
+                f"zookeeper.connect is missing; a node of Kafka 4 has {ROLES} instead", "zookeeper.connect"
+            )
         groups = {name: group(**values.get(name, {})) for name, group in GROUPS.items()}
         network: NetworkSettings = groups["network"]
-        self._check_keys(
-            lambda key, text: check_listener_key(key, text, network) if key.startswith(LISTENER_PREFIX) else None
-        )
-        self._check_client_protocol(network)
+
+        def check_of_listener(key: str, text: str) -> str | None:
+            owner = node.network if node is not None and node.is_controller_key(key) else network
+            return check_listener_key(key, text, owner) if key.startswith(LISTENER_PREFIX) else None
+
+        self._check_keys(check_of_listener)
         texts |= {PROPERTY_MARK + name: flag.text for name, flag in self._flags.items() if not name.startswith("-")}
         config = BrokerConfig(**values[None], **groups, texts=texts, environment=dict(self._environment))
-        self._check_keys(lambda key, text: check_dependent_key(key, text, config))
+        if node is None or node.is_broker:
+            # The file of a dedicated controller often repeats the brokers' settings.
+            self._check_client_protocol(network)
+            self._check_keys(lambda key, text: check_dependent_key(key, text, config, node and node.network))
         config.console.check_files()
         TopicConfigs(config.broker_id, config.texts)
         read_security(config.zookeeper_client.properties(config.texts))
@@ -194,9 +217,12 @@ class _Assembly:
         if self._texts.get(key, "").upper() not in {*protocols, "", "PLAINTEXT"}:
             raise ConfigError(f"{key} is a setting of clients, and no listener has that protocol; set listeners", key)
 
-    def _check_flags(self, network: NetworkSettings) -> None:
+    def _check_flags(self, config: BrokerConfig) -> None:
         """Warn of options for the JVM that have no effect. Raises ConfigError for those about trust."""
-        is_secured = any(network.protocol(address.listener) != "PLAINTEXT" for address in network.addresses)
+        network = config.network
+        is_secured = any(network.protocol(address.listener) != "PLAINTEXT" for address in network.addresses) or (
+            config.node is not None and any(listener.tls for listener in config.node.listeners)
+        )
         jaas = ""
         if JAAS_FILE in self._texts:
             with contextlib.suppress(OSError):

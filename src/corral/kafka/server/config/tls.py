@@ -64,8 +64,9 @@ class TlsKeys:
         admit(self)
         parse_rules(self.ssl_principal_mapping_rules)
 
-    def tls(self, prefix: str = "") -> TlsSettings:
+    def tls(self, prefix: str = "", *, needs_key: bool = True) -> TlsSettings:
         """The settings for contexts. Messages show the keys with ``prefix``. Raises ConfigError."""
+        key_store = None
         if self.ssl_keystore_key is not None:
             pem = f"{self.ssl_keystore_key}\n{self.ssl_keystore_certificate_chain or ''}"
             key_store = StoreFile(
@@ -79,7 +80,7 @@ class TlsKeys:
                 password=self.ssl_keystore_password or "",
                 key_password=self.ssl_key_password,
             )
-        else:
+        elif needs_key:
             raise ConfigError(f"{prefix}ssl.keystore.location is missing: a listener with TLS needs a key", "listeners")
         trust_store = None
         if self.ssl_truststore_certificates is not None:
@@ -114,11 +115,11 @@ def principal_rules_of(listener: str, common: TlsKeys, texts: Mapping[str, str])
     return with_own_values(common, (prefix_of(listener),), texts).ssl_principal_mapping_rules
 
 
-def tls_of(listener: str, common: TlsKeys, texts: Mapping[str, str]) -> TlsSettings:
+def tls_of(listener: str, common: TlsKeys, texts: Mapping[str, str], *, needs_key: bool = True) -> TlsSettings:
     """The settings of one listener: the common ones, and in ``texts`` what it has of its own. Raises ConfigError."""
     prefix = prefix_of(listener)
     own = with_own_values(common, (prefix,), texts)
-    return own.tls("" if own is common else prefix)
+    return own.tls("" if own is common else prefix, needs_key=needs_key)
 
 
 _STATIC: Final = frozenset({"ssl.allow.dn.changes", "ssl.allow.san.changes"})

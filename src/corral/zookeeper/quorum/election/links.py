@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.system.host import Machine
 from corral.system.net.address import bracketed
-from corral.system.net.listeners import ANY_ADDRESSES, close_listeners, listen
+from corral.system.net.listeners import ANY_ADDRESSES, close_listeners
 from corral.zookeeper.quorum.member_security import MemberSecurity
 from corral.zookeeper.server.config.membership import HOST, PeerAddress
 from corral.zookeeper.server.config.model import QuorumConfig
@@ -107,7 +107,7 @@ class ElectionLinks:
         def made() -> asyncio.StreamReaderProtocol:
             return asyncio.StreamReaderProtocol(asyncio.StreamReader(loop=loop), self._accept, loop=loop)
 
-        listener = await listen(self._machine, host, port)
+        listener = await self._security.listen(host, port, for_elections=True)
         self._listeners.append(listener)
         await listener.serve(made, self._security.handshakes)
 

@@ -58,6 +58,10 @@ def next_ensemble(
         ensemble = Ensemble(wanted.members, zxid, wanted.groups, wanted.weights)
     except ValueError as error:
         raise BadArgumentsError(str(error)) from None
+    addresses = [address for member in ensemble.members.values() for address in member.addresses]
+    if any(address.shares_port != committed.shares_ports for address in addresses):
+        must = "must" if committed.shares_ports else "must not"
+        raise BadArgumentsError(f"the ports for followers and for elections {must} be the same")
     if len(ensemble.voters) < voters_min:
         raise BadArgumentsError(f"fewer than {voters_min} voters would be left")
     return ensemble
@@ -78,7 +82,7 @@ def _wanted(committed: Ensemble, request: ReconfigRequest) -> Ensemble:
         if not equals:
             raise ValueError(f"{text!r} is not server.N=host:port:port;port")
         # Apache's server uses only the number.
-        member = parse_member(f"server.{key.strip().rpartition('.')[2]}", value.strip())
+        member = parse_member(f"server.{key.strip().rpartition('.')[2]}", value.strip(), may_share_port=True)
         if member.client is None and member.secure_client is None:
             raise ValueError(f"{text!r} has no client port")
         _check_addresses(member, (each for sid, each in members.items() if sid != member.server_id))

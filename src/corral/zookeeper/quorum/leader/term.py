@@ -18,7 +18,7 @@ from corral.jute.ops import SYNC
 from corral.jute.primitives import JuteError
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
-from corral.system.net.listeners import close_listeners, listen
+from corral.system.net.listeners import close_listeners
 from corral.zookeeper.quorum.history import EPOCH_MAX
 from corral.zookeeper.quorum.leader.broadcast import Broadcast
 from corral.zookeeper.quorum.leader.confirmation import Confirmation
@@ -146,7 +146,7 @@ class Leader:
         """Listen for learners. Returns the reason if that fails; then another member may lead."""
         for address in self._listens_at:
             try:
-                listener = await listen(self.history.database.machine, address.host, address.quorum_port)
+                listener = await self._elector.security.listen(address.host, address.quorum_port, for_elections=False)
                 self._listeners.append(listener)
                 await listener.serve(partial(PacketStream, self._accept), self._elector.security.handshakes)
             except OSError as error:

@@ -41,6 +41,11 @@ class PeerAddress(NamedTuple):
     """The port for followers while this member leads."""
     election_port: int
 
+    @property
+    def shares_port(self) -> bool:
+        """Whether followers and elections use one port."""
+        return self.quorum_port == self.election_port
+
 
 class Member(NamedTuple):
     """One ``server.N`` line."""
@@ -53,13 +58,18 @@ class Member(NamedTuple):
     secure_client: ClientAddress | None = None
 
 
-def parse_member(key: str, text: str) -> Member:
-    """Read the line ``server.N=text``. Raises ValueError if it is malformed."""
+def parse_member(key: str, text: str, *, may_share_port: bool = False) -> Member:
+    """Read the line ``server.N=text``. Raises ValueError if it is malformed.
+
+    ``may_share_port`` is for the controllers of Kafka 4 nodes, which have one port for everything.
+    """
     number = key.removeprefix("server.")
     if not re.fullmatch(r"-?[0-9]{1,18}", number):
         raise ValueError(f"{number} is not a server number")
     peers, *clients = text.split(";")
     parsed = [parse_peer(address.strip()) for address in peers.split("|")]
+    if not may_share_port and any(address.shares_port for address, _ in parsed):
+        raise ValueError("the ports for followers and for elections are the same")
     roles = {role for _, role in parsed}
     if len(roles) > 1:
         raise ValueError("the addresses of one server have different roles")
@@ -77,8 +87,6 @@ def parse_peer(text: str) -> tuple[PeerAddress, str]:
         raise ValueError(f"{text!r} is not host:port:port[:role]")
     address = PeerAddress(matched["host"].strip("[]"), check_port(matched["quorum"]), check_port(matched["election"]))
     check_host(address.host)
-    if address.quorum_port == address.election_port:
-        raise ValueError("the ports for followers and for elections are the same")
     role = (matched["role"] or "participant").lower()
     if role not in ("participant", "observer"):
         raise ValueError(f"{role} is not a role; use participant or observer")

@@ -525,6 +525,8 @@ class ServerConfig:
     """A member that finds no leader serves clients that only read. Every server also answers ``isro``."""
     server_id: int | None = None
     """The number in ``myid``. A standalone server does not need one."""
+    has_wide_server_ids: bool = False
+    """Session ids have 31 bits for the server instead of 8, because the id of a Kafka 4 node may be that large."""
     file: Path | None = field(default=None, compare=False)
     """The file that the configuration was read from. The server writes changes of the members to it and beside it."""
 

@@ -53,12 +53,12 @@ class ClientPort:
         self._secure_listener = await self._security.open_secure_port(self._machine)
         if self._secure_listener is not None:
             self.secure_port = self._secure_listener.port
-            await self._secure_listener.serve(self._accept, self._security.secure_port)
+            await self._secure_listener.serve(self.accept, self._security.secure_port)
 
     async def _listen(self, host: str | None, port: int) -> None:
         listener = await listen(self._machine, host, port, backlog=self.config.listen_backlog)
         try:
-            await listener.serve(self._accept, self._security.client_port)
+            await listener.serve(self.accept, self._security.client_port)
         except BaseException:
             listener.close_now()
             raise
@@ -131,7 +131,8 @@ class ClientPort:
         """Close a connection after ``delay_s``."""
         return self._loop.call_later(delay_s, connection.abort)
 
-    def _accept(self) -> asyncio.Protocol:
+    def accept(self) -> asyncio.Protocol:
+        """The protocol for a new connection."""
         server = self.server
         return server.make_connection() if server is not None and server.serving else UnservedConnection(self)
 

@@ -1,0 +1,167 @@
+"""Who may use a controller listener: its TLS and SASL authenticate, and the authorizer demands ClusterAction.
+
+That is the permission with which Kafka's nodes read the metadata log and forward the requests of any user. So a
+principal that has it may read and write all znodes, and no other principal is admitted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+
+from corral.kafka.metadata.znodes import ZnodeDataError, config_path, decode_config, sanitize
+from corral.kafka.security.acl_store import decode_entries, znode_path
+from corral.kafka.security.acls import (
+    CLUSTER_NAME,
+    EVERYTHING,
+    AclTable,
+    Operation,
+    Pattern,
+    PatternType,
+    ResourceType,
+)
+from corral.kafka.security.authorizer import Authorizer
+from corral.kafka.security.scram import encode_credential
+from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
+from corral.kafka.server.network.authentication import ListenerAuthentication
+from corral.sasl.exchange import AuthenticationError
+from corral.sasl.scram import HASHES, ScramCredential, salt_password
+from corral.system.net.preamble import Frame, RefusedError
+from corral.system.repeated_warnings import RateLimitedLog
+from corral.system.tls.contexts import Contexts, subject_name
+from corral.system.tls.handshakes import Handshakes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from corral.kafka.server.config import BrokerConfig
+    from corral.kafka.server.config.node import ControllerListener
+    from corral.system.host import Machine
+    from corral.system.net.preamble import Preamble
+
+log = logging.getLogger(__name__)
+
+_ANONYMOUS: Final = "User:ANONYMOUS"
+_SCRAM_ITERATIONS: Final = 4096
+_CLUSTER_PATTERNS: Final = (
+    Pattern(ResourceType.CLUSTER, CLUSTER_NAME),
+    Pattern(ResourceType.CLUSTER, EVERYTHING),
+    *(Pattern(ResourceType.CLUSTER, CLUSTER_NAME[: end + 1], PatternType.PREFIXED) for end in range(len(CLUSTER_NAME))),
+)
+
+
+class _Subject(NamedTuple):
+    principal: str
+    client_host: str
+
+
+class _ScramUsers:
+    """The stored users, and the node's own login: without it, new controllers could never form a quorum."""
+
+    def __init__(self, config: BrokerConfig, read: Callable[[str], bytes], machine: Machine) -> None:
+        self._read = read
+        self._own: dict[str, dict[str, str]] = {}
+        login = None if config.node is None else config.node.login
+        if login is not None and login.mechanism in HASHES:
+            salt = machine.nonce().encode()
+            salted = salt_password(login.mechanism, login.options["password"], salt, _SCRAM_ITERATIONS)
+            credential = ScramCredential.of_salted(login.mechanism, salted, salt, _SCRAM_ITERATIONS)
+            self._own[f"users/{sanitize(login.options['username'])}"] = {login.mechanism: encode_credential(credential)}
+
+    def __getitem__(self, entity: str) -> dict[str, str]:
+        try:
+            return decode_config(entity, self._read(config_path(entity))) | self._own.get(entity, {})
+        except ZnodeDataError as error:
+            raise AuthenticationError(str(error)) from None
+
+
+class ListenerAdmission:
+    """See :class:`corral.node.gate.Admission`."""
+
+    def __init__(
+        self, listener: ControllerListener, config: BrokerConfig, read: Callable[[str], bytes], machine: Machine
+    ) -> None:
+        """``read`` returns the data of a znode on this member, or nothing. Raises ConfigError."""
+        self._listener = listener
+        self._config = config
+        self._read = read
+        self._rules = parse_rules(listener.principal_rules)
+        limited_log = RateLimitedLog(machine.clock)
+        self.handshakes = None if listener.tls is None else Handshakes(Contexts(listener.tls), limited_log)
+        # Only its exchanges are used, which look up users and dispatch no request.
+        users, dispatch = cast("Any", _ScramUsers(config, read, machine)), cast("Any", None)
+        self.authentication = ListenerAuthentication(
+            listener.mechanisms, config.authentication, users, dispatch, limited_log, machine, None
+        )
+
+    def warn_if_open(self) -> None:
+        """Say so if anonymous clients can bypass the authorizer here."""
+        listener = self._listener
+        needs_certificate = listener.tls is not None and listener.tls.client_certificates == "need"
+        has_authorizer = self._config.authorizer.authorizer_class_name is not None
+        if has_authorizer and not listener.mechanisms and not needs_certificate and self._allows(_ANONYMOUS, ""):
+            log.warning(
+                "every client that reaches the listener %s can change ACLs and users, because %s has ClusterAction."
+                " Give the listener SASL, or TLS with ssl.client.auth=required",
+                *(listener.name, _ANONYMOUS),
+            )
+
+    async def admit(self, preamble: Preamble, mechanism: str | None) -> None:
+        """See :class:`corral.node.gate.Admission`."""
+        mechanisms = self._listener.mechanisms
+        if mechanism is not None and mechanism in mechanisms:
+            principal = await self._authenticate(preamble, mechanism)
+        elif mechanism is not None or mechanisms:
+            offered = f"needs SASL with {' or '.join(mechanisms)}" if mechanisms else "has no SASL"
+            raise RefusedError(
+                f"the listener {self._listener.name} {offered}, and the client uses {mechanism or 'none'}"
+            )
+        else:
+            principal = self._owner_of_certificate(preamble)
+        if not self._allows(principal, preamble.peer_host):
+            raise RefusedError(
+                f"{principal} lacks ClusterAction on the cluster; add it to super.users in the controllers' files"
+            )
+
+    async def _authenticate(self, preamble: Preamble, mechanism: str) -> str:
+        exchange = self.authentication.exchange(mechanism)
+        try:
+            while not exchange.user:
+                _, token = await preamble.receive()
+                preamble.send(Frame.TOKEN, exchange.answer(token))
+            return f"User:{self.authentication.user_of(exchange)}"
+        except AuthenticationError as error:
+            self.authentication.limited_log.warn(
+                f"controller {preamble.peer_host}", "%s fails to authenticate: %.200s", preamble.peer_host, error
+            )
+            await asyncio.sleep(self._config.authentication.connection_failed_authentication_delay_ms / 1000)
+            # The client does not learn whether the user exists.
+            raise RefusedError(f"authentication with {mechanism} has failed") from None
+
+    def _owner_of_certificate(self, preamble: Preamble) -> str:
+        secured = preamble.transport.get_extra_info("ssl_object")
+        certificate = None if secured is None else secured.getpeercert(binary_form=True)
+        if not certificate:
+            return _ANONYMOUS
+        owner = subject_name(certificate)
+        name = map_name(self._rules, owner)
+        if name is None:
+            raise RefusedError(f"no rule of {KEY} matches {owner}")
+        return f"User:{name}"
+
+    def _allows(self, principal: str, host: str) -> bool:
+        settings = self._config.authorizer
+        if settings.authorizer_class_name is None or principal in settings.super_users:
+            return True
+        acls = AclTable()
+        for pattern in _CLUSTER_PATTERNS:
+            path = znode_path(pattern)
+            try:
+                acls.replace(pattern, decode_entries(path, self._read(path)))
+            except ZnodeDataError:
+                # It may have had a DENY.
+                return False
+        return Authorizer(settings, acls).allows(
+            _Subject(principal, host), Operation.CLUSTER_ACTION, ResourceType.CLUSTER
+        )

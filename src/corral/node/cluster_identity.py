@@ -1,0 +1,76 @@
+"""The cluster id: the first controller chooses it, and every node keeps it in ``meta.properties``."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from corral.client import ConnectionLoss, NoNodeError, SessionExpired, TransactionError
+from corral.kafka.controller.member import IdentityError
+from corral.kafka.kraft.importing import finish_takeover
+from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
+from corral.kafka.metadata.registration import random_id
+from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id, uuid_text
+from corral.node.record import make_directory
+from corral.system.disk.filesystem import replace_file
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from corral.client import Client
+    from corral.node.startup import NodeStorage
+    from corral.system.host import Machine
+
+_RETRY_S: Final = 0.05
+
+
+async def join_cluster(zookeeper: Client, storage: NodeStorage, machine: Machine) -> str:
+    """The id of the cluster. A controller creates it if it is missing, and a broker waits for that.
+
+    Raises IdentityError if the node belongs to another cluster.
+    """
+    await finish_takeover(zookeeper, storage.takeover)
+    while True:
+        with suppress(ConnectionLoss, SessionExpired, TransactionError):
+            try:
+                cluster_id = decode_cluster_id((await zookeeper.get(CLUSTER_ID)).data)
+                break
+            except NoNodeError:
+                if storage.member is not None:
+                    proposed = storage.cluster_id or new_id(machine)
+                    await _create_cluster(zookeeper, proposed, storage.member.record.znodes)
+                    continue
+        await asyncio.sleep(_RETRY_S)
+    if storage.cluster_id not in (None, cluster_id):
+        raise IdentityError(
+            f"this node belongs to cluster {storage.cluster_id}, but its controllers to cluster {cluster_id}; correct"
+            " the addresses of the controllers or cluster.id, or use other directories"
+        )
+    return cluster_id
+
+
+async def _create_cluster(zookeeper: Client, cluster_id: str, znodes: Mapping[str, str]) -> None:
+    initial = {CLUSTER_ID: encode_cluster_id(cluster_id), **{path: text.encode() for path, text in znodes.items()}}
+    for path in initial:
+        await zookeeper.ensure(path.rpartition("/")[0])
+    async with zookeeper.transaction() as transaction:
+        for path, data in initial.items():
+            transaction.create(path, data)
+
+
+def new_id(machine: Machine) -> str:
+    """An id for a cluster or a directory."""
+    return uuid_text(random_id(machine.chance))
+
+
+def write_identity(
+    directory: Path, node_id: int, cluster_id: str, machine: Machine, directory_id: str | None = None
+) -> None:
+    """Write ``meta.properties`` unless it exists. Raises StorageError."""
+    path = directory / META_PROPERTIES
+    if MetaProperties.read(path) is None:
+        make_directory(directory, machine.filesystem)
+        identity = MetaProperties(node_id, cluster_id, {"directory.id": directory_id or new_id(machine)})
+        replace_file(path, identity.encode(), machine.filesystem)

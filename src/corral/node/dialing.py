@@ -1,0 +1,87 @@
+"""Connections to the controller listeners of other nodes, with this node's TLS and SASL settings."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from typing import TYPE_CHECKING, Final
+
+from corral.node.status import MemberStatus
+from corral.sasl.exchange import AuthenticationError
+from corral.system.net.dialing import dial
+from corral.system.net.preamble import Channel, Hello, Preamble, RefusedError
+from corral.system.repeated_warnings import RateLimitedLog
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from corral.kafka.client.connection import Authenticator
+    from corral.kafka.server.config.node import NodeSettings
+    from corral.system.host import Machine
+    from corral.system.net.address import Address
+    from corral.system.tls.contexts import Contexts
+
+log = logging.getLogger(__name__)
+
+_STATUS_TIMEOUT_S: Final = 2.0
+
+
+class Dialer:
+    """Opens channels to controllers."""
+
+    def __init__(self, node: NodeSettings | None, cluster_id: str | None, machine: Machine) -> None:
+        """Without ``node`` the listener is PLAINTEXT. Raises ConfigError."""
+        self.cluster_id = cluster_id
+        self.contexts: Contexts | None = None
+        self._authenticator: Authenticator | None = None
+        self._limited_log = RateLimitedLog(machine.clock, log)
+        # Imported here because a member without TLS or SASL needs less memory without them.
+        if node is not None and node.listeners[0].tls is not None:
+            from corral.system.tls.contexts import Contexts
+
+            self.contexts = Contexts(node.listeners[0].tls, is_server=False)
+        if node is not None and node.login is not None:
+            from corral.kafka.client.authentication import make_authenticator
+
+            self._authenticator = make_authenticator(node.login, machine)
+
+    async def introduce(self, preamble: Preamble, host: str, channel: Channel = Channel.CLIENT) -> bytes:
+        """Run the preamble on a new connection, and return the response. Raises RefusedError and other OSErrors."""
+        authenticator = self._authenticator
+        try:
+            if authenticator is None:
+                return await preamble.introduce(Hello(channel, self.cluster_id), None)
+            hello = Hello(channel, self.cluster_id, authenticator.mechanism)
+            return await preamble.introduce(hello, await authenticator.begin(host))
+        except AuthenticationError as error:
+            raise RefusedError(f"authentication has failed: {error}") from None
+
+    async def open(self, address: Address, channel: Channel, timeout_s: float) -> tuple[Preamble, bytes]:
+        """A connection that is ready for the protocol of a channel, and the response. Raises OSError."""
+        tls = None if self.contexts is None else self.contexts.current()
+        try:
+            _, preamble = await dial(Preamble, *address, timeout_s=timeout_s, tls=tls)
+            try:
+                async with asyncio.timeout(timeout_s):
+                    return preamble, await self.introduce(preamble, address.host, channel)
+            except BaseException:
+                preamble.transport.abort()
+                raise
+        except (RefusedError, ssl.SSLError) as error:
+            self._limited_log.warn(f"{address} {error}", "cannot use the controller at %s: %s", address, error)
+            raise
+
+    async def status(self, address: Address) -> MemberStatus | None:
+        """None unless one of Corral's controllers responds there."""
+        try:
+            preamble, response = await self.open(address, Channel.STATUS, _STATUS_TIMEOUT_S)
+            preamble.transport.abort()
+            return MemberStatus.decode(response)
+        except (OSError, ValueError) as error:
+            log.debug("the controller at %s: %s", address, error)
+            return None
+
+    async def statuses(self, addresses: Iterable[Address]) -> list[MemberStatus]:
+        """The responses of several controllers, which are asked at the same time."""
+        return list(filter(None, await asyncio.gather(*map(self.status, dict.fromkeys(addresses)))))

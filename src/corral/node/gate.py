@@ -1,0 +1,169 @@
+"""The controller listeners of a member: admits each connection, and hands it to the protocol of its channel.
+
+A connection without a preamble is a ZooKeeper client. It is admitted only where TLS alone, or nothing, authenticates.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final, Protocol
+
+from corral.system.net.listeners import close_listeners, listen
+from corral.system.net.preamble import MAGIC, Channel, Frame, Hello, Preamble, RefusedError
+from corral.system.repeated_warnings import RateLimitedLog
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from corral.system.host import Machine
+    from corral.system.net.address import Address
+    from corral.system.net.listeners import Listener
+    from corral.system.tls.handshakes import Handshakes
+
+log = logging.getLogger(__name__)
+
+_PREAMBLE_MAX_S: Final = 10.0
+_PENDING_MAX: Final = 1000
+"""Connections that are not admitted yet. Beyond that the oldest is closed."""
+_REASON_MAX: Final = 300
+"""Characters of a reason in the log. It may contain names that clients have sent."""
+
+
+class Admission(Protocol):
+    """The security of one listener."""
+
+    @property
+    def handshakes(self) -> Handshakes | None:
+        """None without TLS."""
+
+    async def admit(self, preamble: Preamble, mechanism: str | None) -> None:
+        """Authenticate and authorize a connection. Raises RefusedError, and other OSErrors."""
+
+
+class Gate:
+    """See the module."""
+
+    def __init__(self, cluster_id: Callable[[], str | None], status: Callable[[], bytes], machine: Machine) -> None:
+        self.routes: dict[Channel, Callable[[], asyncio.BaseProtocol]] = {}
+        """Makes the protocols of the channels that are served now."""
+        self.serves_clients: Callable[[], bool] = lambda: False
+        self._cluster_id = cluster_id
+        self._status = status
+        self._machine = machine
+        self._limited_log = RateLimitedLog(machine.clock, log)
+        self._listeners: list[Listener] = []
+        self._pending: dict[Preamble, asyncio.Task[None]] = {}
+        self._is_closed = False
+
+    async def listen(self, address: Address, admission: Admission | None) -> None:
+        """Without ``admission`` every connection is admitted. Raises OSError."""
+        listener = await listen(self._machine, *address)
+        self._listeners.append(listener)
+        await listener.serve(
+            lambda: _Arrival(lambda preamble: self._arrived(preamble, admission)),
+            None if admission is None else admission.handshakes,
+        )
+
+    async def close(self) -> None:
+        """Stop listening. Admitted connections belong to their protocols."""
+        self._is_closed = True
+        await close_listeners(self._listeners)
+        for preamble in self._pending:
+            preamble.transport.abort()
+        if self._pending:
+            await asyncio.wait(list(self._pending.values()))
+
+    def _arrived(self, preamble: Preamble, admission: Admission | None) -> None:
+        if self._is_closed:
+            preamble.transport.abort()
+            return
+        if len(self._pending) >= _PENDING_MAX:
+            next(iter(self._pending)).transport.abort()
+        self._pending[preamble] = asyncio.get_running_loop().create_task(self._handle(preamble, admission))
+
+    async def _handle(self, preamble: Preamble, admission: Admission | None) -> None:
+        host = preamble.peer_host
+        try:
+            async with asyncio.timeout(_PREAMBLE_MAX_S):
+                if await preamble.peek(len(MAGIC)) == MAGIC:
+                    await self._take_channel(preamble, admission)
+                else:
+                    await self._take_plain_client(preamble, admission)
+        except (RefusedError, ValueError) as error:
+            reason = str(error)[:_REASON_MAX]
+            self._limited_log.warn(f"{host} {reason}", "the controller listener refuses %s: %s", host, reason)
+            preamble.transport.close()
+        except OSError as error:
+            log.debug("the connection from %s has ended: %s", host, error)
+            preamble.transport.abort()
+        finally:
+            del self._pending[preamble]
+
+    async def _take_plain_client(self, preamble: Preamble, admission: Admission | None) -> None:
+        # After its length, a ConnectRequest has protocol version 0, and a request of Kafka its API key.
+        if not (await preamble.peek(4)).isalpha() and any((await preamble.peek(8))[4:]):
+            raise RefusedError(
+                "it seems to speak Kafka's protocol. Kafka's clients and tools use the listener of a broker"
+                " (--bootstrap-server), and Apache's nodes cannot join this cluster"
+            )
+        if admission is not None:
+            await admission.admit(preamble, None)
+        self._hand_over(preamble, Channel.CLIENT)
+
+    async def _take_channel(self, preamble: Preamble, admission: Admission | None) -> None:
+        await preamble.read(len(MAGIC))
+        _, payload = await preamble.receive()
+        hello = Hello.decode(payload)
+        try:
+            await self._admit(preamble, hello, admission)
+        except RefusedError as error:
+            preamble.send(Frame.REFUSED, str(error).encode())
+            raise
+        except ConnectionRefusedError as error:
+            preamble.send(Frame.UNAVAILABLE, str(error).encode())
+            preamble.transport.close()
+            return
+        if hello.channel is Channel.STATUS:
+            preamble.send(Frame.ACCEPTED, self._status())
+            preamble.transport.close()
+        else:
+            preamble.send(Frame.ACCEPTED)
+            self._hand_over(preamble, hello.channel)
+
+    async def _admit(self, preamble: Preamble, hello: Hello, admission: Admission | None) -> None:
+        # The users and ACLs of a member that serves no clients may be out of date, so it must not refuse one.
+        self._check_served(hello.channel)
+        if admission is not None:
+            await admission.admit(preamble, hello.mechanism)
+        elif hello.mechanism is not None:
+            raise RefusedError("the client uses SASL, and this listener does not")
+        own_cluster = self._cluster_id()
+        if None not in (own_cluster, hello.cluster_id) and own_cluster != hello.cluster_id:
+            raise RefusedError(
+                f"the controller belongs to cluster {own_cluster}, and the other node to {hello.cluster_id}; check"
+                " the addresses of the controllers and the directories of both"
+            )
+        self._check_served(hello.channel)
+
+    def _check_served(self, channel: Channel) -> None:
+        if channel is Channel.CLIENT and not self.serves_clients():
+            raise ConnectionRefusedError("the controller has no leader")
+        if channel is not Channel.STATUS and channel not in self.routes:
+            raise ConnectionRefusedError(f"the controller takes no {channel} connections now")
+
+    def _hand_over(self, preamble: Preamble, channel: Channel) -> None:
+        if channel in self.routes:
+            preamble.hand_over(self.routes[channel]())
+        else:
+            preamble.transport.close()
+
+
+class _Arrival(Preamble):
+    def __init__(self, arrived: Callable[[Preamble], None]) -> None:
+        super().__init__()
+        self._arrived = arrived
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._arrived(self)

@@ -1,0 +1,202 @@
+"""The controller of a node: a member of an ensemble behind the controller listeners."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from corral.node.dialing import Dialer
+from corral.node.discovery import Discovery
+from corral.node.gate import Gate
+from corral.node.shared_port import ClientChannel, MemberChannels
+from corral.node.status import MemberStatus
+from corral.node.voters import server_line, voters_in
+from corral.system.errors import StorageError
+from corral.system.host import Machine
+from corral.zookeeper.quorum.ensemble import parse_ensemble
+from corral.zookeeper.quorum.leader.term import Leader
+from corral.zookeeper.quorum.peer import Peer
+from corral.zookeeper.server.config.membership import PeerAddress
+from corral.zookeeper.server.config.model import (
+    ALL_WORDS,
+    AuthConfig,
+    Limits,
+    QuorumConfig,
+    ServerConfig,
+    StorageConfig,
+    TreeConfig,
+)
+from corral.zookeeper.storage.files import CURRENT_EPOCH, MEMBERS, VERSION_DIRECTORY
+
+if TYPE_CHECKING:
+    from corral.node.admission import ListenerAdmission
+    from corral.node.member_settings import MemberSettings
+
+log = logging.getLogger(__name__)
+
+_TICK_MS: Final = 250
+_INIT_LIMIT_MS: Final = 20_000
+"""For a follower to receive the leader's snapshot."""
+_SESSION_MAX_MS: Final = 3_600_000
+_PURGE_INTERVAL_MS: Final = 3_600_000
+
+
+class Member:
+    """See :class:`corral.system.program.Program`. The start returns before there is a quorum."""
+
+    def __init__(self, settings: MemberSettings, machine: Machine | None = None) -> None:
+        """Raises ConfigError."""
+        self.stopped = asyncio.Event()
+        self.peer: Peer | None = None
+        """Set once the member knows its quorum."""
+        self._settings = settings
+        self._machine = machine = machine or Machine()
+        self._dialer = Dialer(settings.secured and settings.secured.node, settings.cluster_id, machine)
+        self._gate = Gate(self._cluster_id, lambda: self.status().encode(), machine)
+        self._discovery = Discovery(settings)
+        self._admissions: list[ListenerAdmission] = []
+        self._runner: asyncio.Task[None] | None = None
+        self._failed: StorageError | None = None
+
+    @property
+    def failed(self) -> StorageError | None:
+        """Why the member ended by itself."""
+        return self._failed or (None if self.peer is None else self.peer.failed)
+
+    async def start(self) -> None:
+        """Listen, and open the data. Raises StorageError, OSError, ConfigError."""
+        has_data = (self._settings.directory / VERSION_DIRECTORY / CURRENT_EPOCH).exists()
+        # Until the data is open, other controllers must not take this one for empty.
+        self._discovery.knows_history |= has_data
+        try:
+            await self._listen()
+            if has_data:
+                await self._start_peer(votes_without_history=False)
+                self._discovery.knows_history = False
+        except BaseException:
+            await self.stop()
+            raise
+        for admission in self._admissions:
+            admission.warn_if_open()
+        self._runner = asyncio.get_running_loop().create_task(self._run(), name="controller quorum")
+
+    async def _listen(self) -> None:
+        config = self._settings.secured
+        if config is None or config.node is None:
+            for address in self._settings.listens_at:
+                await self._gate.listen(address, None)
+            return
+        # Imported here because it loads much of the broker.
+        from corral.node.admission import ListenerAdmission
+
+        for listener, address in zip(config.node.listeners, self._settings.listens_at, strict=True):
+            admission = ListenerAdmission(listener, config, self._read, self._machine)
+            self._admissions.append(admission)
+            await admission.authentication.start()
+            await self._gate.listen(address, admission)
+
+    async def _run(self) -> None:
+        try:
+            if self.peer is None:
+                await self._discovery.run(self._dialer)
+                if self._discovery.voters != self._settings.record.voters:
+                    record = replace(self._settings.record, voters=self._discovery.voters)
+                    record.write(self._settings.directory, self._machine.filesystem)
+                await self._start_peer(votes_without_history=not self._discovery.knows_history)
+            assert self.peer is not None
+            await self.peer.stopped.wait()
+        except StorageError as error:
+            log.critical("the controller cannot start: %s", error)
+            self._failed = error
+        finally:
+            self.stopped.set()
+
+    async def _start_peer(self, *, votes_without_history: bool) -> None:
+        settings, machine, voters = self._settings, self._machine, self._discovery.voters
+        lines = [server_line(node_id, address) for node_id, address in voters.items()]
+        if settings.node_id not in voters:
+            lines.append(server_line(settings.node_id, settings.own_address, votes=False))
+        if settings.record.is_dynamic and (settings.directory / VERSION_DIRECTORY / MEMBERS).exists():
+            # With any version, these lines do not replace the recorded voters.
+            lines.append("version=1")
+        config = _server_config(settings)
+        peer = Peer(
+            settings.node_id,
+            parse_ensemble("\n".join(lines)),
+            config,
+            init_limit=max(_INIT_LIMIT_MS, settings.fetch_timeout_ms) // _TICK_MS,
+            sync_limit=max(settings.fetch_timeout_ms // _TICK_MS, 2),
+            machine=machine,
+            security=MemberChannels(config, self._gate, self._dialer, machine),
+            client_port=ClientChannel(config, self._gate, machine),
+            votes_without_history=votes_without_history,
+        )
+        self.peer = peer
+        await peer.start()
+
+    async def stop(self) -> None:
+        """Leave the quorum."""
+        if self._runner is not None:
+            self._runner.cancel()
+            await asyncio.wait([self._runner])
+        await self._gate.close()
+        if self.peer is not None:
+            await self.peer.stop()
+        for admission in self._admissions:
+            await admission.authentication.stop()
+        self.stopped.set()
+
+    def status(self) -> MemberStatus:
+        """What other nodes are told."""
+        settings, peer, discovery = self._settings, self.peer, self._discovery
+        status = MemberStatus(settings.node_id, discovery.voters, settings.record.is_dynamic, discovery.knows_history)
+        if peer is None or not peer.is_open:
+            return status
+        learners = peer.term.learners.values() if isinstance(peer.term, Leader) else ()
+        return status._replace(
+            voters=voters_in(peer.elector.election.committed.to_text()),
+            knows_history=discovery.knows_history or peer.history.last_zxid > 0,
+            leader_id=peer.leader,
+            epoch=0 if peer.term is None else peer.term.epoch,
+            last_zxid=peer.history.last_zxid,
+            learners={learner.sid: learner.acknowledged for learner in learners if learner.is_synced},
+        )
+
+    def _read(self, path: str) -> bytes:
+        """The data of a znode as this member has it; empty if it has none."""
+        znode = self.peer.history.tree.nodes.get(path.encode()) if self.peer and self.peer.is_open else None
+        return b"" if znode is None else znode.data or b""
+
+    def _cluster_id(self) -> str | None:
+        # Only a serving member knows that the znode is committed.
+        is_serving = self.peer is not None and self.peer.server is not None
+        if self._dialer.cluster_id is None and is_serving and (data := self._read("/cluster/id")):
+            self._dialer.cluster_id = json.loads(data)["id"]
+        return self._dialer.cluster_id
+
+
+def _server_config(settings: MemberSettings) -> ServerConfig:
+    host, port = settings.listens_at[0]
+    return ServerConfig(
+        data_dir=settings.directory,
+        client_port=port,
+        client_port_address=host or None,
+        tick_time_ms=_TICK_MS,
+        max_session_timeout_ms=_SESSION_MAX_MS,
+        four_letter_words=frozenset({ALL_WORDS}),
+        server_id=settings.node_id,
+        has_wide_server_ids=True,
+        storage=StorageConfig(prealloc_size_kb=1024, purge_interval_ms=_PURGE_INTERVAL_MS),
+        tree=TreeConfig(reconfig_enabled=settings.record.is_dynamic),
+        # The gate admits only principals that may do everything.
+        auth=AuthConfig(skip_acl=True),
+        limits=Limits(max_client_connections=0),
+        quorum=QuorumConfig(
+            standalone_enabled=False,
+            listens_at=(PeerAddress(host, port, port),),
+            last_notification_interval_ms=settings.fetch_timeout_ms,
+        ),
+    )

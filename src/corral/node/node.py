@@ -1,0 +1,116 @@
+"""Starts and stops the controller and the broker of one node."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final
+
+from corral import client
+from corral.node.cluster_identity import join_cluster, write_identity
+from corral.node.quorum_client import QuorumClient
+from corral.node.startup import open_storage
+from corral.services import Services
+from corral.system.errors import StorageError
+from corral.system.host import Machine
+
+if TYPE_CHECKING:
+    from corral.kafka.server.config import BrokerConfig
+    from corral.node.member_settings import MemberSettings
+    from corral.system.program import Program
+
+log = logging.getLogger(__name__)
+
+_WARNING_INTERVAL_S: Final = 10.0
+
+
+class Node(Services):
+    """The services of a file with ``process.roles``. The start waits until the controllers have a quorum."""
+
+    def __init__(self, config: BrokerConfig, machine: Machine | None = None) -> None:
+        """With ``machine``, which a simulator gives, the node starts no process and no heartbeat thread."""
+        assert config.node is not None
+        super().__init__(config, machine=machine)
+        self.settings = config.node
+        self.member: Program | None = None
+        self._is_real = machine is None
+        self._host = machine or Machine()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    @property
+    def failed(self) -> Exception | None:
+        """Why the controller or the broker ended by itself."""
+        return (None if self.member is None else self.member.failed) or super().failed
+
+    async def start(self) -> None:
+        """Return once the node serves. Raises StorageError, OSError, ConfigError, AuthFailedError, MembershipError."""
+        self._storage = open_storage(self.config, self.settings, self._host.filesystem)
+        self.quorum = self._quorum = QuorumClient(self.config, self._storage.cluster_id, self._host)
+        if self._storage.member is not None:
+            self.member = self._make_member(self._storage.member)
+            await self.member.start()
+            self._tasks.append(asyncio.create_task(self._end_with(self.member)))
+        try:
+            await self._start_unless_ended()
+        except BaseException:
+            await self._stop_controller()
+            raise
+
+    async def _start_unless_ended(self) -> None:
+        """A controller that fails ends the wait for the quorum."""
+        starting, ended = asyncio.create_task(super().start()), asyncio.create_task(self.stopped.wait())
+        try:
+            await asyncio.wait([starting, ended], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            ended.cancel()
+            starting.cancel()
+            await asyncio.wait([starting])
+        if starting.cancelled():
+            raise self.failed or StorageError("the controller has ended", self.settings.metadata_directory)
+        starting.result()
+
+    def _make_member(self, settings: MemberSettings) -> Program:
+        # Imported here because each process needs only one of them.
+        if self.settings.is_broker and self._is_real:
+            from corral.node.member_process import MemberProcess
+
+            return MemberProcess(settings)
+        from corral.node.member import Member
+
+        return Member(settings, self._host)
+
+    async def _end_with(self, member: Program) -> None:
+        await member.stopped.wait()
+        self.stopped.set()
+
+    async def connect(self) -> client.Client:
+        """Wait for the quorum, and join its cluster."""
+        node, quorum = self.settings, self._quorum
+        while self._client is None:
+            try:
+                self._client = await quorum.connect(_WARNING_INTERVAL_S, heartbeat=self._is_real)
+            except client.ConnectionLoss as error:
+                log.warning("node %d waits for a majority of the controllers: %s", node.node_id, error)
+        self._tasks.append(asyncio.create_task(quorum.follow_voters()))
+        quorum.dialer.cluster_id = cluster_id = await join_cluster(self._client, self._storage, self._host)
+        if node.is_controller:
+            write_identity(node.metadata_directory, node.node_id, cluster_id, self._host)
+            self._tasks.append(asyncio.create_task(quorum.register_voter()))
+        return self._client
+
+    async def _start(self) -> None:
+        await (super()._start() if self.settings.is_broker else self.connect())
+
+    async def stop(self) -> None:
+        """Stop the broker first, because its controlled shutdown needs the quorum."""
+        for task in self._tasks:
+            task.cancel()
+        await super().stop()
+        await self._stop_controller()
+
+    async def _stop_controller(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        if self.member is not None:
+            await self.member.stop()

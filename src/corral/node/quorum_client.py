@@ -1,0 +1,171 @@
+"""A node's client of the controller quorum: its session, the quorum's state, and changes of the voters."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from corral import client
+from corral.kafka.server.quorum import QuorumError, QuorumState, ReplicaState
+from corral.node.dialing import Dialer
+from corral.node.voters import server_line, voters_in
+from corral.system.net.preamble import RefusedError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from corral.kafka.server.config import BrokerConfig
+    from corral.node.status import MemberStatus
+    from corral.system.host import Machine
+    from corral.system.net.address import Address
+    from corral.system.net.preamble import Preamble
+
+log = logging.getLogger(__name__)
+
+_BACKOFF_MAX_S: Final = 0.2
+"""An election takes less, and partitions get no new leaders until the brokers have reconnected."""
+_RETRY_S: Final = 0.5
+
+
+class _Client(client.Client):
+    def use_servers(self, addresses: Iterable[Address]) -> None:
+        self._keeper.use_servers(addresses)
+
+
+class QuorumClient:
+    """See :class:`corral.kafka.server.quorum.Quorum`."""
+
+    def __init__(self, config: BrokerConfig, cluster_id: str | None, machine: Machine) -> None:
+        """Raises ConfigError."""
+        assert config.node is not None
+        self._node = node = config.node
+        self._session_s = config.zookeeper.zookeeper_session_timeout_ms / 1000
+        self._machine = machine
+        self.dialer = Dialer(node, cluster_id, machine)
+        self.listener = node.listeners[0].name
+        self.zookeeper: _Client
+        """Set by :meth:`connect`."""
+        self._has_connected = False
+        own = (node.own_address,) if node.is_controller else ()
+        self._configured = self._addresses = tuple(dict.fromkeys((*node.controllers, *own)))
+
+    async def connect(self, timeout_s: float, *, heartbeat: bool = True) -> client.Client:
+        """Begin a session. Raises ConnectionLoss, AuthFailedError."""
+        settings = client.connect(
+            map(str, self._addresses),
+            session_timeout=self._session_s,
+            connect_timeout=timeout_s,
+            backoff_max=_BACKOFF_MAX_S,
+            heartbeat=heartbeat,
+        ).settings
+        contexts = self.dialer.contexts
+        settings = replace(settings, ssl=None if contexts is None else contexts.current, introduce=self._introduce)
+        self.zookeeper = await _Client(settings, self._machine.chance).start()
+        self._has_connected = True
+        return self.zookeeper
+
+    async def _introduce(self, preamble: Preamble, host: str) -> None:
+        try:
+            await self.dialer.introduce(preamble, host)
+        except RefusedError as error:
+            if not self._has_connected:
+                raise
+            # A refusal closes a client without a session for good. A running broker must try the other controllers.
+            raise ConnectionAbortedError(str(error)) from None
+
+    async def follow_voters(self) -> None:
+        """Connect to the current voters too, because the bootstrap servers may leave the quorum."""
+        changed = asyncio.Event()
+        while True:
+            changed.clear()
+            try:
+                configuration = await self.zookeeper.get_config(watch=lambda _: changed.set())
+            except (client.ConnectionLoss, client.SessionExpired):
+                await asyncio.sleep(_RETRY_S)
+                continue
+            voters = voters_in(configuration.data.decode())
+            self._addresses = tuple(dict.fromkeys((*voters.values(), *self._configured)))
+            self.zookeeper.use_servers(self._addresses)
+            await changed.wait()
+
+    async def register_voter(self) -> None:
+        """Publish this controller's address if it has changed. With auto-join, become a voter (KIP-853)."""
+        node = self._node
+        while True:
+            try:
+                leader = await self._leader()
+                known = leader.voters.get(node.node_id)
+                if leader.is_dynamic and known != node.own_address and (known or node.joins_automatically):
+                    await self.add_voter(node.node_id, node.own_address)
+            except QuorumError as error:
+                log.debug("controller %d is not registered yet: %s", node.node_id, error)
+                await asyncio.sleep(_RETRY_S)
+            else:
+                return
+
+    async def _leader(self) -> MemberStatus:
+        tasks = [asyncio.create_task(self._ask(address)) for address in self._addresses]
+        try:
+            while tasks:
+                await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in tasks if task.done()]:
+                    tasks.remove(task)
+                    if (status := task.result()) is not None:
+                        return status
+        finally:
+            for task in tasks:
+                task.cancel()
+        raise QuorumError("the controller quorum has no leader")
+
+    async def _ask(self, address: Address) -> MemberStatus | None:
+        """The status of the leader that a controller follows."""
+        status = await self.dialer.status(address)
+        if status is not None and status.leader_id != status.node_id and status.leader_id in status.voters:
+            status = await self.dialer.status(status.voters[status.leader_id])
+        return status if status is not None and status.leader_id == status.node_id else None
+
+    async def is_dynamic(self) -> bool:
+        """See :class:`corral.kafka.server.quorum.Quorum`."""
+        return (await self._leader()).is_dynamic
+
+    async def describe(self) -> QuorumState:
+        """See :class:`corral.kafka.server.quorum.Quorum`."""
+        leader = await self._leader()
+        zxids = {**leader.learners, leader.node_id: leader.last_zxid}
+        return QuorumState(
+            leader.node_id,
+            leader.epoch,
+            leader.last_zxid,
+            tuple(ReplicaState(node_id, address, zxids.get(node_id)) for node_id, address in leader.voters.items()),
+            tuple(
+                ReplicaState(node_id, None, zxids[node_id]) for node_id in sorted(zxids.keys() - leader.voters.keys())
+            ),
+        )
+
+    async def add_voter(self, node_id: int, address: Address) -> None:
+        """See :class:`corral.kafka.server.quorum.Quorum`."""
+        status = await self.dialer.status(address)
+        if status is None or status.node_id != node_id or status.leader_id is None:
+            raise QuorumError(f"no controller {node_id} follows the leader at {address}; start it first")
+        await self._reconfigure(joining=[server_line(node_id, address)], leaving=[])
+
+    async def remove_voter(self, node_id: int) -> None:
+        """See :class:`corral.kafka.server.quorum.Quorum`."""
+        await self._reconfigure(joining=[], leaving=[str(node_id)])
+
+    async def _reconfigure(self, joining: list[str], leaving: list[str]) -> None:
+        if not await self.is_dynamic():
+            raise QuorumError("the voters are static: controller.quorum.voters names them")
+        try:
+            await self.zookeeper.reconfig(joining=joining, leaving=leaving)
+        except client.KeeperError as error:
+            # The leader may step down for the change before its response is sent.
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.zookeeper.connected(), self._session_s)
+            voters = (await self._leader()).voters
+            lines = {server_line(node_id, address) for node_id, address in voters.items()}
+            if not lines.issuperset(joining) or any(int(node_id) in voters for node_id in leaving):
+                raise QuorumError(f"the voters are unchanged: {type(error).__name__} {error}") from error

@@ -1,0 +1,44 @@
+"""What a controller says about itself on the status channel."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.node.record import decode_voters, encode_voters
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from corral.system.net.address import Address
+
+
+class MemberStatus(NamedTuple):
+    """One controller's view of its quorum."""
+
+    node_id: int
+    voters: Mapping[int, Address]
+    """Empty if it does not know them yet."""
+    is_dynamic: bool
+    knows_history: bool
+    """Whether it has evidence that the cluster has run, so that empty voters must not begin a new one."""
+    leader_id: int | None = None
+    """None unless it leads or follows."""
+    epoch: int = 0
+    last_zxid: int = 0
+    learners: Mapping[int, int] = {}
+    """On the leader, the last zxid that each connected controller has acknowledged."""
+
+    def encode(self) -> bytes:
+        return json.dumps(self._asdict() | {"voters": encode_voters(self.voters)}).encode()
+
+    @classmethod
+    def decode(cls, payload: bytes) -> MemberStatus:
+        """Fields of newer versions are skipped. Raises ValueError."""
+        try:
+            fields = json.loads(payload)
+            status = cls(**{name: fields[name] for name in cls._fields})
+            learners = {int(node_id): zxid for node_id, zxid in fields["learners"].items()}
+            return status._replace(voters=decode_voters(fields["voters"]), learners=learners)
+        except (KeyError, TypeError, AttributeError) as error:
+            raise ValueError(f"the status of a controller is malformed: {error!r}") from None

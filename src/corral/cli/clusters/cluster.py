@@ -182,20 +182,24 @@ def restart(target: Path, patience_s: float, remote: Remote) -> None:
 
 
 @cluster.command()
-@click.argument("target", type=click.Path(exists=True, path_type=Path), required=False)
+@click.argument("target", type=click.Path(path_type=Path), required=False)
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @remote_options
 @cluster_options
 def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool) -> None:
     """Print what is wrong with a cluster and what to do, and then a table of its brokers.
 
-    TARGET can also be the server.properties of one of the brokers. Without a TARGET, the brokers at --bootstrap-server
-    are asked, of any cluster that speaks Kafka's protocol.
+    TARGET can also be the server.properties of one of the brokers, or HOST:PORT. Without a TARGET, the brokers at
+    --bootstrap-server are asked, of any cluster that speaks Kafka's protocol.
 
     The exit status is 0 if all is well, 1 if something is missing but clients can work, and 2 if some clients cannot.
     """
+    properties = cluster.properties
+    if target is not None and not target.exists():
+        if ":" not in str(target):
+            raise click.BadParameter(f"{target} does not exist, and is not HOST:PORT", param_hint="TARGET")
+        properties, target = replace(properties, bootstrap_servers=str(target)), None
     if target is None or (target.is_file() and is_broker_file(target)):
-        properties = cluster.properties
         if target is not None:
             address = program_of(ServerArguments((str(target),)), is_to_run=False).address
             properties = replace(properties, bootstrap_servers=str(address))

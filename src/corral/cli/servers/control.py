@@ -5,6 +5,8 @@ They control a broker if the configuration file is a ``server.properties``, or i
 
 import functools
 import json
+import os
+import shlex
 import sys
 from collections.abc import Callable
 
@@ -12,6 +14,7 @@ import click
 
 from corral.cli.reporter import TERMINAL
 from corral.cli.servers.server_options import configuration_options
+from corral.ops.errors import OpsError
 from corral.ops.processes import background
 from corral.ops.processes.background import Program
 from corral.ops.processes.pidfile import PidFile
@@ -30,9 +33,34 @@ def program_options(command: Callable[..., None]) -> Callable[..., None]:
     )
     @functools.wraps(command)
     def with_port(args: ServerArguments, zookeeper_port: int | None, **others: object) -> None:
-        command(args._replace(zookeeper_port=zookeeper_port), **others)
+        args = args._replace(zookeeper_port=zookeeper_port)
+        path = args.file(os.environ)
+        if path is not None and path.is_dir() and args.arguments != ("broker",):
+            line = f"corral cluster {command.__name__} {shlex.quote(str(path))}"
+            raise click.UsageError(f"{path} is a directory: use `{line}`, or `corral ensemble` if it has no brokers")
+        command(args, **others)
 
     return with_port
+
+
+def or_running_broker(args: ServerArguments) -> ServerArguments:
+    """Without a file, the arguments mean the broker of ``corral start broker`` if it runs and no server does."""
+
+    def is_running(arguments: ServerArguments) -> bool:
+        try:
+            return program_of(arguments, is_to_run=False).pid_file.is_held()
+        except OpsError:
+            return False
+
+    if args.arguments or args.file(os.environ) is not None:
+        return args
+    broker = args._replace(arguments=("broker",))
+    if not is_running(broker):
+        return args
+    if is_running(args):
+        click.echo("A broker runs, too. For it, add the word broker, as in: corral stop broker", err=True)
+        return args
+    return broker
 
 
 @click.command()
@@ -53,14 +81,14 @@ def stop(args: ServerArguments) -> None:
 
     Use the same arguments as for its start. They name its data directory and pid file.
     """
-    sys.exit(stop_program(pid_file_of(args, TERMINAL.error)))
+    sys.exit(stop_program(pid_file_of(or_running_broker(args), TERMINAL.error)))
 
 
 @click.command()
 @program_options
 def restart(args: ServerArguments) -> None:
     """Stop a server in the background, if it runs, and start it again."""
-    program = program_of(args)
+    program = program_of(or_running_broker(args))
     sys.exit(stop_program(program.pid_file) or start_program(program))
 
 
@@ -69,7 +97,7 @@ def restart(args: ServerArguments) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def status(args: ServerArguments, as_json: bool) -> None:
     """Print whether a server serves clients, and its mode. The exit status is 0 if it does."""
-    sys.exit(print_status(program_of(args, is_to_run=False), as_json=as_json))
+    sys.exit(print_status(program_of(or_running_broker(args), is_to_run=False), as_json=as_json))
 
 
 def start_program(program: Program) -> int:

@@ -82,7 +82,9 @@ def store(home, given, *runs):
                 data_set.commit(
                     data_set.write(connection, "pending", columns=roller.columns),
                     columns=roller.columns,
-                    state_files=() if state is None else state.checkpoint(data_set.directory),
+                    state_files=()
+                    if state is None
+                    else state.checkpoint(data_set.directory / data_set.new_file_name(".state")),
                 )
                 delete_unlisted(data_set.directory, data_set.manifest.state_files)
     return counts, problems

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+from corral.system.errors import StorageError
 from corral.timeline import manifest as manifests
 from corral.timeline.columns import Merge, quote, stored_types, text
 from corral.timeline.errors import TimelineError
-from corral.timeline.manifest import Manifest, Segment
+from corral.timeline.iceberg.link import read_link, require_pyiceberg
+from corral.timeline.manifest import Manifest
+from corral.timeline.segments import select_rows
 from corral.timeline.sketch_format import find_conflict
+
+if TYPE_CHECKING:
+    from corral.timeline.iceberg.table import IcebergTable
 
 
 class UnknownDataSetError(TimelineError):
@@ -24,7 +30,7 @@ class Catalog:
 
     def __init__(self, home: Path) -> None:
         self.home = home
-        self._read: dict[str, tuple[tuple[int, int, int], Manifest]] = {}
+        self._read: dict[str, tuple[tuple[int, int, int], Manifest | IcebergTable]] = {}
 
     def names(self) -> list[str]:
         """The names of the data sets, in order."""
@@ -40,20 +46,19 @@ class Catalog:
             # The file is replaced, never changed.
             identity = (status.st_ino, status.st_mtime_ns, status.st_size)
             known = self._read.get(name)
-            if known is not None and known[0] == identity:
-                return known[1]
-            manifest = manifests.read(directory)
+            if known is None or known[0] != identity:
+                known = self._read[name] = (identity, _open(directory))
         except (FileNotFoundError, NotADirectoryError):
             self._read.pop(name, None)
             raise UnknownDataSetError(f"there is no data set {name!r}") from None
-        self._read[name] = (identity, manifest)
-        return manifest
+        return known[1] if isinstance(known[1], Manifest) else known[1].load().state.manifest
 
     def rows(self, manifest: Manifest, start_ms: int | None = None, end_ms: int | None = None) -> str:
         """A SELECT in DuckDB's SQL that reads the files with rows of an interval, the end not included.
 
         It has all columns of :func:`~corral.timeline.columns.stored_types`, also if there are no rows. The
-        first and the last file may have rows outside of the interval.
+        first and the last file may have rows outside of the interval. For an Iceberg table outside of ``home`` the
+        connection needs :func:`corral.timeline.iceberg.remote_files.register`.
         """
         segments = [
             segment
@@ -72,14 +77,15 @@ class Catalog:
         return f"SELECT {columns} FROM ({select_rows(self.home / manifest.name, manifest, segments)})"
 
 
-def select_rows(directory: Path, manifest: Manifest, segments: Iterable[Segment]) -> str:
-    """A SELECT that reads some files of a data set. It has all columns in their stored types, even new ones."""
-    types = stored_types(manifest.columns)
-    empty = ", ".join(f"NULL::{kind} AS {quote(name)}" for name, kind in types.items())
-    files = ", ".join(text(str(directory / segment.file)) for segment in segments)
-    if not files:
-        return f"SELECT {empty} WHERE false"
-    return (
-        f"SELECT {', '.join(map(quote, types))} FROM (SELECT {empty} WHERE false UNION ALL BY NAME "
-        f"SELECT * FROM read_parquet([{files}], union_by_name = true, hive_partitioning = false))"
-    )
+def _open(directory: Path) -> Manifest | IcebergTable:
+    link = read_link(directory)
+    if link is None:
+        return manifests.read(directory)
+    try:
+        require_pyiceberg()
+    except TimelineError as error:
+        # Only this datasource cannot be read.
+        raise StorageError(str(error), directory) from None
+    from corral.timeline.iceberg.table import IcebergTable
+
+    return IcebergTable(directory, link)

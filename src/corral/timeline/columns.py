@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
+
+from corral.timeline.errors import ConflictError
 
 TIME: Final = "__time"
 """The column that every data set has: the beginning of the row's interval."""
@@ -62,6 +64,9 @@ ELEMENTS: Final = {
     ColumnType.STRINGS: ColumnType.STRING,
 }
 """The array types, and the types of their elements."""
+_ARRAY_OF: Final = {element: array for array, element in ELEMENTS.items()}
+_WIDTH: Final = (ColumnType.LONG, ColumnType.DOUBLE, ColumnType.STRING)
+"""Each type can hold the values of those before it."""
 
 
 class Column(NamedTuple):
@@ -88,6 +93,30 @@ class Column(NamedTuple):
         if self.type is ColumnType.JSON:
             return f"CASE WHEN json_valid({name}) THEN CAST({name} AS JSON) ELSE to_json({name}) END"
         return f"TRY_CAST({split_values(name) if self.type in ELEMENTS else name} AS {SQL_TYPES[self.type]})"
+
+
+def widest_type(types: Collection[ColumnType]) -> ColumnType:
+    """The narrowest type of an auto column that holds the values of all these types."""
+    if ColumnType.JSON in types:
+        return ColumnType.JSON
+    widest = max((ELEMENTS.get(each, each) for each in types), key=_WIDTH.index)
+    return _ARRAY_OF[widest] if ELEMENTS.keys() & types else widest
+
+
+def merge_columns(stored: Iterable[Column], wanted: Iterable[Column]) -> tuple[Column, ...]:
+    """The columns that hold the rows of two writers. Raises ConflictError if there are none."""
+    columns = {column.name.lower(): column for column in stored}
+    for column in wanted:
+        known = columns.setdefault(column.name.lower(), column)
+        is_auto = known.is_auto or column.is_auto
+        if (known.name, known.merge) != (column.name, column.merge) or (known.type is not column.type and not is_auto):
+            raise ConflictError(f"another process has added the column {known.name} with another name or type")
+        columns[column.name.lower()] = known._replace(
+            type=known.type if known.type is column.type else widest_type({known.type, column.type}),
+            is_auto=is_auto,
+            is_multi_value=known.is_multi_value or column.is_multi_value,
+        )
+    return tuple(columns.values())
 
 
 def split_values(stored: str) -> str:

@@ -23,6 +23,7 @@ from corral.timeline.columns import quote, text
 from corral.timeline.engine import connect
 from corral.timeline.errors import TimelineError
 from corral.timeline.expressions import multi_value
+from corral.timeline.iceberg.reading import REMOTE
 from corral.timeline.manifest import Manifest
 
 log = logging.getLogger(__name__)
@@ -189,7 +190,7 @@ class Database:
             f"max_execution_time={_milliseconds(time_limit_s)}",
             # Only this setting can be changed afterwards.
             "allowed_configs=['max_execution_time']",
-            f"allowed_directories=[{text(f'{self.directory}/')}]",
+            f"allowed_directories=[{text(f'{self.directory}/')}, {text(REMOTE)}]",
             "enable_external_access=false",
             "lock_configuration=true",
         ):
@@ -313,8 +314,13 @@ class Database:
         """The statement, with the data sets that it reads as tables."""
         if not tables:
             return sql
+        manifests = {rows.name: self.manifest(rows.name) for rows in tables.values()}
+        if any(manifest.table is not None for manifest in manifests.values()):
+            from corral.timeline.iceberg import remote_files
+
+            remote_files.register(self._root)
         defined = ", ".join(
-            f"{quote(table)} AS NOT MATERIALIZED ({self.catalog.rows(self.manifest(rows.name), *rows[1:])})"
+            f"{quote(table)} AS NOT MATERIALIZED ({self.catalog.rows(manifests[rows.name], *rows[1:])})"
             for table, rows in sorted(tables.items())
         )
         if not has_with:

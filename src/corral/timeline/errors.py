@@ -2,9 +2,19 @@
 
 from __future__ import annotations
 
+from corral.system.errors import StorageError
+
 
 class TimelineError(Exception):
     """The work cannot go on until somebody changes something."""
+
+
+class ConflictError(TimelineError):
+    """A commit is refused because another process has changed the datasource. Nothing was stored."""
+
+
+class TableUnavailableError(StorageError):
+    """The catalog or the object store of an Iceberg table has failed. A commit may have happened or not."""
 
 
 class SpecificationError(TimelineError):

@@ -47,6 +47,16 @@ class StateFile(NamedTuple):
     rows: int
 
 
+class TableSnapshot(NamedTuple):
+    """The version of an Iceberg table that a manifest describes."""
+
+    uuid: str
+    metadata_location: str
+    snapshot_id: int | None
+    field_ids: Mapping[str, int]
+    """By the names of the stored columns. The table may have renamed its fields."""
+
+
 class FieldReport(NamedTuple):
     """What records have shown about the fields that the specification reads."""
 
@@ -78,6 +88,8 @@ class Manifest:
     state_files: tuple[StateFile, ...] = ()
     sketch_format: str = FIRST_SKETCH_FORMAT
     """How the DuckDB that wrote the sketches computes them."""
+    table: TableSnapshot | None = None
+    """None for a folder. The segments of a table name their files by absolute locations."""
 
     def times(self, start_ms: int | None = None, end_ms: int | None = None) -> Interval | None:
         """The interval of the rows between two times, if there can be any."""
@@ -104,8 +116,13 @@ class Manifest:
 
 def write(directory: Path, manifest: Manifest, filesystem: FileSystem = REAL) -> None:
     """Replace the manifest of a data set. Raises StorageError; then the old one holds."""
+    replace_file(directory / FILE, json.dumps(to_json(manifest), indent=1).encode(), filesystem)
+
+
+def to_json(manifest: Manifest) -> dict[str, Any]:
+    """The manifest as its file has it."""
     is_extended = manifest.state_files or any(column.is_auto for column in manifest.columns)
-    content = {
+    return {
         "format": _EXTENDED_FORMAT if is_extended else FORMAT,
         "name": manifest.name,
         "version": manifest.version,
@@ -119,7 +136,6 @@ def write(directory: Path, manifest: Manifest, filesystem: FileSystem = REAL) ->
         "specification": manifest.specification,
         "segments": [segment._asdict() for segment in manifest.segments],
     }
-    replace_file(directory / FILE, json.dumps(content, indent=1).encode(), filesystem)
 
 
 def read(directory: Path) -> Manifest:
@@ -130,32 +146,37 @@ def read(directory: Path) -> Manifest:
         content = json.loads(data)
         if content["format"] not in (FORMAT, _EXTENDED_FORMAT):
             raise StorageError(f"format {content['format']} is of another version of Corral", path)
-        report = content.get("report", {})
-        return Manifest(
-            name=content["name"],
-            columns=tuple(
-                Column(
-                    each["name"],
-                    ColumnType(each["type"]),
-                    Merge(each["merge"]) if "merge" in each else None,
-                    each.get("is_auto", False),
-                    each.get("is_multi_value", False),
-                )
-                for each in content["columns"]
-            ),
-            segments=tuple(Segment(**each) for each in content["segments"]),
-            offsets={
-                topic: {int(partition): offset for partition, offset in partitions.items()}
-                for topic, partitions in content["offsets"].items()
-            },
-            counters=content["counters"],
-            # Earlier versions stored some passwords of registries here.
-            specification=redact_tree(content["specification"]),
-            version=content["version"],
-            identities={topic: Identity(**ids) for topic, ids in content.get("identities", {}).items()},
-            report=FieldReport(**report | {"seen": frozenset(report.get("seen", ()))}),
-            state_files=tuple(StateFile(**each) for each in content.get("state_files", ())),
-            sketch_format=content.get("sketch_format", FIRST_SKETCH_FORMAT),
-        )
+        return from_json(content)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise StorageError(f"not a manifest: {error!r}", path) from error
+
+
+def from_json(content: Mapping[str, Any]) -> Manifest:
+    """The reverse of :func:`to_json`. Raises ValueError, KeyError, TypeError or AttributeError."""
+    report = content.get("report", {})
+    return Manifest(
+        name=content["name"],
+        columns=tuple(
+            Column(
+                each["name"],
+                ColumnType(each["type"]),
+                Merge(each["merge"]) if "merge" in each else None,
+                each.get("is_auto", False),
+                each.get("is_multi_value", False),
+            )
+            for each in content["columns"]
+        ),
+        segments=tuple(Segment(**each) for each in content["segments"]),
+        offsets={
+            topic: {int(partition): offset for partition, offset in partitions.items()}
+            for topic, partitions in content["offsets"].items()
+        },
+        counters=content["counters"],
+        # Earlier versions stored some passwords of registries here.
+        specification=redact_tree(content["specification"]),
+        version=content["version"],
+        identities={topic: Identity(**ids) for topic, ids in content.get("identities", {}).items()},
+        report=FieldReport(**report | {"seen": frozenset(report.get("seen", ()))}),
+        state_files=tuple(StateFile(**each) for each in content.get("state_files", ())),
+        sketch_format=content.get("sketch_format", FIRST_SKETCH_FORMAT),
+    )

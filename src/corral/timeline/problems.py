@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.system.disk.filesystem import replace_file
+from corral.system.errors import DirectoryInUseError
+from corral.timeline.storage import lock_patiently
 
 if TYPE_CHECKING:
     from corral.timeline.manifest import Manifest
@@ -40,10 +43,11 @@ def shown(value: bytes | None) -> str:
 def keep(directory: Path, failures: Iterable[Failure], limit: int) -> None:
     """Add failures, and forget the oldest ones above the limit. Raises StorageError."""
     path = directory / FILE
-    known = _lines(path)
-    lines = known + [json.dumps(failure._asdict(), ensure_ascii=False) for failure in failures]
-    if len(lines) > len(known):
-        replace_file(path, "".join(f"{line}\n" for line in lines[-limit:]).encode("utf-8", "replace"), sync=False)
+    new = [json.dumps(failure._asdict(), ensure_ascii=False) for failure in failures]
+    # Another process may share the datasource. If it is paused with the lock, the counters still have the failures.
+    with suppress(DirectoryInUseError), lock_patiently(directory, name="errors.lock"):
+        lines = (_lines(path) + new)[-limit:]
+        replace_file(path, "".join(f"{line}\n" for line in lines).encode("utf-8", "replace"), sync=False)
 
 
 def read(directory: Path, manifest: Manifest) -> list[Failure]:

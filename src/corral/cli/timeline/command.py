@@ -13,6 +13,7 @@ from corral.cli.timeline.options import with_data
 from corral.cli.timeline.query import query
 from corral.cli.timeline.run import check, run
 from corral.cli.timeline.serve import serve
+from corral.cli.timeline.tables import attach, convert
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -72,7 +73,7 @@ def status(home: Path, name: str | None, as_json: bool) -> None:
     from corral.timeline.rollup.missing import describe
     from corral.timeline.rollup.roller import Counts
     from corral.timeline.storage import is_written
-    from corral.timeline.tasks.task import MISSED
+    from corral.timeline.tasks.progress import MISSED
 
     catalog = _catalog(home)
     for each in [name] if name else catalog.names():
@@ -85,17 +86,21 @@ def status(home: Path, name: str | None, as_json: bool) -> None:
         }
         rows = sum(segment.rows for segment in manifest.segments)
         is_running = is_written(home / each)
+        table = None if manifest.table is None else manifest.table.metadata_location
         missed, warnings = manifest.counters.get(MISSED, 0), describe(manifest.report)
         if as_json:
             print_json(
                 {"name": each, "running": is_running, "rows": rows, "files": len(manifest.segments)}
                 | counts._asdict()
                 | {"offsets": offsets, MISSED: missed, "missingFields": manifest.report.missing, "warnings": warnings}
+                | ({} if table is None else {"metadataLocation": table})
             )
             continue
         click.echo(
             f"{each}: {'running' if is_running else 'not running'}, {rows:,} rows in {len(manifest.segments)} files"
         )
+        if table is not None:
+            click.echo(f"  Iceberg metadata: {table}")
         click.echo(f"  records stored: {counts.processed + counts.processedWithError:,}")
         if counts.processedWithError:
             click.echo(f"  of these, without a value that is wrong: {counts.processedWithError:,}")
@@ -136,17 +141,23 @@ def errors(home: Path, name: str, as_json: bool) -> None:
 @with_data
 def delete(home: Path, names: Sequence[str], yes: bool) -> None:
     """Delete data sets. The topics stay."""
-    from corral.timeline import storage
+    from corral.system.errors import StorageError
+    from corral.timeline import datasources
 
     catalog = _catalog(home)
     for name in names:
-        rows = sum(segment.rows for segment in catalog.manifest(name).segments)
+        try:
+            rows = f"{sum(segment.rows for segment in catalog.manifest(name).segments):,}"
+        except StorageError:
+            rows = "all its"  # A table that Corral refuses to read can still be deleted.
         if not yes:
-            click.confirm(f"Delete {name} with {rows:,} rows?", abort=True)
-        storage.delete(home, name)
+            click.confirm(f"Delete {name} with {rows} rows?", abort=True)
+        datasources.delete(home, name)
         print_error(f"{name} is deleted")
 
 
+timeline.add_command(attach)
+timeline.add_command(convert)
 timeline.add_command(run)
 timeline.add_command(query)
 timeline.add_command(check)

@@ -33,7 +33,11 @@ class _LocalFolder(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if re.match(r"[A-Za-z][A-Za-z0-9+.-]+://", str(value)):
-            self.fail(f"{redact_url(str(value))} is a URL, but data sets can only be in a local folder", param, ctx)
+            self.fail(
+                f"{redact_url(str(value))} is a URL, but the data directory can only be in a local folder: see --warehouse",
+                param,
+                ctx,
+            )
         return super().convert(value, param, ctx)
 
 
@@ -81,6 +85,41 @@ def task_options(command: Callable[..., Any]) -> Callable[..., Any]:
         command(limits=Limits(memory, threads, every), **arguments)
 
     return with_limits
+
+
+def _warehouse(_context: click.Context, _parameter: click.Parameter, given: str | None) -> str | None:
+    if given is None:
+        return None
+    if "://" not in given:
+        return str(Path(given).resolve())
+    if re.search(r"://[^/]*:.*@|\?", given):
+        raise click.BadParameter(f"{redact_url(given)} must not hold credentials: set AWS_ACCESS_KEY_ID and so on")
+    return given.rstrip("/")
+
+
+def table_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Where Iceberg tables are. The command gets ``link``, which is None if no option is given."""
+
+    @click.option("--iceberg", is_flag=True, help="Store datasources as Apache Iceberg tables.")
+    @click.option("--catalog", metavar="NAME", help="A catalog of pyiceberg's configuration.  [default: SQLite]")
+    @click.option("--namespace", metavar="NAME", help="The namespace of the tables.  [default: corral]")
+    @click.option(
+        "--warehouse", metavar="DIR|URL", callback=_warehouse, help="Where the files of tables are, such as s3://lake."
+    )
+    @functools.wraps(command)
+    def with_link(
+        iceberg: bool, catalog: str | None, namespace: str | None, warehouse: str | None, **arguments: Any
+    ) -> None:
+        from corral.timeline.iceberg.link import DEFAULT_NAMESPACE, Link
+
+        if namespace is not None and not re.fullmatch(r"[\w-]+(\.[\w-]+)*", namespace):
+            raise click.BadParameter(
+                "it can have letters, digits, _ and -, with points between levels", None, None, "--namespace"
+            )
+        is_table = iceberg or catalog or namespace or warehouse
+        command(link=Link(catalog, namespace or DEFAULT_NAMESPACE, warehouse) if is_table else None, **arguments)
+
+    return with_link
 
 
 command_config_option = click.option(

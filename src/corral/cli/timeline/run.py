@@ -5,9 +5,10 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -15,19 +16,28 @@ from corral.cli.files.options import existing_files, print_error, print_json
 from corral.cli.messaging.cluster import Cluster, explain
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.servers.foreground import log_to_stderr
-from corral.cli.timeline.options import client_properties, command_config_option, stopping, task_options, with_data
+from corral.cli.timeline.options import (
+    client_properties,
+    command_config_option,
+    stopping,
+    table_options,
+    task_options,
+    with_data,
+)
 from corral.cli.timeline.serve import Place, server_options, serving
+from corral.client.errors import KeeperError
 from corral.kafka.client.errors import ClientError
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
+    from collections.abc import Iterator, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.sync import Client
+    from corral.timeline.iceberg.link import Link
     from corral.timeline.specification.model import Specification
     from corral.timeline.tasks.task import Limits, Task
 
-_SHOW_S: Final = 1.0
 _files: Final = click.argument("files", nargs=-1, required=True, type=existing_files, metavar="FILE…")
 
 
@@ -76,10 +86,28 @@ def check(files: Sequence[Path], as_json: bool) -> None:
     type=click.Choice(["committed", "earliest"]),
     help="Where to continue if a topic is in another cluster, or was created again.",
 )
+@click.option(
+    "--zookeeper",
+    metavar="HOST:PORT,…",
+    help="Share the topic partitions with all runs that use the same Iceberg table and coordination service.",
+)
+@click.option(
+    "--client-configuration",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="TLS and authentication for --zookeeper, as zkCli takes them.",
+)
+@click.option(
+    "--session-timeout",
+    type=click.FloatRange(0, min_open=True),
+    metavar="SECONDS",
+    help="After this long, other runs take over from a silent one.  [default: 10]",
+)
 @server_options
 @json_option
 @with_data
 @task_options
+@table_options
 @command_config_option
 def run(
     home: Path,
@@ -91,23 +119,41 @@ def run(
     limits: Limits,
     shared: ClientProperties | None,
     as_json: bool,
+    link: Link | None,
+    zookeeper: str | None,
+    client_configuration: Path | None,
+    session_timeout: float | None,
 ) -> None:
     """Keep a data set for each file, until SIGTERM or SIGINT.
 
     A file is a specification in the short form (TOML or YAML), or one of Druid's for Kafka (JSON). After a crash the
     next run continues where the data ends.
     """
+    from corral.timeline.tasks.progress import MISSED
     from corral.timeline.tasks.reader import Rebind
-    from corral.timeline.tasks.task import MISSED, Task
+    from corral.timeline.tasks.task import Task
 
-    stopped = threading.Event()
-    tasks = []
+    if zookeeper is None and (client_configuration or session_timeout):
+        raise click.UsageError("--client-configuration and --session-timeout need --zookeeper")
+    if zookeeper is not None and (once or rebind):
+        raise click.UsageError("--once and --rebind concern all topic partitions: run them without --zookeeper")
+    sources = []
     for path in files:
         given = _read(path)
         properties = client_properties(given, path, shared)
         with Cluster(replace(properties, tuning={})) as cluster:
             cluster.check_access()
-        tasks.append(
+        sources.append((given, properties))
+    names = [given.name for given, _ in sources]
+    if len(set(names)) < len(names):
+        raise click.ClickException(f"two files have the same data set: {', '.join(sorted(names))}")
+    log_to_stderr("warning")
+    stopped = threading.Event()
+    with ExitStack() as stack:
+        client = None
+        if zookeeper is not None:
+            client = stack.enter_context(_connected(zookeeper, client_configuration, session_timeout or 10.0))
+        tasks = [
             Task(
                 given,
                 properties,
@@ -116,21 +162,19 @@ def run(
                 follows=not once,
                 limits=limits,
                 rebind=Rebind(rebind) if rebind else None,
+                link=link,
+                zookeeper=client,
             )
-        )
-    names = [task.specification.name for task in tasks]
-    if len(set(names)) < len(names):
-        raise click.ClickException(f"two files have the same data set: {', '.join(sorted(names))}")
-    log_to_stderr("warning")
-    for task in tasks:
-        task.prepare()
-    with ExitStack() as stack:
+            for given, properties in sources
+        ]
+        for task in tasks:
+            task.prepare()
         stack.enter_context(stopping(stopped))
         if port is not None:
             stack.enter_context(serving(home, place._replace(port=port), tasks))
         if not once and not as_json:
             click.echo(f"Reading {', '.join(names)} until you stop it. In another terminal: corral timeline status")
-        failures = _run_all(tasks, stopped)
+        failures = _run_showing_progress(tasks, stopped)
     for task in tasks:
         result = (
             {"name": task.specification.name} | task.counts._asdict() | {MISSED: task.missed, "warnings": task.warnings}
@@ -142,7 +186,7 @@ def run(
                 print_error(f"Warning: {task.name}: {warning}")
             click.echo(_summarize(task))
     if failures:
-        raise failures[0]
+        raise _explained(*failures[0])
 
 
 def _summarize(task: Task) -> str:
@@ -158,38 +202,40 @@ def _summarize(task: Task) -> str:
     return summary
 
 
-def _run_all(tasks: Sequence[Task], stopped: threading.Event) -> list[Exception]:
-    """Run each in a thread, and show how far they are. The first failure ends all."""
+@contextmanager
+def _connected(hosts: str, properties: Path | None, session_timeout: float) -> Iterator[Client]:
+    from corral.sync import connect
+
+    with ExitStack() as stack:
+        try:
+            client = stack.enter_context(connect(hosts, properties=properties, session_timeout=session_timeout))
+        except (KeeperError, ConfigError, ValueError) as error:
+            raise click.ClickException(f"--zookeeper: {error}") from error
+        yield client
+
+
+def _explained(task: Task, error: Exception) -> Exception:
     from confluent_kafka import KafkaException
 
-    failures: list[Exception] = []
+    if isinstance(error, KafkaException):
+        return click.ClickException(f"{task.name}: {explain(error)}")
+    return click.ClickException(f"{task.name}: {error}") if isinstance(error, ClientError | KeeperError) else error
 
-    def work(task: Task) -> None:
-        try:
-            task.run()
-        except KafkaException as error:
-            failures.append(click.ClickException(f"{task.specification.name}: {explain(error)}"))
-        except ClientError as error:
-            failures.append(click.ClickException(f"{task.specification.name}: {error}"))
-        except Exception as error:
-            failures.append(error)
-        else:
-            return
-        stopped.set()
 
-    threads = [threading.Thread(target=work, args=(task,), name=task.specification.name) for task in tasks]
-    for thread in threads:
-        thread.start()
-    before: dict[str, Any] = {"records": 0, "s": time.monotonic()}
-    while any(thread.is_alive() for thread in threads):
-        for thread in threads:
-            thread.join(_SHOW_S / len(threads))
-        if sys.stderr.isatty():
-            records, now_s = sum(task.counts.processed for task in tasks), time.monotonic()
-            rate = (records - before["records"]) / (now_s - before["s"])
-            lag = sum(task.lag for task in tasks)
-            click.echo(f"\r{records:,} records, {rate:,.0f} a second, {lag:,} to read   ", err=True, nl=False)
-            before = {"records": records, "s": now_s}
-    if sys.stderr.isatty():
-        click.echo(err=True)
+def _run_showing_progress(tasks: Sequence[Task], stopped: threading.Event) -> list[tuple[Task, Exception]]:
+    from corral.timeline.tasks.runner import run_tasks
+
+    if not sys.stderr.isatty():
+        return run_tasks(tasks, stopped)
+    shown, shown_s = 0, time.monotonic()
+
+    def show() -> None:
+        nonlocal shown, shown_s
+        records, now_s = sum(task.counts.processed for task in tasks), time.monotonic()
+        rate, lag = (records - shown) / (now_s - shown_s), sum(task.lag for task in tasks)
+        click.echo(f"\r{records:,} records, {rate:,.0f} a second, {lag:,} to read   ", err=True, nl=False)
+        shown, shown_s = records, now_s
+
+    failures = run_tasks(tasks, stopped, show)
+    click.echo(err=True)
     return failures

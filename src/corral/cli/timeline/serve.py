@@ -12,13 +12,21 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from corral.cli.servers.foreground import log_to_stderr
-from corral.cli.timeline.options import client_properties, command_config_option, stopping, task_options, with_data
+from corral.cli.timeline.options import (
+    client_properties,
+    command_config_option,
+    stopping,
+    table_options,
+    task_options,
+    with_data,
+)
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.timeline.iceberg.link import Link
     from corral.timeline.specification.model import Specification
     from corral.timeline.tasks.supervisors import Supervisors
     from corral.timeline.tasks.task import Limits, Task
@@ -97,8 +105,11 @@ def serving(
 @server_options
 @with_data
 @task_options
+@table_options
 @command_config_option
-def serve(home: Path, place: Place, port: int, limits: Limits, shared: ClientProperties | None) -> None:
+def serve(
+    home: Path, place: Place, port: int, limits: Limits, shared: ClientProperties | None, link: Link | None
+) -> None:
     """Answer queries as Apache Druid does, until SIGTERM or SIGINT.
 
     It also takes Druid's specifications for Kafka, and runs their tasks. Other processes may write other data sets at
@@ -110,7 +121,7 @@ def serve(home: Path, place: Place, port: int, limits: Limits, shared: ClientPro
     stopped = threading.Event()
     with (
         stopping(stopped),
-        Supervisors(home, lambda given: _submitted_properties(given, shared), limits) as supervisors,
+        Supervisors(home, lambda given: _submitted_properties(given, shared), limits, link=link) as supervisors,
         serving(home, place._replace(port=port), supervisors=supervisors),
     ):
         stopped.wait()

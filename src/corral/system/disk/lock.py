@@ -25,10 +25,13 @@ class DirectoryLock:
     the directory, and :class:`~corral.system.errors.StorageError` if the directory cannot be written.
 
     ``name`` is the lock file. With ``keeps_out_java`` a Java program that locks the file finds it locked, and the other
-    way round: Java takes locks of another kind (``fcntl``), which do not hold within one process.
+    way round: Java takes locks of another kind (``fcntl``), which do not hold within one process. Several locks
+    with ``is_shared`` can be held at the same time, but no other.
     """
 
-    def __init__(self, directory: Path, name: str = LOCK_FILE, *, keeps_out_java: bool = False) -> None:
+    def __init__(
+        self, directory: Path, name: str = LOCK_FILE, *, keeps_out_java: bool = False, is_shared: bool = False
+    ) -> None:
         self.directory = directory
         path = directory / name
         try:
@@ -36,7 +39,7 @@ class DirectoryLock:
         except OSError as error:
             raise _explain(error, directory, path) from error
         try:
-            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._descriptor, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
             if keeps_out_java:
                 fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except (BlockingIOError, PermissionError):

@@ -6,7 +6,7 @@ import logging
 import re
 from typing import TYPE_CHECKING, Final
 
-from corral.timeline.columns import ELEMENTS, Column, ColumnType, stored_types
+from corral.timeline.columns import Column, ColumnType, stored_types, widest_type
 from corral.timeline.rollup.fields import READABLE, Field, FieldTable
 from corral.timeline.rollup.kinds import Kind
 
@@ -22,9 +22,6 @@ log = logging.getLogger("corral.timeline")
 _DISCOVERED_MAX: Final = 1000
 _INTERNAL: Final = re.compile(r" (row|moment|key|version|input \d+|time \d+)", re.IGNORECASE)
 """The names of the roll-up's own columns, which a record must not be able to take."""
-_WIDTH: Final = (ColumnType.LONG, ColumnType.DOUBLE, ColumnType.STRING)
-"""Each type can hold the values of those before it."""
-_ARRAY_OF: Final = {element: array for array, element in ELEMENTS.items()}
 _SHORT_TYPES: Final = {Kind.LONG: ColumnType.LONG, Kind.DOUBLE: ColumnType.DOUBLE}
 _DRUID_TYPES: Final = _SHORT_TYPES | {
     Kind.BOOLEAN: ColumnType.LONG,
@@ -115,9 +112,4 @@ def _widen(given: Specification, known: Column, kinds: Collection[Kind]) -> Colu
         return known
     types = _SHORT_TYPES if given.is_short else _DRUID_TYPES
     needed = {known.type, *(types.get(kind, ColumnType.STRING) for kind in kinds)}
-    if ColumnType.JSON in needed:
-        wider = ColumnType.JSON
-    else:
-        wider = max((ELEMENTS.get(each, each) for each in needed), key=_WIDTH.index)
-        wider = _ARRAY_OF[wider] if needed & ELEMENTS.keys() else wider
-    return known._replace(type=wider, is_auto=True)
+    return known._replace(type=widest_type(needed), is_auto=True)

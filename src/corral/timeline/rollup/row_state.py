@@ -6,7 +6,6 @@ records are delivered twice or compacted away, and when the table or the specifi
 
 from __future__ import annotations
 
-import secrets
 from typing import TYPE_CHECKING, Final
 
 import duckdb
@@ -26,14 +25,14 @@ TABLE: Final = "row_state"
 KEY: Final = quote(" key")
 _VERSION: Final = quote(" version")
 """Grows with each checkpoint. The newest version of a key counts; one without a time is a deleted row."""
-_SUFFIX: Final = ".state"
+SUFFIX: Final = ".state"
 """Not that of segments, so that a reader of ``*.parquet`` does not take the files for rows."""
 
 
 def delete_unlisted(directory: Path, files: Sequence[StateFile]) -> None:
     """Delete the state files that the manifest does not name. No query reads them."""
     listed = {file.file for file in files}
-    for path in directory.glob(f"*{_SUFFIX}"):
+    for path in directory.glob(f"*{SUFFIX}"):
         if path.name not in listed:
             remove_if_present(path)
 
@@ -68,8 +67,8 @@ class RowState:
         execute(f"INSERT INTO {TABLE} BY NAME SELECT *, {self._version} AS {_VERSION} FROM {source}")
         return "replaced"
 
-    def checkpoint(self, directory: Path) -> tuple[StateFile, ...]:
-        """Write and sync the rows that have changed, and return the files for the manifest. Raises StorageError."""
+    def checkpoint(self, path: Path) -> tuple[StateFile, ...]:
+        """Write and sync the changed rows in ``path``, and return the files for the manifest. Raises StorageError."""
         execute = self._connection.execute
         first = self._version
         [(rows,)] = execute(f"SELECT count(*) FROM {TABLE} WHERE {_VERSION} = {first}").fetchall()
@@ -81,7 +80,6 @@ class RowState:
             first, rows = absorbed.first_version, rows + absorbed.rows
         if not self._files:
             execute(f"DELETE FROM {TABLE} WHERE {TIME} IS NULL")
-        path = directory / f"{secrets.token_hex(6)}{_SUFFIX}"
         try:
             [(rows,)] = execute(
                 f"COPY (FROM {TABLE} WHERE {_VERSION} >= {first}) "
@@ -89,7 +87,7 @@ class RowState:
             ).fetchall()
             with path.open("rb") as file:
                 REAL.sync_data(file.fileno())
-            REAL.sync_directory(directory)
+            REAL.sync_directory(path.parent)
         except (duckdb.IOException, OSError) as error:
             raise StorageError(f"cannot write the file: {error}", path) from error
         self._files.append(StateFile(path.name, first, self._version, rows))

@@ -152,7 +152,7 @@ def _segments(catalog: Catalog) -> Iterator[Row]:
             interval = segment.start_ms, segment.end_ms
             place = places[interval] = places.get(interval, -1) + 1
             yield (
-                f"{name}_{segment.file}",
+                f"{name}_{segment.file.rpartition('/')[2]}",
                 name,
                 format_instant(segment.start_ms),
                 format_instant(segment.end_ms),

@@ -17,6 +17,7 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.errors import ErrorCode
 from corral.timeline.errors import TimelineError
+from corral.timeline.tasks.sharing import EVERYTHING, Share
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -74,6 +75,7 @@ class Reader:
         stored: Manifest,
         stopped: Event,
         rebind: Rebind | None = None,
+        share: Share = EVERYTHING,
     ) -> None:
         """``stored`` has the offsets and identities of topics that were read."""
         self._given = specification
@@ -85,6 +87,7 @@ class Reader:
         self._client = KafkaClient(properties, "corral-timeline", timeout_s=_STOP_S, retry_s=0)
         self.identities = dict(stored.identities)
         self._rebind = rebind
+        self._share = share
         self._missed = 0
         self.positions: dict[PartitionKey, int] = {}
         """The next offset of each partition."""
@@ -110,7 +113,7 @@ class Reader:
 
         self._looked_s = time.monotonic()
         new = []
-        places = [place for place in self._find_places() if place not in self.positions]
+        places = [place for place in self._find_places() if place not in self.positions and self._share.has(place)]
         self._bind(places)
         for place in places:
             position = self._known.get(place)
@@ -326,6 +329,8 @@ class Reader:
         places = [
             TopicPartition(topic, number, offset) for topic, each in offsets.items() for number, offset in each.items()
         ]
+        if not places:
+            return
         try:
             self._consumer.commit(offsets=places, asynchronous=True)
         except KafkaException as error:

@@ -14,10 +14,10 @@ from corral.system.disk.filesystem import replace_file
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DirectoryInUseError, StorageError
 from corral.system.settings.redaction import REDACTED
-from corral.timeline import manifest as manifests
+from corral.timeline import datasources
 from corral.timeline.errors import ChangeRefusedError, SpecificationError, UnknownSupervisorError
 from corral.timeline.specification.druid import is_druid, read_druid
-from corral.timeline.storage import DataSet, is_written
+from corral.timeline.storage import is_written
 from corral.timeline.tasks.supervisor import Supervisor, id_of
 from corral.timeline.tasks.task import Limits, Task
 
@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.timeline.iceberg.link import Link
     from corral.timeline.specification.model import Specification
-    from corral.timeline.storage import Offsets
+    from corral.timeline.writer import Offsets
 
 log = logging.getLogger("corral.timeline")
 
@@ -49,8 +50,13 @@ class Supervisors:
         settings: Callable[[Specification], ClientProperties],
         limits: Limits | None = None,
         clock: Clock | None = None,
+        link: Link | None = None,
     ) -> None:
-        """``settings`` gives those of a client for a specification. It may raise SpecificationError."""
+        """``settings`` gives those of a client for a specification. It may raise SpecificationError.
+
+        With ``link`` new datasources are Iceberg tables.
+        """
+        self._link = link
         self._home = home
         self._settings = settings
         self._limits = limits or Limits()
@@ -170,7 +176,7 @@ class Supervisors:
             old.stop()
             try:
                 if self._has_data(old.name):
-                    with DataSet(self._home / old.name, clock=self._clock) as data_set:
+                    with datasources.open_writer(self._home, old.name, clock=self._clock) as data_set:
                         if offsets:
                             # The caller's offsets are those of the topics as they are now.
                             kept = {
@@ -191,12 +197,13 @@ class Supervisors:
         return self._running[key]
 
     def _has_data(self, name: str) -> bool:
-        return (self._home / name / manifests.FILE).exists()
+        return datasources.exists(self._home, name)
 
     def _make_task(self, given: Mapping[str, Any], stopped: threading.Event) -> Task:
         specification = read_druid(given)
         settings = self._settings(specification)
-        return Task(specification, settings, self._home, stopped, limits=self._limits, clock=self._clock)
+        link = None if self._has_data(specification.name) else self._link
+        return Task(specification, settings, self._home, stopped, limits=self._limits, clock=self._clock, link=link)
 
     def _replace(self, key: str, given: Mapping[str, Any] | None) -> None:
         """Change what is stored first: after a crash the new specification holds. None ends the task for ever."""
@@ -223,7 +230,10 @@ class Supervisors:
         """Let a data set say that no task fills it."""
         if self._has_data(name):
             # Another process that fills it has its own specification.
-            with suppress(DirectoryInUseError), DataSet(self._home / name, clock=self._clock) as data_set:
+            with (
+                suppress(DirectoryInUseError),
+                datasources.open_writer(self._home, name, clock=self._clock) as data_set,
+            ):
                 data_set.commit(specification={})
 
     def _own(self) -> None:

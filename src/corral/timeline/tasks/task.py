@@ -10,42 +10,47 @@ import logging
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import duckdb
 
 from corral.system.clock import Clock
-from corral.timeline import manifest as manifests
-from corral.timeline import problems
+from corral.timeline import datasources, problems
+from corral.timeline.catalog import Catalog, UnknownDataSetError
 from corral.timeline.engine import connect
-from corral.timeline.errors import SpecificationError, TimelineError
+from corral.timeline.errors import ConflictError, SpecificationError, TableUnavailableError, TimelineError
+from corral.timeline.rollup import row_state
 from corral.timeline.rollup.missing import describe
 from corral.timeline.rollup.roller import Counts, Roller
-from corral.timeline.rollup.row_state import delete_unlisted
 from corral.timeline.sketch_format import current_format, find_conflict
 from corral.timeline.specification.short import reads_changes
-from corral.timeline.storage import DataSet, checked_name
+from corral.timeline.storage import checked_name
+from corral.timeline.tasks.progress import Progress
 from corral.timeline.tasks.reader import Reader, Rebind
-from corral.timeline.tasks.upkeep import choose_files, merge_files, remove_old
+from corral.timeline.tasks.sharing import EVERYTHING, NOTHING, Share, joining
+from corral.timeline.tasks.upkeep import Upkeep
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Sequence
+    from contextlib import AbstractContextManager
     from pathlib import Path
     from threading import Event
 
     from confluent_kafka import Message
 
-    from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
+    from corral.sync import Client
     from corral.timeline.columns import Column
+    from corral.timeline.iceberg.link import Link
+    from corral.timeline.manifest import Manifest
     from corral.timeline.rollup.batch import Problem
     from corral.timeline.specification.model import Specification
+    from corral.timeline.writer import Writer
 
 log = logging.getLogger("corral.timeline")
 
-MISSED: Final = "missedOffsets"
-"""The counter of offsets that topics deleted before they were read."""
 _BATCH_RECORDS: Final = 100_000
 _BATCH_SKETCHES: Final = 25_000
 """Records in a batch, if the task has sketches: each record may need one of its own, which takes 16 kB."""
@@ -55,8 +60,7 @@ _PENDING_ROWS: Final = 1_000_000
 _PENDING_SKETCHES: Final = 50_000
 """Rows that wait in memory, if they have sketches, which are larger."""
 _UPKEEP_S: Final = 30.0
-_QUIET_MS: Final = 600_000
-"""An interval of time is complete when it got no row for this long."""
+_RETRY_S: Final = 5.0
 
 
 class Limits(NamedTuple):
@@ -67,6 +71,16 @@ class Limits(NamedTuple):
     threads: int | None = None
     commit_s: float = 10.0
     """How long records may wait until queries see them."""
+
+
+class _Run(NamedTuple):
+    """What a task works with until its share changes or a commit fails."""
+
+    data_set: Writer
+    connection: duckdb.DuckDBPyConnection
+    roller: Roller
+    reader: Reader
+    progress: Progress
 
 
 class Task:
@@ -83,8 +97,14 @@ class Task:
         limits: Limits | None = None,
         clock: Clock | None = None,
         rebind: Rebind | None = None,
+        link: Link | None = None,
+        zookeeper: Client | None = None,
     ) -> None:
-        """Without ``follows`` it ends when everything is stored."""
+        """Without ``follows`` it ends when everything is stored.
+
+        With ``link`` a new datasource is an Iceberg table. All tasks with the same table and ``zookeeper`` share the
+        topic partitions.
+        """
         self.specification = specification
         self.counts = Counts()
         """Of this run, with what is not stored yet."""
@@ -98,21 +118,14 @@ class Task:
         """What the records say about mistakes in the specification."""
         self._properties = properties
         self._rebind = rebind
-        self._identities: Mapping[str, Identity] = {}
-        self._missed_stored = 0
+        self._link = link
+        self._zookeeper = zookeeper
         self._home = home
         self._stopped = stopped
         self._follows = follows
         self._limits = limits or Limits()
         self._clock = clock or Clock()
-        self._new = Counts()
         self._failures: list[problems.Failure] = []
-        self._begun: Mapping[str, Mapping[int, int]] = {}
-        """The offsets at which the records begin that are not stored yet."""
-        self._read_to: Mapping[str, Mapping[int, int]] = {}
-        """The offsets after the last record that was added up."""
-        self._written_ms: dict[int, int] = {}
-        """When an interval of time, by its start, last got rows."""
         self._upkeep_s = time.monotonic()
 
     @property
@@ -127,10 +140,10 @@ class Task:
         """
         name = self.specification.name
         try:
-            stored = manifests.read(self._home / checked_name(name))
+            stored = Catalog(self._home).manifest(checked_name(name))
             self._check_data_set(stored)
             known = stored.columns
-        except FileNotFoundError:
+        except UnknownDataSetError:
             known = ()
         except TimelineError as error:
             raise SpecificationError("dataSource", str(error)) from error
@@ -163,32 +176,73 @@ class Task:
         self.state = "STOPPING"
 
     def _run(self) -> None:
-        with self._open() as data_set:
-            spill = data_set.directory / "spill"
-            shutil.rmtree(spill, ignore_errors=True)
-            limits = self._limits
-            with connect(memory=limits.memory, threads=limits.threads, temporary=spill) as connection:
-                roller = Roller(self.specification, connection, self._columns(data_set.manifest.columns))
-                stored = data_set.manifest
-                roller.report = stored.report
-                self._warn(describe(stored.report))
-                if roller.row_state is not None:
-                    roller.row_state.load(data_set.directory, stored.state_files)
-                self._begun = stored.offsets
-                reader = Reader(self.specification, self._properties, stored, self._stopped, self._rebind)
+        with self._open() as data_set, self._join(data_set.manifest) as current_share:
+            while True:
                 try:
-                    self._work(data_set, connection, roller, reader)
-                finally:
-                    reader.close()
+                    data_set.refresh()
+                    if self._run_share(data_set, current_share):
+                        return
+                except ConflictError as error:
+                    if self._zookeeper is None:
+                        raise
+                    log.info("%s: continuing at the stored offsets: %s", self.name, error)
+                except TableUnavailableError as error:
+                    if not self._follows or self.state == "PENDING" or self._stopped.is_set():
+                        raise
+                    self.state = "UNHEALTHY_TASKS"
+                    log.warning("%s; trying again", error)
+                    self._stopped.wait(_RETRY_S)
+                if self._stopped.is_set():
+                    return
 
-    def _open(self) -> DataSet:
+    def _join(self, stored: Manifest) -> AbstractContextManager[Callable[[], Share]]:
+        if self._zookeeper is None or stored.table is None:
+            return nullcontext(lambda: EVERYTHING)
+        # The row state of change records is one checkpoint for all topic partitions.
+        return joining(self._zookeeper, stored.table.uuid, is_divisible=not self.specification.reads_changes)
+
+    def _run_share(self, data_set: Writer, current_share: Callable[[], Share]) -> bool:
+        """Work from the stored offsets on. False if the share has changed before the end."""
+        stored, limits = data_set.manifest, self._limits
+        # The first commit says where all topic partitions begin.
+        share = current_share() if stored.offsets else EVERYTHING
+        spill = data_set.work_directory / "spill"
+        shutil.rmtree(spill, ignore_errors=True)
+        with connect(memory=limits.memory, threads=limits.threads, temporary=spill) as connection:
+            roller = Roller(self.specification, connection, self._columns(stored.columns))
+            roller.report = stored.report
+            self._warn(describe(stored.report))
+            if roller.row_state is not None and share != NOTHING:
+                data_set.fetch_row_state()
+                roller.row_state.load(data_set.work_directory, stored.state_files)
+            reader = Reader(self.specification, self._properties, stored, self._stopped, self._rebind, share)
+            run = _Run(data_set, connection, roller, reader, Progress(stored))
+            try:
+                return self._work(run, share, current_share)
+            except (ConflictError, TableUnavailableError):
+                # These records are read again.
+                self.counts = self.counts.plus(Counts(*(-count for count in run.progress.counts)))
+                self.missed -= run.progress.missed
+                self._failures.clear()
+                raise
+            finally:
+                reader.close()
+
+    def _open(self) -> Writer:
         given = self.specification
-        if not (self._home / given.name / manifests.FILE).exists():
-            return DataSet.create(self._home, given.name, given.columns(), given.given, clock=self._clock)
-        self._check_data_set(manifests.read(self._home / given.name))
-        return DataSet(self._home / given.name, clock=self._clock)
+        if self._zookeeper is not None and self._link is None and not datasources.exists(self._home, given.name):
+            raise TimelineError("processes can share only an Iceberg table: add --iceberg")
+        datasources.create_if_missing(self._home, given.name, given.columns(), given.given, self._link)
+        is_shared = self._zookeeper is not None
+        data_set = datasources.open_writer(self._home, given.name, is_shared=is_shared, clock=self._clock)
+        try:
+            self._check_data_set(data_set.manifest)
+        except BaseException:
+            data_set.close()
+            raise
+        return data_set
 
-    def _check_data_set(self, stored: manifests.Manifest) -> None:
+    def _check_data_set(self, stored: Manifest) -> None:
         """Raise TimelineError if new rows must not be added to the stored ones."""
         conflict = find_conflict(stored)
         if conflict is not None:
@@ -210,16 +264,17 @@ class Task:
             columns[column.name] = known or column
         return tuple(columns.values())
 
-    def _work(self, data_set: DataSet, connection: duckdb.DuckDBPyConnection, roller: Roller, reader: Reader) -> None:
+    def _work(self, run: _Run, share: Share, current_share: Callable[[], Share]) -> bool:
+        data_set, connection, roller, reader, progress = run
         given = self.specification
         has_sketches = any(measure.type in ("distinct", "quantiles") for measure in given.measures)
         rows_max = _PENDING_SKETCHES if has_sketches else _PENDING_ROWS
-        self._read_to = reader.offsets()
-        self._identities = dict(reader.identities)
+        progress.offsets, progress.identities = reader.offsets(), dict(reader.identities)
         stored = data_set.manifest
-        if stored.columns != roller.columns or not stored.offsets or stored.identities != self._identities:
+        upkeep = Upkeep(data_set, given, self._stopped)
+        if stored.columns != roller.columns or not stored.offsets or stored.identities != progress.identities:
             # The offsets at which the task begins are stored first: the topics' ends move on.
-            self._store(data_set, connection, roller, reader)
+            self._store(run)
         gather = partial(
             reader.gather,
             records=_BATCH_SKETCHES if has_sketches else _BATCH_RECORDS,
@@ -231,28 +286,32 @@ class Task:
         self.state = "RUNNING"
         with ThreadPoolExecutor(1, "timeline-reader") as ahead:
             coming = ahead.submit(gather)
-            while not self._stopped.is_set():
+            while not self._stopped.is_set() and (current_share() == share or not data_set.manifest.offsets):
                 gathered = coming.result()
                 # The next records are read while DuckDB works on these.
                 coming = ahead.submit(gather)
                 if gathered.messages:
-                    self._add(roller, gathered.messages)
-                self._read_to = gathered.offsets
-                self._identities = gathered.identities
+                    self._add(run, gathered.messages)
+                progress.offsets, progress.identities = gathered.offsets, gathered.identities
+                progress.missed += gathered.missed
                 self.missed += gathered.missed
                 self.lag = gathered.lag
                 is_done = not self._follows and gathered.is_at_end
                 now_s = time.monotonic()
-                if self._new == Counts() and self.missed == self._missed_stored:
+                if progress.is_empty:
                     stored_s = now_s
                 elif is_done or now_s - stored_s >= self._limits.commit_s or self._is_full(roller, rows_max):
-                    self._store(data_set, connection, roller, reader)
+                    self._store(run)
                     stored_s = time.monotonic()
-                if is_done or now_s - self._upkeep_s >= _UPKEEP_S:
-                    self._keep_up(data_set, connection)
+                if share.position == 0 and (is_done or now_s - self._upkeep_s >= _UPKEEP_S):
+                    self._upkeep_s = now_s
+                    upkeep.run(connection, self._clock.wall_ms(), is_last=not self._follows)
                 if is_done:
-                    return
-        self._store(data_set, connection, roller, reader)
+                    return True
+            # At once, so that the next owner of a topic partition finds these offsets.
+            if self._zookeeper is None or not progress.is_empty:
+                self._store(run)
+        return self._stopped.is_set()
 
     @staticmethod
     def _is_full(roller: Roller, rows_max: int) -> bool:
@@ -262,10 +321,10 @@ class Task:
         roller.merge_pending()
         return roller.pending > rows_max // 2
 
-    def _add(self, roller: Roller, messages: Sequence[Message]) -> None:
+    def _add(self, run: _Run, messages: Sequence[Message]) -> None:
         now_ms = self._clock.wall_ms()
-        rolled = roller.add(messages, now_ms)
-        self._new = self._new.plus(rolled.counts)
+        rolled = run.roller.add(messages, now_ms)
+        run.progress.counts = run.progress.counts.plus(rolled.counts)
         self.counts = self.counts.plus(rolled.counts)
         self._failures += [self._failure(messages[each.message], each, now_ms) for each in rolled.problems]
         del self._failures[: -self.specification.errors_kept]
@@ -287,41 +346,29 @@ class Task:
             problems.shown(message.value()),
         )
 
-    def _store(self, data_set: DataSet, connection: duckdb.DuckDBPyConnection, roller: Roller, reader: Reader) -> None:
+    def _store(self, run: _Run) -> None:
         """Make everything that was read part of the data set."""
+        data_set, connection, roller, reader, progress = run
         given = self.specification
         roller.merge_pending()
         written = data_set.write(connection, "pending", unit=given.unit, columns=roller.columns)
-        known = data_set.manifest.counters
         if self._failures:
             # Before the offsets change, so that no reason is lost. After a crash some are there twice, and shown once.
             problems.keep(data_set.directory, self._failures, given.errors_kept)
             self._failures.clear()
-        new = self._new._asdict() | {MISSED: self.missed - self._missed_stored}
-        stored = data_set.manifest
-        # A topic that is bound to another log now keeps no offset of the former one.
-        kept = {topic: offsets for topic, offsets in stored.offsets.items() if topic not in self._read_to}
-        data_set.commit(
-            add=written,
-            before=self._begun,
-            offsets=kept | dict(self._read_to),
-            identities=self._identities,
-            report=roller.report,
-            state_files=() if roller.row_state is None else roller.row_state.checkpoint(data_set.directory),
-            sketch_format=current_format(),
-            counters={name: known.get(name, 0) + count for name, count in new.items()},
-            columns=roller.columns,
-            specification=given.given,
-        )
-        delete_unlisted(data_set.directory, data_set.manifest.state_files)
-        self._begun = self._read_to
-        self._missed_stored = self.missed
-        self._warn(describe(roller.report))
+        fields: dict[str, Any] = {"columns": roller.columns, "specification": given.given}
+        if roller.row_state is None:
+            fields["state_files"] = ()
+        elif progress.offsets:
+            path = data_set.work_directory / data_set.new_file_name(row_state.SUFFIX)
+            fields["state_files"] = roller.row_state.checkpoint(path)
+        update = partial(progress.apply, report=roller.report)
+        data_set.commit(add=written, update=update, sketch_format=current_format(), **fields)
+        progress.mark_committed()
+        row_state.delete_unlisted(data_set.work_directory, data_set.manifest.state_files)
+        self._warn(describe(data_set.manifest.report))
         roller.clear()
-        self._new = Counts()
-        for segment in written:
-            self._written_ms[segment.start_ms] = self._clock.wall_ms()
-        reader.show_progress(self._read_to)
+        reader.show_progress(progress.offsets)
 
     def _warn(self, warnings: list[str]) -> None:
         """Log each warning once. A task that does not follow ends soon, and its caller shows them."""
@@ -329,25 +376,6 @@ class Task:
             if self._follows and warning not in self.warnings:
                 log.warning("%s: %s", self.name, warning)
         self.warnings = warnings
-
-    def _keep_up(self, data_set: DataSet, connection: duckdb.DuckDBPyConnection) -> None:
-        """Merge files, and remove what is too old."""
-        self._upkeep_s = time.monotonic()
-        now_ms = self._clock.wall_ms()
-        remove_old(data_set, self.specification, now_ms)
-        segments = data_set.manifest.segments
-        quiet = {
-            segment.start_ms
-            for segment in segments
-            if (not self._follows and segment.end_ms <= now_ms)
-            or now_ms - self._written_ms.get(segment.start_ms, 0) > _QUIET_MS
-        }
-        for group in choose_files(segments, quiet):
-            if self._stopped.is_set():
-                break
-            merge_files(data_set, connection, group, self.specification)
-        data_set.delete_replaced()
-        self._written_ms = {start: at for start, at in self._written_ms.items() if now_ms - at <= _QUIET_MS}
 
 
 def _can_fill(wanted: Column, stored: Column) -> bool:

@@ -1,0 +1,43 @@
+"""Lets DuckDB read ranges of data files through a table's FileIO, with that table's credentials."""
+
+from __future__ import annotations
+
+import threading
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import unquote
+
+from fsspec import AbstractFileSystem
+
+if TYPE_CHECKING:
+    import duckdb
+    from pyiceberg.io import FileIO
+
+FILE_IOS: Final[dict[str, FileIO]] = {}
+"""By the UUID of each table that this process has loaded."""
+_registering: Final = threading.Lock()
+
+
+class _TableFiles(AbstractFileSystem):
+    """A path ends with ``UUID/SIZE/QUOTED_LOCATION``. Data files never change, so only reading needs a request."""
+
+    protocol = "iceberg"
+
+    def _open(self, path: str, mode: str = "rb", **_: Any) -> Any:
+        if mode != "rb":
+            raise PermissionError(f"{path} can only be read")
+        uuid, _size, location = path.split("/")[-3:]
+        return FILE_IOS[uuid].new_input(unquote(location)).open()
+
+    def info(self, path: str, **_: Any) -> dict[str, Any]:
+        return {"name": path, "size": int(path.split("/")[-2]), "type": "file"}
+
+    def modified(self, path: str) -> datetime:
+        return datetime.fromtimestamp(0, UTC)
+
+
+def register(connection: duckdb.DuckDBPyConnection) -> None:
+    """Make the files readable for all connections of a database."""
+    with _registering:
+        if not connection.filesystem_is_registered(_TableFiles.protocol):
+            connection.register_filesystem(_TableFiles())

@@ -1,0 +1,233 @@
+"""Finds the table of a datasource in its catalog, and reads its current snapshot."""
+
+from __future__ import annotations
+
+import re
+import secrets
+import weakref
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from urllib.parse import quote
+
+import duckdb
+from pyiceberg.catalog import load_catalog
+from pyiceberg.conversions import from_bytes
+from pyiceberg.exceptions import NoSuchTableError, TableAlreadyExistsError
+from pyiceberg.manifest import FileFormat, ManifestContent, read_manifest_list
+from pyiceberg.schema import Schema, assign_fresh_schema_ids
+from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.types import TimestampType
+
+from corral.system.disk.filesystem import sync_path
+from corral.system.errors import StorageError
+from corral.system.settings.redaction import redact_text
+from corral.timeline import manifest as manifests
+from corral.timeline.errors import TableUnavailableError, TimelineError
+from corral.timeline.expressions.periods import DAY_MS
+from corral.timeline.iceberg import remote_files
+from corral.timeline.iceberg.file_io import TableIO
+from corral.timeline.iceberg.link import write_link
+from corral.timeline.iceberg.schema import TIME_ID, evolve
+from corral.timeline.iceberg.state import PROPERTY, State
+from corral.timeline.manifest import Manifest, Segment, TableSnapshot
+from corral.timeline.storage import lock_patiently
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from pyiceberg.catalog import Catalog
+    from pyiceberg.manifest import DataFile, ManifestEntry, ManifestFile
+    from pyiceberg.table import Table
+
+    from corral.timeline.columns import Column
+    from corral.timeline.iceberg.link import Link
+
+OWN_FOLDER: Final = ".iceberg"
+"""Beside the datasources; it has the default catalog and warehouse. No datasource can have this name."""
+KEPT_SNAPSHOTS: Final = "history.expire.min-snapshots-to-keep"
+_PROPERTIES: Final = {KEPT_SNAPSHOTS: "10", "write.metadata.previous-versions-max": "5", "format-version": "2"}
+_INTERVAL: Final = re.compile(r"/corral-[^/]*_(-?\d+)_(-?\d+)\.parquet$")
+_LOCKED_S: Final = 30
+"""How long to wait while another process commits to the SQLite catalog."""
+
+
+class Listed(NamedTuple):
+    """One of Iceberg's manifest files, with its live data files."""
+
+    file: ManifestFile
+    entries: list[ManifestEntry]
+    segments: list[Segment]
+
+
+class Version(NamedTuple):
+    """A table after one commit."""
+
+    table: Table
+    state: State
+    """Its manifest has the segments."""
+    listed: list[Listed]
+    """Newest first."""
+
+
+class IcebergTable:
+    """The table of the datasource in ``directory``. Errors are StorageErrors without credentials."""
+
+    def __init__(self, directory: Path, link: Link) -> None:
+        self.directory = directory
+        self.link = link
+        # Engines differ in the characters that they accept, and in whether case matters.
+        self.identifier = (*link.namespace.split("."), re.sub(r"[^a-z0-9_]", "_", directory.name.lower()))
+        self._own_folder = directory.parent.resolve() / OWN_FOLDER
+        self._latest: Version | None = None
+        with self.explained():
+            self.catalog = self._load_catalog()
+        weakref.finalize(self, self.catalog.close)
+
+    def __str__(self) -> str:
+        return f"the Iceberg table {'.'.join(self.identifier)}"
+
+    def _load_catalog(self) -> Catalog:
+        properties = {"py-io-impl": f"{TableIO.__module__}.{TableIO.__name__}"}
+        if self.link.catalog is not None:
+            return load_catalog(self.link.catalog, **properties)
+        from pyiceberg.catalog.sql import SqlCatalog
+
+        file = self._own_folder / "catalog.db"
+        uri = f"sqlite:///{quote(str(file))}?timeout={_LOCKED_S}"
+        if file.exists() and file.stat().st_size:
+            with suppress(Exception):  # Another process may be creating its tables.
+                return SqlCatalog("corral", uri=uri, **properties)
+        self._own_folder.mkdir(parents=True, exist_ok=True)
+        with lock_patiently(self._own_folder, _LOCKED_S):
+            return SqlCatalog("corral", uri=uri, **properties)
+
+    @contextmanager
+    def explained(self) -> Iterator[None]:
+        """Turn the errors of catalogs and object stores, which have no common base class, into ours."""
+        try:
+            yield
+        except (StorageError, TimelineError, duckdb.Error):
+            raise
+        except NoSuchTableError:
+            raise self.refusal(f"does not exist in its catalog ({self.link.options()})") from None
+        except Exception as error:
+            reason = redact_text(str(error).partition("\n")[0] or type(error).__name__)
+            raise TableUnavailableError(f"cannot use {self}: {reason}", self.directory) from None
+
+    def refusal(self, problem: str) -> StorageError:
+        return StorageError(f"{self} {problem}", self.directory)
+
+    def create_if_missing(self, columns: Sequence[Column], specification: Mapping[str, Any]) -> None:
+        """Several processes may call this at the same time."""
+        # The catalog assigns ids in the same way.
+        schema = assign_fresh_schema_ids(evolve(Schema(), (), columns, 0))
+        state = State(Manifest(self.directory.name, tuple(columns), specification=specification), schema)
+        warehouse = self.link.warehouse or (str(self._own_folder) if self.link.catalog is None else None)
+        # Tables of two catalogs, or a dropped table and its successor, must not share a folder.
+        location = warehouse and f"{warehouse}/{'/'.join(self.identifier)}-{secrets.token_hex(4)}"
+        with self.explained(), suppress(TableAlreadyExistsError):
+            if self.catalog.table_exists(self.identifier):
+                return
+            try:
+                self.catalog.create_namespace_if_not_exists(self.identifier[:-1])
+            except Exception:
+                # An SQL catalog reports a lost race as a violated constraint.
+                if not self.catalog.namespace_exists(self.identifier[:-1]):
+                    raise
+            self.catalog.create_table(
+                self.identifier, schema, location, properties=_PROPERTIES | {PROPERTY: state.encode()}
+            )
+
+    def attach(self) -> None:
+        """Make the table a datasource of the folder, unless that has one of this name."""
+        self.load()
+        self.directory.mkdir(parents=True, exist_ok=True)
+        sync_path(self.directory)
+        with lock_patiently(self.directory, _LOCKED_S, "attach.lock"):
+            if not (self.directory / manifests.FILE).exists():
+                write_link(self.directory, self.link)
+
+    def load(self) -> Version:
+        """The latest version. Raises StorageError if another engine has changed it so that rows would be wrong."""
+        with self.explained():
+            table = self.catalog.load_table(self.identifier)
+            remote_files.FILE_IOS[str(table.metadata.table_uuid)] = table.io
+            latest = self._latest
+            if latest is not None and latest.table.metadata_location == table.metadata_location:
+                return latest._replace(table=table)
+            return self.read(table)
+
+    def read(self, table: Table) -> Version:
+        """The version that a table's metadata describes. Only new manifest files are read."""
+        state = self.read_state(table)
+        self._check(table, state)
+        snapshot = table.current_snapshot()
+        known = {} if self._latest is None else {each.file.manifest_path: each for each in self._latest.listed}
+        files = [] if snapshot is None else read_manifest_list(table.io.new_input(snapshot.manifest_list))
+        listed = [known.get(file.manifest_path) or self._list(table, file) for file in files]
+        segments = sorted((each for file in listed for each in file.segments), key=lambda it: (it.start_ms, it.file))
+        current = TableSnapshot(
+            str(table.metadata.table_uuid),
+            table.metadata_location,
+            table.metadata.current_snapshot_id,
+            {field.name: field.field_id for field in state.schema.fields},
+        )
+        manifest = replace(state.manifest, segments=tuple(segments), table=current)
+        self._latest = version = Version(table, state._replace(manifest=manifest), listed)
+        return version
+
+    def read_state(self, table: Table) -> State:
+        """Raises StorageError if the table is not that of this datasource."""
+        if PROPERTY not in table.properties:
+            raise self.refusal("was not created by Corral: choose another name or --namespace")
+        try:
+            state = State.decode(table.properties[PROPERTY])
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            raise self.refusal(f"has a property {PROPERTY} that cannot be read: {error!r}") from None
+        if state.manifest.name != self.directory.name:
+            raise self.refusal(f"holds the datasource {state.manifest.name}: choose another name or --namespace")
+        is_own = self.link.catalog is None and self.link.warehouse is None
+        if is_own and not table.location().startswith(f"{self._own_folder}/"):
+            raise self.refusal(f"has its files in {table.location()}: Iceberg stores absolute paths, so move it back")
+        return state
+
+    def _check(self, table: Table, state: State) -> None:
+        types = {field.field_id: field.field_type for field in table.schema().fields}
+        for field in state.schema.fields:
+            if types.get(field.field_id) != field.field_type:
+                raise self.refusal(f"has lost its column {field.name}, or that has another type now")
+        if table.name_mapping() is not None:
+            raise self.refusal(
+                "may have imported files without field ids: rewrite its data files, "
+                "then unset the property schema.name-mapping.default"
+            )
+        numbers = [each.sequence_number or 0 for each in ancestors_of(table.current_snapshot(), table.metadata)]
+        if state.sequence_number not in numbers and min(numbers, default=0) < state.sequence_number:
+            raise self.refusal(
+                "was rolled back, so it lacks records before its offsets: "
+                f"make the snapshot with the sequence number {state.sequence_number} current again"
+            )
+
+    def _list(self, table: Table, file: ManifestFile) -> Listed:
+        entries = file.fetch_manifest_entry(table.io)
+        if entries and file.content != ManifestContent.DATA:
+            raise self.refusal(
+                "has delete files, which Corral cannot apply: rewrite its data files and remove the dangling deletes"
+            )
+        return Listed(file, entries, [self._segment(entry.data_file) for entry in entries])
+
+    def _segment(self, file: DataFile) -> Segment:
+        if file.file_format != FileFormat.PARQUET:
+            raise self.refusal(f"has the file {file.file_path}, but Corral reads only Parquet")
+        if interval := _INTERVAL.search(file.file_path):
+            start_ms, end_ms = int(interval[1]), int(interval[2])
+        else:
+            # Another engine has written it.
+            bounds = [(each or {}).get(TIME_ID) for each in (file.lower_bounds, file.upper_bounds)]
+            if None in bounds or (file.null_value_counts or {}).get(TIME_ID):
+                raise self.refusal(f"has the file {file.file_path}, which does not state the time of all its rows")
+            first, last = (from_bytes(TimestampType(), bound) // 1000 // DAY_MS for bound in bounds)
+            start_ms, end_ms = first * DAY_MS, (last + 1) * DAY_MS
+        return Segment(file.file_path, start_ms, end_ms, file.record_count, file.file_size_in_bytes)

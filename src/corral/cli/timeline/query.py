@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.csv_output import CsvCells, spreadsheet_option
 from corral.cli.files.options import write_line
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.timeline.options import with_data
@@ -18,13 +19,11 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("sql")
 @click.option("--csv", "as_csv", is_flag=True, help="Print comma-separated values, with a line of names.")
-@click.option(
-    "--escape-formulas", is_flag=True, help="With --csv: put ' before text that a spreadsheet would take for a formula."
-)
+@spreadsheet_option
 @click.option("--time-zone", metavar="NAME", help="Such as Europe/Zurich, for times and days.  [default: UTC]")
 @json_option
 @with_data
-def query(home: Path, sql: str, as_csv: bool, escape_formulas: bool, as_json: bool, time_zone: str | None) -> None:
+def query(home: Path, sql: str, as_csv: bool, for_spreadsheet: bool, as_json: bool, time_zone: str | None) -> None:
     """Answer a statement of Apache Druid's SQL. With - it is read from standard input.
 
     The tables are the data sets. No server is needed, and the data sets may be written meanwhile.
@@ -36,8 +35,8 @@ def query(home: Path, sql: str, as_csv: bool, escape_formulas: bool, as_json: bo
 
     if as_csv and as_json:
         raise click.UsageError("--csv and --json exclude each other")
-    if escape_formulas and not as_csv:
-        raise click.UsageError("--escape-formulas needs --csv")
+    if for_spreadsheet and not as_csv:
+        raise click.UsageError("--spreadsheet needs --csv")
     if not home.is_dir():
         raise click.ClickException(f"there are no data sets: {home} does not exist")
     text = sys.stdin.read() if sql == "-" else sql
@@ -51,14 +50,8 @@ def query(home: Path, sql: str, as_csv: bool, escape_formulas: bool, as_json: bo
                     result.columns, [row for rows in result.pieces() for row in writer.convert(rows)], as_json=False
                 )
                 return
-            pieces = map(_escape_formulas, result.pieces()) if escape_formulas else result.pieces()
+            cells = CsvCells(for_spreadsheet=for_spreadsheet)
+            pieces = (list(map(cells.row, rows)) if as_csv else rows for rows in result.pieces())
             for piece in (writer.begin(), *map(writer.write, pieces)):
                 if piece:
                     write_line(piece.removesuffix("\n"))
-
-
-def _escape_formulas(rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    starts = ("=", "+", "-", "@", "\t", "\r")
-    return [
-        tuple(f"'{cell}" if isinstance(cell, str) and cell.startswith(starts) else cell for cell in row) for row in rows
-    ]

@@ -78,8 +78,13 @@ def test_topics_transactions_and_offsets(tmp_path):
             consumer.close()
 
 
-def test_timeline(tmp_path):
+@pytest.mark.parametrize("is_converted", [False, True])
+def test_timeline(tmp_path, is_converted):
     data = unpack("d506e1c", tmp_path) / "timeline"
+    if is_converted:
+        subprocess.run(
+            [sys.executable, "-m", "corral", "timeline", "convert", "orders", "--data-dir", data], check=True
+        )
     query = "SELECT region, SUM(orders), SUM(size), APPROX_COUNT_DISTINCT(sizes) FROM orders GROUP BY 1 ORDER BY 1"
     command = [sys.executable, "-m", "corral", "timeline", "query", "--data-dir", data, "--csv", query]
     rows = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[1:]

@@ -33,11 +33,8 @@ class _LocalFolder(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if re.match(r"[A-Za-z][A-Za-z0-9+.-]+://", str(value)):
-            self.fail(
-                f"{redact_url(str(value))} is a URL, but the data directory can only be in a local folder: see --warehouse",
-                param,
-                ctx,
-            )
+            problem = "is a URL, but the data directory can only be in a local folder: see --warehouse"
+            self.fail(f"{redact_url(str(value))} {problem}", param, ctx)
         return super().convert(value, param, ctx)
 
 

@@ -39,13 +39,16 @@ class Worker:
         return await self.client.ask(request, 2)
 
     async def accept(self, epoch: int, first: int, last: int, *, renews: bool = False) -> Any:
-        batch = ShareAcknowledgement(first_offset=first, last_offset=last, acknowledge_types=[4 if renews else 1])
+        return await self.acknowledge(epoch, first, last, [4 if renews else 1])
+
+    async def acknowledge(self, epoch: int, first: int, last: int, types: list[int]) -> Any:
+        batch = ShareAcknowledgement(first_offset=first, last_offset=last, acknowledge_types=types)
         partition = AcknowledgePartition(partition_index=0, acknowledgement_batches=[batch])
         request = ShareAcknowledgeRequest(
             group_id="g",
             member_id=self.member_id,
             share_session_epoch=epoch,
-            is_renew_ack=renews,
+            is_renew_ack=4 in types,
             topics=[AcknowledgeTopic(topic_id=self.topic_id, partitions=[partition])],
         )
         return await self.client.ask(request, 2)

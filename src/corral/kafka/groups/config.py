@@ -5,7 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from corral.system.settings.declarations import setting
-from corral.system.settings.values import LONG_MAX, Items, Text, Whole
+from corral.system.settings.values import LONG_MAX, Items, Switch, Text, Whole
+
+
+class _Prefix(Text):
+    """A text that may be empty."""
+
+    def admit(self, value: str | None) -> str | None:
+        return value
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,6 +109,12 @@ class GroupConfig:
     )
     group_share_max_heartbeat_interval_ms: int = setting(
         "group.share.max.heartbeat.interval.ms", Whole(1, decimal_only=True), 15_000
+    )
+    errors_deadletterqueue_auto_create_topics_enable: bool = setting(
+        "errors.deadletterqueue.auto.create.topics.enable", Switch(), default=False
+    )
+    errors_deadletterqueue_topic_name_prefix: str | None = setting(
+        "errors.deadletterqueue.topic.name.prefix", _Prefix("the beginning of a topic's name"), "dlq."
     )
     group_share_max_size: int = setting("group.share.max.size", Whole(10, 1000, decimal_only=True), 200)
     group_share_max_share_sessions: int = setting("group.share.max.share.sessions", Whole(1, decimal_only=True), 2000)

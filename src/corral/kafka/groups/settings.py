@@ -12,7 +12,10 @@ from corral.kafka.groups.share.partition import Limits
 LATEST: Final = "latest"
 EARLIEST: Final = "earliest"
 BY_DURATION: Final = "by_duration:"
+DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+COPY_DEAD_LETTERS: Final = "errors.deadletterqueue.copy.record.enable"
 
+_TOPIC_NAME: Final = re.compile(r"[a-zA-Z0-9._-]{0,249}")
 _DURATION: Final = re.compile(r"P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,3})\d*)?S)?)?", re.IGNORECASE)
 
 
@@ -81,6 +84,8 @@ GROUP_KEYS: Final = {
     "share.auto.offset.reset": GroupKey("", LATEST),
     "share.isolation.level": GroupKey("", "read_uncommitted"),
     "share.renew.acknowledge.enable": GroupKey("", "true"),
+    DEAD_LETTER_TOPIC: GroupKey("", ""),
+    COPY_DEAD_LETTERS: GroupKey("", "false"),
 }
 """All settings of groups by their key."""
 
@@ -108,7 +113,10 @@ def check_group_setting(config: GroupConfig, key: str, value: str) -> None:
     elif key == "share.isolation.level":
         if value not in ("read_committed", "read_uncommitted"):
             raise ValueError(f"{key} is {value}, but must be read_committed or read_uncommitted")
-    elif key == "share.renew.acknowledge.enable":
+    elif key == DEAD_LETTER_TOPIC:
+        if value.startswith("__") or not _TOPIC_NAME.fullmatch(value):
+            raise ValueError(f"{key} is {value}, but must be the name of a topic that does not begin with __")
+    elif key in ("share.renew.acknowledge.enable", COPY_DEAD_LETTERS):
         if value not in ("true", "false"):
             raise ValueError(f"{key} is {value}, but must be true or false")
     else:
@@ -143,4 +151,5 @@ class GroupSettings:
             lock_ms=self.number(group_id, "share.record.lock.duration.ms"),
             deliveries=self.number(group_id, "share.delivery.count.limit"),
             window=self.number(group_id, "share.partition.max.record.locks"),
+            has_dead_letter_topic=bool(self.text(group_id, DEAD_LETTER_TOPIC)),
         )

@@ -18,6 +18,7 @@ _DAY_MS: Final = 86_400_000
 
 COPIED_BY: Final = "corral.copied.by"
 """The only key that Kafka does not have."""
+TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 
 
 class ConfigType(enum.IntEnum):
@@ -56,6 +57,7 @@ class LogConfig:
     corral_copied_by: str = ""
     """The only client that may write to the topic, because it is a copy. Its batches keep their offsets."""
     delete_retention_ms: int = _DAY_MS
+    errors_deadletterqueue_group_enable: bool = False
     file_delete_delay_ms: int = 60_000
     flush_messages: int = LONG_MAX
     flush_ms: int = LONG_MAX
@@ -241,6 +243,7 @@ _TYPES: Final[Mapping[str, tuple[ConfigType, Callable[[str], Any]]]] = {
     "compression.zstd.level": _int(-131072, 22),
     COPIED_BY: (ConfigType.STRING, str),
     "delete.retention.ms": _long(0),
+    TAKES_DEAD_LETTERS: _BOOLEAN,
     "file.delete.delay.ms": _long(0),
     "flush.messages": _long(1),
     "flush.ms": _long(0),

@@ -39,6 +39,7 @@ from corral.kafka.security.delegation_tokens import DelegationTokens
 from corral.kafka.server.config.model import BrokerConfig
 from corral.kafka.server.controller_messages import ControllerMessages
 from corral.kafka.server.coordinator_topics import CoordinatorTopics
+from corral.kafka.server.dead_letters import DeadLetters
 from corral.kafka.server.dynamic_configs import DynamicConfigs
 from corral.kafka.server.fetch.context import FetchContext
 from corral.kafka.server.fetch.sessions import FetchSessions
@@ -303,8 +304,19 @@ class Broker:
         """Open the logs, which takes long after a crash, and build what follows their leadership."""
         config, member = self.config, self.member
         await self._machine.run_aside(lambda: self.logs.open(self.node_id, self.member.cluster_id))
+        dead_letters = DeadLetters(
+            config.groups,
+            self.limited_log,
+            self.links,
+            self._machine,
+            self.metadata,
+            self.groups.settings,
+            member.topic_configs,
+            lambda topic: member.topics.create(topic),  # noqa: PLW0108 - built when the broker registers
+        )
         self.share_groups = ShareGroups(
             self.clock,
+            dead_letters,
             member.entity_configs,
             self.links,
             self.loop,

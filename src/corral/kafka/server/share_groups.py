@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING
 
 from corral.client import ClientClosedError, KeeperError
-from corral.kafka.groups.share.reader import ShareReaders
+from corral.kafka.groups.share.reader import ShareReader, ShareReaders
 from corral.kafka.groups.share.sessions import ShareSession, ShareSessions
 from corral.kafka.groups.share.state import ShareKey, ShareStates
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
+    from corral.kafka.server.dead_letters import DeadLetters
     from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)
@@ -37,6 +38,7 @@ class ShareGroups:
     def __init__(
         self,
         clock: Clock,
+        dead_letters: DeadLetters,
         entity_configs: EntityConfigs,
         links: Links,
         loop: asyncio.AbstractEventLoop,
@@ -48,6 +50,7 @@ class ShareGroups:
         find_offset: Callable[[str, int, int], Awaitable[int | None]],
     ) -> None:
         """Follows the partitions that this broker leads from now on."""
+        self._dead_letters = dead_letters
         self._entity_configs = entity_configs
         self._find_offset = find_offset
         self._metadata = metadata
@@ -61,7 +64,14 @@ class ShareGroups:
         self.store = ShareStateStore(links, loop, metadata, node_id, self.states)
         """Those of all brokers."""
         self.readers = ShareReaders(
-            self.store, settings, timers, self._find_partition, clock.wall_ms, self._refresh_settings, self._find_since
+            self.store,
+            settings,
+            timers,
+            self._find_partition,
+            clock.wall_ms,
+            self._refresh_settings,
+            self._find_since,
+            self._write_dead_letters,
         )
         self.sessions = ShareSessions(sessions_max)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -74,6 +84,7 @@ class ShareGroups:
     def stop(self) -> None:
         """Let nothing happen any more."""
         self.store.close()
+        self._dead_letters.close()
         self._timer.stop()
         for task in self._tasks:
             task.cancel()
@@ -94,6 +105,13 @@ class ShareGroups:
             done(await self._find_offset(partition.topic, partition.index, timestamp))
 
         self._spawn(find())
+
+    def _write_dead_letters(self, reader: ShareReader, done: Callable[[], None]) -> None:
+        async def write() -> None:
+            await self._dead_letters.write(reader)
+            done()
+
+        self._spawn(write())
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)

@@ -6,6 +6,8 @@
         |  release, end of the lock    |  |  reject, or the last delivery has failed
         +------------------------------+  +---------->  ARCHIVED
 
+With a dead letter topic, a record is ARCHIVING until it has been written there (KIP-1191).
+
 Everything below the start offset is finished, and everything from the end offset on was never delivered. Between them
 each offset has its own state.
 """
@@ -26,6 +28,7 @@ class RecordState(enum.IntEnum):
     AVAILABLE = 0
     ACQUIRED = 1
     ACKNOWLEDGED = 2
+    ARCHIVING = 3
     ARCHIVED = 4
 
 
@@ -51,6 +54,7 @@ class Limits(NamedTuple):
     """A record is given up after this many deliveries without success."""
     window: int = 2000
     """No records are delivered for the first time while this many offsets lie between start and end."""
+    has_dead_letter_topic: bool = False
 
 
 class StateBatch(NamedTuple):
@@ -272,6 +276,8 @@ class SharePartition:
                 state = RecordState.ACKNOWLEDGED
             elif kind == AcknowledgeType.RELEASE and delivery.deliveries < self.limits.deliveries:
                 state = RecordState.AVAILABLE
+            elif kind != AcknowledgeType.GAP and self.limits.has_dead_letter_topic:
+                state = RecordState.ARCHIVING
             else:
                 state = RecordState.ARCHIVED
             self._put(start, end, _Delivery(state, delivery.deliveries))
@@ -301,6 +307,25 @@ class SharePartition:
 
     def _acquired(self) -> Iterator[tuple[int, int, _Delivery]]:
         return (one for one in self._states if one[2].state is RecordState.ACQUIRED)
+
+    # Dead letters
+
+    def archiving(self) -> Iterator[StateBatch]:
+        """The records that wait for the dead letter topic."""
+        for first, last, delivery in self._states:
+            if delivery.state is RecordState.ARCHIVING:
+                yield StateBatch(first, last, delivery.state, delivery.deliveries)
+
+    def archive(self, offsets: Iterable[int]) -> list[StateBatch]:
+        """The dead letter topic has these records. Returns what must be stored."""
+        changes = []
+        for offset in offsets:
+            ((_, _, delivery),) = self._states.between(offset, offset)
+            assert delivery is not None
+            self._put(offset, offset, _Delivery(RecordState.ARCHIVED, delivery.deliveries))
+            changes.append(StateBatch(offset, offset, RecordState.ARCHIVED, delivery.deliveries))
+        self._move_start()
+        return changes
 
     # The window
 

@@ -14,6 +14,7 @@ from corral.kafka.groups.share.partition import (
     AcquiredRecords,
     Limits,
     LogBatch,
+    RecordState,
     SharePartition,
     StateBatch,
 )
@@ -69,6 +70,10 @@ class StateStore(Protocol):
     ) -> None: ...
 
 
+WriteDeadLetters = Callable[["ShareReader", Callable[[], None]], None]
+"""Writes a reader's ARCHIVING records to the dead letter topic, and then calls the function."""
+
+
 class ShareReader:
     """One partition for one share group, on the broker that leads the partition."""
 
@@ -76,16 +81,22 @@ class ShareReader:
         self,
         key: ShareKey,
         partition: Partition,
-        limits: Limits,
+        limits: Callable[[], Limits],
         states: StateStore,
         timers: Timers,
+        write_dead_letters: WriteDeadLetters,
     ) -> None:
         self.key = key
         self.partition = partition
-        self.records = SharePartition(0, limits)
+        self.records = SharePartition(0, limits())
         self.leader_epoch = partition.leader_epoch
         self.error = ErrorCode.NONE
         """Why this reader is of no use any more."""
+        self.is_open = True
+        self._limits = limits
+        self._write_dead_letters = write_dead_letters
+        self._after_dead_letters: list[Callable[[], None]] | None = None
+        """Not None while dead letters are written."""
         self._state_epoch = -1
         self._states = states
         self._timers = timers
@@ -101,11 +112,12 @@ class ShareReader:
         """Whether the state is known. Before that nothing may be delivered."""
         return self._state_epoch >= 0 and not self.error
 
-    def begin(self, state: ShareState, limits: Limits, isolation_level: int) -> None:
+    def begin(self, state: ShareState, isolation_level: int) -> None:
         """Go on where the group has stopped."""
-        self.records = SharePartition(state.start_offset, limits, state.batches)
+        self.records = SharePartition(state.start_offset, self._limits(), state.batches)
         self._isolation_level = isolation_level
         self._state_epoch = state.state_epoch
+        self._start_dead_letters()
         self.notify()
 
     def fail(self, error: ErrorCode) -> None:
@@ -130,6 +142,7 @@ class ShareReader:
 
     def close(self) -> None:
         """This broker no longer serves the group here."""
+        self.is_open = False
         self._timers.cancel(self.key)
         self.notify()
 
@@ -156,12 +169,11 @@ class ShareReader:
         if offset is None or offset >= upper:
             return Fetched()
         try:
-            found = self.partition.read(offset, min(limits.bytes_max, _PIECE_BYTES), upper, at_least_one=True)
+            data = self._read_log(offset, min(limits.bytes_max, _PIECE_BYTES), upper)
         except OffsetOutOfRangeError:
             return Fetched()
-        if not found.size:
+        if not data:
             return Fetched()
-        data = os.pread(found.descriptor, found.size, found.position)
         headers = _headers(data)
         batches = self._visible(headers)
         acquired = self.records.acquire(
@@ -176,6 +188,10 @@ class ShareReader:
         ]
         end = needed[-1] + BatchHeader.at(data, needed[-1]).size
         return Fetched(data[needed[0] : end], acquired)
+
+    def _read_log(self, offset: int, bytes_max: int, upper: int) -> bytes:
+        found = self.partition.read(offset, bytes_max, upper, at_least_one=True)
+        return os.pread(found.descriptor, found.size, found.position) if found.size else b""
 
     def _visible(self, headers: list[tuple[int, BatchHeader]]) -> list[LogBatch]:
         """The offsets of the batches, and whether members may see their records."""
@@ -204,6 +220,7 @@ class ShareReader:
         done: Callable[[ErrorCode, str | None], None],
     ) -> None:
         """Take over what a member says about its records. ``done`` is called when that is stored."""
+        self.records.limits = self._limits()
         try:
             changes = self.records.acknowledge(member_id, acknowledgements, now_ms)
         except AcknowledgeError as error:
@@ -213,6 +230,7 @@ class ShareReader:
 
     def release(self, member_id: str) -> None:
         """A member is gone: other members may have its records."""
+        self.records.limits = self._limits()
         self._store(self.records.release(member_id), _ignore)
 
     def _store(self, changes: list[StateBatch], done: Callable[[ErrorCode], None]) -> None:
@@ -223,6 +241,8 @@ class ShareReader:
         self._waiting.append(done)
         if not self._is_storing:
             self._write()
+        if any(change.state is RecordState.ARCHIVING for change in changes):
+            self._start_dead_letters()
         # Records are available again, or the window has room for new ones.
         self.notify()
 
@@ -252,7 +272,9 @@ class ShareReader:
 
     def when_stored(self, done: Callable[[], None]) -> None:
         """Call ``done`` when no write is under way."""
-        if self._is_storing:
+        if self._after_dead_letters is not None:
+            self._after_dead_letters.append(partial(self.when_stored, done))
+        elif self._is_storing:
             self._waiting.append(lambda _: done())
         else:
             done()
@@ -264,8 +286,31 @@ class ShareReader:
                 self._timers.start(self.key, deadline_ms, self._end_locks)
 
     def _end_locks(self, now_ms: int) -> None:
+        self.records.limits = self._limits()
         self._store(self.records.end_locks(now_ms), _ignore)
         self._watch_locks()
+
+    # Dead letters
+
+    def read_batches(self, offset: int) -> tuple[bytes, int]:
+        """Batches from an offset on, and the offset after them. Raises as :meth:`Partition.read`."""
+        data = self._read_log(offset, _PIECE_BYTES, self.partition.high_watermark)
+        return data, _headers(data)[-1][1].last_offset + 1 if data else offset
+
+    def archive(self, offsets: Sequence[int]) -> None:
+        """The dead letter topic has these records."""
+        if self.is_open:
+            self._store(self.records.archive(offsets), _ignore)
+
+    def _start_dead_letters(self) -> None:
+        if self._after_dead_letters is None and self.is_open and any(self.records.archiving()):
+            self._after_dead_letters = []
+            self._write_dead_letters(self, self._dead_letters_written)
+
+    def _dead_letters_written(self) -> None:
+        waiting, self._after_dead_letters = self._after_dead_letters or [], None
+        for done in waiting:
+            done()
 
 
 class ShareReaders:
@@ -280,6 +325,7 @@ class ShareReaders:
         wall_ms: Callable[[], int],
         refresh_settings: Callable[[str, Callable[[ErrorCode], None]], None],
         find_since: Callable[[Partition, int, Callable[[int | None], None]], None],
+        write_dead_letters: WriteDeadLetters,
     ) -> None:
         """``refresh_settings`` reads the settings of a group again, and then calls the function.
 
@@ -292,6 +338,7 @@ class ShareReaders:
         self._wall_ms = wall_ms
         self._refresh_settings = refresh_settings
         self._find_since = find_since
+        self._write_dead_letters = write_dead_letters
         self._readers: dict[ShareKey, ShareReader] = {}
 
     def find(self, key: ShareKey) -> ShareReader | None:
@@ -312,13 +359,10 @@ class ShareReaders:
                 return reader
             self.close(key)
             return reader.error
-        reader = self._readers[key] = ShareReader(
-            key,
-            partition,
-            self._settings.share_limits(key.group_id),
-            self._states,
-            self._timers,
-        )
+        limits = partial(self._settings.share_limits, key.group_id)
+        reader = ShareReader(key, partition, limits, self._states, self._timers, self._write_dead_letters)
+        self.close(key)
+        self._readers[key] = reader
         self._load(reader)
         return reader
 
@@ -334,7 +378,7 @@ class ShareReaders:
                 reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             elif state is not None:
                 is_committed = self._settings.text(group_id, "share.isolation.level") == "read_committed"
-                reader.begin(state, self._settings.share_limits(group_id), _READ_COMMITTED if is_committed else 0)
+                reader.begin(state, _READ_COMMITTED if is_committed else 0)
             else:
                 self._refresh_settings(group_id, refreshed)
 

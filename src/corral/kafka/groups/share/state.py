@@ -28,8 +28,6 @@ _UPDATES_MAX: Final = 500
 _RECORDS_MAX: Final = 10_000
 """When a partition has this many records, those before the oldest snapshot are deleted."""
 _INT16_BYTES: Final = 2
-_ARCHIVING: Final = 3
-"""Apache's state of a record that is being written to a dead letter topic."""
 
 
 class ShareKey(NamedTuple):
@@ -292,12 +290,7 @@ def _ignore(error: ErrorCode) -> None:
 def read_batches(batches: Iterable[StoredBatch | SentBatch]) -> list[StateBatch]:
     """States of records as they are stored, or as brokers tell them each other."""
     return [
-        StateBatch(
-            batch.first_offset,
-            batch.last_offset,
-            RecordState.ARCHIVED if batch.delivery_state == _ARCHIVING else RecordState(batch.delivery_state),
-            batch.delivery_count,
-        )
+        StateBatch(batch.first_offset, batch.last_offset, RecordState(batch.delivery_state), batch.delivery_count)
         for batch in batches
     ]
 

@@ -65,7 +65,7 @@ NO_EFFECT: Final = _keys(
 IGNORED: Final = _keys(
     """
     add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms controller.quota.window.num
-    controller.quota.window.size.seconds errors.deadletterqueue.topic.name.prefix
+    controller.quota.window.size.seconds
     follower.fetch.last.tiered.offset.enable group.consumer.max.assignment.interval.ms
     group.consumer.min.assignment.interval.ms group.share.assignment.interval.ms group.share.assignors
     group.share.initialize.retry.interval.ms group.share.max.assignment.interval.ms
@@ -195,7 +195,6 @@ RESTRICTED: Final = {
     **_restrict("Corral does not migrate to KRaft", "zookeeper.metadata.migration.enable", "false"),
     **_restrict("Corral has no eligible leader replicas (KIP-966)", "eligible.leader.replicas.enable", "false"),
     **_restrict("Corral has no two-phase commit (KIP-939)", "transaction.two.phase.commit.enable", "false"),
-    **_restrict("Corral has no dead letter queues", "errors.deadletterqueue.auto.create.topics.enable", "false"),
     **_restrict("Corral has its own limits for decompressed batches", "max.decompressed.message.bytes", "2147483639"),
 }
 """Keys about security or data whose other values are refused."""

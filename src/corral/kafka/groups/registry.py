@@ -93,6 +93,9 @@ class GroupRegistry:
     ) -> None:
         """Write keys and values; ``done`` gets the first error, when all are replicated or have failed."""
         partition = self.partition_of(group_id)
+        if 0 < len(records) <= _BATCH_RECORDS:
+            self._journal.append(partition, records, done)
+            return
         batches = [records[start : start + _BATCH_RECORDS] for start in range(0, len(records), _BATCH_RECORDS)]
         if not batches:
             done(ErrorCode.NONE)

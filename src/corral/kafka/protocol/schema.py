@@ -16,16 +16,18 @@ and bytes, which a peer that does not know the number skips.
 
 from __future__ import annotations
 
+import enum
 import struct
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache, partial
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, ClassVar, Final, NamedTuple, Self, dataclass_transform
 
 from corral.kafka.protocol import primitives
 from corral.kafka.protocol.chunks import CHUNK_BYTES, Chunk, write_in_steps
 from corral.kafka.protocol.primitives import NO_UUID, ProtocolError, Reader, write_varint
+from corral.system.native import NATIVE
 from corral.system.turns import Steps
 
 _NO_VERSION: Final = range(0)
@@ -278,11 +280,13 @@ class Message(Struct):
     API_KEY: ClassVar[int] = -1
     VERSIONS: ClassVar[range] = _NO_VERSION
     FLEXIBLE: ClassVar[range] = _NO_VERSION
+    _layouts: ClassVar[dict[int, Any]]
 
     def __init_subclass__(cls, key: int = -1, versions: str = "none", flexible: str = "none") -> None:
         cls.API_KEY = key
         cls.VERSIONS = parse_versions(versions)
         cls.FLEXIBLE = parse_versions(flexible)
+        cls._layouts = {}
 
     @classmethod
     def decode(cls, data: bytes | memoryview, version: int, position: int = 0, elements_max: int = sys.maxsize) -> Self:
@@ -291,7 +295,11 @@ class Message(Struct):
         Raises :class:`~corral.kafka.protocol.primitives.ProtocolError` if the bytes are not such a message, or if it
         has more than ``elements_max`` array elements and tagged fields.
         """
-        cls._check(version)
+        layout = cls._layouts.get(version) or cls._layout(version)
+        if layout is not None and elements_max >= len(data):
+            decoded: Self | None = layout.decode(data, position)
+            if decoded is not None:
+                return decoded
         reader = Reader(data, position, elements_max)
         try:
             message = cls.codec(version, is_flexible=version in cls.FLEXIBLE).read(reader)
@@ -322,8 +330,12 @@ class Message(Struct):
 
     def write(self, out: bytearray, version: int) -> None:
         """Append what :meth:`encode` returns."""
-        self._check(version)
-        self.codec(version, is_flexible=version in self.FLEXIBLE).write(out, self)
+        layout = self._layouts.get(version) or self._layout(version)
+        encoded = layout and layout.encode(self)
+        if encoded is None:
+            self.codec(version, is_flexible=version in self.FLEXIBLE).write(out, self)
+        else:
+            out += encoded
 
     def encode_shared_in_steps(self, version: int) -> Steps[None]:
         """Encode the shared lists of structures in advance, so that :meth:`write` only has to copy them."""
@@ -336,6 +348,13 @@ class Message(Struct):
                     chunk = Chunk()
                     _variable(name, field, version, is_flexible).write(chunk, list(values))
                     values.encodings[key] = yield from write_in_steps(chunk)
+
+    @classmethod
+    def _layout(cls, version: int) -> Any:
+        """The codec in C, which takes small and usual messages; None without the C extension."""
+        cls._check(version)
+        layout = cls._layouts[version] = _native_layout(cls, version, version in cls.FLEXIBLE)
+        return layout
 
     @classmethod
     def _check(cls, version: int) -> None:
@@ -423,14 +442,13 @@ class _Codec:
         run: list[str] = []
         codes = ""
         for name, field in of._fields.items():
-            if version in field.tagged and is_flexible:
-                self._absent.append((name, field))
+            presence = _Presence.of(field, version, is_flexible)
+            if presence is _Presence.TAGGED:
                 self._tagged[field.tag] = (name, field, _variable(name, field, version, is_flexible))
-                continue
-            if version not in field.versions:
+            elif presence is _Presence.MUST_BE_DEFAULT:
+                self._checked.append((name, field))
+            if presence is not _Presence.ORDINARY:
                 self._absent.append((name, field))
-                if not field.is_ignorable:
-                    self._checked.append((name, field))
                 continue
             if isinstance(field.element, _Kind) and field.element.code and not field.is_array:
                 run.append(name)
@@ -528,6 +546,41 @@ class _Codec:
             write_varint(out, tag)
             write_varint(out, len(content))
             out += content
+
+
+class _Presence(enum.IntEnum):
+    """How a version has a field."""
+
+    ORDINARY = 0
+    TAGGED = 1
+    MUST_BE_DEFAULT = 2
+    IGNORED = 3
+
+    @classmethod
+    def of(cls, field: Field, version: int, is_flexible: bool) -> _Presence:
+        if version in field.tagged and is_flexible:
+            return cls.TAGGED
+        if version in field.versions:
+            return cls.ORDINARY
+        return cls.IGNORED if field.is_ignorable else cls.MUST_BE_DEFAULT
+
+
+def _native_layout(of: type[Struct], version: int, is_flexible: bool) -> Any:
+    """Describe a structure to ``native/message_codec.c``."""
+    if NATIVE is None:
+        return None
+    fields = []
+    for name, field in of._fields.items():
+        presence, kind = _Presence.of(field, version, is_flexible), field.element
+        if isinstance(kind, type):
+            code, element = "{", _native_layout(kind, version, is_flexible)
+        else:
+            code, element = {_UUID: "u", _STRING: "s", _BYTES: "y", _RECORDS: "r"}.get(kind, kind.code), None
+        make_default = list if field.default is _EMPTY else kind if field.default is _STRUCT else None
+        tag = field.tag if presence is _Presence.TAGGED else -1
+        shape = code, element, field.is_array, version in field.nullable
+        fields.append((presence, tag, name, *shape, field.fresh_default(), make_default))
+    return NATIVE.Layout(of, is_flexible, tuple(sorted(fields, key=itemgetter(0, 1))))
 
 
 def _variable(name: str, field: Field, version: int, is_flexible: bool) -> _Variable:

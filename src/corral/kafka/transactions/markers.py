@@ -12,6 +12,7 @@ from corral.kafka.protocol.messages.transactions import (
     WriteTxnMarkersResponse,
 )
 from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.transactions.transaction import indexes_by_topic
 from corral.system.timers import Timers
 
 RETRY_MS: Final = 100
@@ -87,15 +88,15 @@ class MarkerSender:
                 self._send_to(leader, delivery, led, now_ms)
 
     def _send_to(self, leader: int, delivery: _Delivery, partitions: set[PartitionKey], now_ms: int) -> None:
-        topics: dict[str, WritableTxnMarkerTopic] = {}
-        for topic, index in sorted(partitions):
-            topics.setdefault(topic, WritableTxnMarkerTopic(name=topic)).partition_indexes.append(index)
         marker = delivery.marker
         message = WritableTxnMarker(
             producer_id=marker.producer_id,
             producer_epoch=marker.epoch,
             transaction_result=marker.is_commit,
-            topics=list(topics.values()),
+            topics=[
+                WritableTxnMarkerTopic(name=topic, partition_indexes=indexes)
+                for topic, indexes in indexes_by_topic(partitions)
+            ],
             coordinator_epoch=marker.coordinator_epoch,
             transaction_version=marker.transaction_version,
         )

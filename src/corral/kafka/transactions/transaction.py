@@ -120,10 +120,15 @@ class Transaction(NamedTuple):
 
 
 def _by_topic(partitions: Iterable[PartitionKey]) -> list[PartitionsSchema]:
-    topics: dict[str, PartitionsSchema] = {}
+    return [PartitionsSchema(topic=topic, partition_ids=indexes) for topic, indexes in indexes_by_topic(partitions)]
+
+
+def indexes_by_topic(partitions: Iterable[PartitionKey]) -> Iterable[tuple[str, list[int]]]:
+    """Each topic with its partitions, all in ascending order."""
+    topics: dict[str, list[int]] = {}
     for topic, index in sorted(partitions):
-        topics.setdefault(topic, PartitionsSchema(topic=topic)).partition_ids.append(index)
-    return list(topics.values())
+        topics.setdefault(topic, []).append(index)
+    return topics.items()
 
 
 def encode_key(transactional_id: str) -> bytes:

@@ -22,6 +22,7 @@ _PARTITION: Final = struct.Struct(">i")
 _VALUE: Final = struct.Struct(">hqih")
 """Version, offset, leader epoch, and the length of the metadata, which follow."""
 _TIMESTAMP: Final = struct.Struct(">q")
+_VALUE_WITHOUT_METADATA: Final = struct.Struct(">hqihq")
 _VALUE_VERSION: Final = 3
 
 
@@ -46,18 +47,18 @@ def _encode_text(text: str) -> bytes:
 
 
 def _encode_value(committed: CommittedOffset) -> bytes:
-    if committed.expire_timestamp >= 0:
+    offset, leader_epoch, text, commit_timestamp, expire_timestamp, _ = committed
+    if expire_timestamp >= 0:
         # Only this old format has a time of expiry.
         value = OffsetCommitValue(
-            offset=committed.offset,
-            metadata=committed.metadata,
-            commit_timestamp=committed.commit_timestamp,
-            expire_timestamp=committed.expire_timestamp,
+            offset=offset, metadata=text, commit_timestamp=commit_timestamp, expire_timestamp=expire_timestamp
         )
         return _LENGTH.pack(1) + value.encode(1)
-    metadata = committed.metadata.encode()
-    head = _VALUE.pack(_VALUE_VERSION, committed.offset, committed.leader_epoch, len(metadata))
-    return head + metadata + _TIMESTAMP.pack(committed.commit_timestamp)
+    if not text:
+        return _VALUE_WITHOUT_METADATA.pack(_VALUE_VERSION, offset, leader_epoch, 0, commit_timestamp)
+    metadata = text.encode()
+    head = _VALUE.pack(_VALUE_VERSION, offset, leader_epoch, len(metadata))
+    return head + metadata + _TIMESTAMP.pack(commit_timestamp)
 
 
 class OffsetReader:

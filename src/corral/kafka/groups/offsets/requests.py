@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Final
 
 from corral.kafka.groups.classic.group import ClassicGroup
@@ -42,7 +43,8 @@ from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitResponseTopic,
 )
 from corral.kafka.protocol.partitions import PartitionKey
-from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
+from corral.kafka.records.batch import TRANSACTIONAL
+from corral.kafka.records.keyed import keyed_batch
 from corral.kafka.replication.journal import Journal
 
 log: Final = logging.getLogger(__name__)
@@ -86,10 +88,7 @@ class OffsetRequests:
                         OffsetCommitResponseTopic(
                             name=topic.name,
                             topic_id=topic.topic_id,
-                            partitions=[
-                                OffsetCommitResponsePartition(partition_index=partition, error_code=code or error)
-                                for partition, code in topic_codes
-                            ],
+                            partitions=[_commit_result(partition, code or error) for partition, code in topic_codes],
                         )
                         for topic, topic_codes in zip(message.topics, codes, strict=True)
                     ]
@@ -154,6 +153,7 @@ class OffsetRequests:
         order = self._registry.next_order()
         wall_ms = self._context.wall_ms()
         metadata_max = self._context.config.offset_metadata_max_bytes
+        member_id, epoch = message.member_id, message.generation_id_or_member_epoch
         for topic in topics:
             name: str | None = topic.name
             absence = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -167,20 +167,19 @@ class OffsetRequests:
                 index = partition.partition_index
                 metadata = partition.committed_metadata or ""
                 code = error if 0 <= index < partition_count else absence
-                if not code and len(metadata.encode()) > metadata_max:
+                if metadata and not code and len(metadata.encode()) > metadata_max:
                     code = ErrorCode.OFFSET_METADATA_TOO_LARGE
                 if not code and name and group is not None:
-                    code = group.check_partition(message.member_id, message.generation_id_or_member_epoch, name, index)
+                    code = group.check_partition(member_id, epoch, name, index)
                 topic_codes.append((index, code))
                 if not code and name:
+                    offset, leader_epoch = partition.committed_offset, partition.committed_leader_epoch
                     timestamp = getattr(partition, "commit_timestamp", -1)
-                    committed = CommittedOffset(
-                        partition.committed_offset,
-                        partition.committed_leader_epoch,
-                        metadata,
-                        timestamp if timestamp >= 0 else wall_ms,
-                        expire_timestamp,
-                        order,
+                    if timestamp < 0:
+                        timestamp = wall_ms
+                    # The constructor of a named tuple takes three times as long.
+                    committed = tuple.__new__(
+                        CommittedOffset, (offset, leader_epoch, metadata, timestamp, expire_timestamp, order)
                     )
                     accepted.append((name, index, committed))
         return accepted, codes
@@ -234,14 +233,7 @@ class OffsetRequests:
 
         encoded = encode_offsets(group_id, accepted)
         wall_ms = self._context.wall_ms()
-        records = [Record(offset, wall_ms, key, value) for offset, (key, value) in enumerate(encoded)]
-        batch = build_batch(
-            records,
-            attributes=TRANSACTIONAL,
-            producer_id=producer_id,
-            producer_epoch=message.producer_epoch,
-            base_sequence=0,
-        )
+        batch = bytes(keyed_batch(encoded, wall_ms, TRANSACTIONAL, producer_id, message.producer_epoch, 0))
         self._journal.append_batch(self._registry.partition_of(group_id), batch, stored)
 
     # OffsetFetch
@@ -385,6 +377,12 @@ class OffsetRequests:
 
 _GROUP_ERROR_VERSION: Final = 2
 """Before this version of OffsetFetch, errors of the whole group stand at each partition."""
+
+
+@lru_cache(maxsize=2048)
+def _commit_result(partition: int, error: ErrorCode) -> OffsetCommitResponsePartition:
+    """Responses share these, so nobody may change one."""
+    return OffsetCommitResponsePartition(partition_index=partition, error_code=error)
 
 
 def _no_offset(partition: int, error: int = ErrorCode.NONE) -> OffsetFetchResponsePartitions:

@@ -15,7 +15,7 @@ from corral.kafka.log.errors import AppendError
 from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import BatchHeader, read_records
+from corral.kafka.records.batch import CODEC_MASK, BatchHeader, read_records
 
 SEQUENCES: Final = 2**31
 """Sequence numbers run from 0 to this minus one, then from 0 again."""
@@ -26,6 +26,9 @@ NO_EPOCH: Final = -1
 
 _MARKER_KEY: Final = struct.Struct(">hh")
 _MARKER_VALUE: Final = struct.Struct(">hi")
+_USUAL_MARKER: Final = struct.Struct(">22xB34x11sh3siB")
+_USUAL_MARKER_BYTES: Final = (b"\0\0\0\1\x20\0\0\0\x08\0\0", b"\x0c\0\0", 0)
+"""What every broker writes around the type and the coordinator epoch: one record, version 0, no headers."""
 _ABORT: Final = 0
 _COMMIT: Final = 1
 
@@ -243,6 +246,10 @@ def read_marker(batch: bytes | memoryview) -> Marker | None:
 
     None also if compaction has left only the header. Raises ProtocolError if the batch is not well-formed.
     """
+    if len(batch) == _USUAL_MARKER.size:
+        codec, records, kind, value, coordinator_epoch, headers = _USUAL_MARKER.unpack(batch)
+        if not codec & CODEC_MASK and (records, value, headers) == _USUAL_MARKER_BYTES and kind in (_ABORT, _COMMIT):
+            return Marker(kind == _COMMIT, coordinator_epoch)
     record = next(read_records(batch), None)
     if record is None:
         return None

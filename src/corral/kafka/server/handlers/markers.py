@@ -62,6 +62,8 @@ class MarkerHandlers:
         for marker in message.markers:
             result = WritableTxnMarkerResult(producer_id=marker.producer_id)
             response.markers.append(result)
+            now_ms = self.clock.wall_ms()
+            batch = marker_batch(marker, now_ms)
             for topic in marker.topics:
                 partitions = [
                     WritableTxnMarkerPartitionResult(partition_index=each) for each in topic.partition_indexes
@@ -69,12 +71,14 @@ class MarkerHandlers:
                 result.topics.append(WritableTxnMarkerTopicResult(name=topic.name, partitions=partitions))
                 for partition in partitions:
                     missing += 1
-                    self._write(marker, topic.name, partition, written)
+                    self._write(marker, batch.copy(), now_ms, topic.name, partition, written)
         written()
 
     def _write(
         self,
         marker: WritableTxnMarker,
+        batch: bytearray,
+        now_ms: int,
         topic: str,
         result: WritableTxnMarkerPartitionResult,
         written: Callable[[], None],
@@ -95,10 +99,9 @@ class MarkerHandlers:
         if not partition.has_enough_replicas:
             finish(ErrorCode.NOT_ENOUGH_REPLICAS)
             return
-        now_ms = self.clock.wall_ms()
         try:
             appended = partition.append(
-                marker_batch(marker, now_ms), now_ms, Origin.COORDINATOR, transaction_version=marker.transaction_version
+                batch, now_ms, Origin.COORDINATOR, transaction_version=marker.transaction_version
             )
         except AppendError as error:
             log.info("%r refused the end of a transaction of producer %d: %s", partition, marker.producer_id, error)

@@ -119,6 +119,14 @@ class Given(dict[str, Any]):
         raise ConsoleError(f"{key} is missing in the request")
 
 
+def object_in(given: dict[str, Any], name: str) -> dict[str, Any]:
+    """An entry of a request that is an object; empty if it is missing. Raises ConsoleError."""
+    value = given.get(name) or {}
+    if not isinstance(value, dict):
+        raise ConsoleError(f"{name} must be an object")
+    return value
+
+
 class Events(NamedTuple):
     """Objects that are sent one after the other, as long as the page listens."""
 

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
     from corral.console.api import Call
     from corral.console.clusters import Cluster, Clusters
+    from corral.console.metrics.recorder import Recorder
     from corral.system.http.users import User
     from corral.system.settings.console import ConsoleSettings
 
@@ -141,12 +142,14 @@ def make_app(
     settings: ConsoleSettings,
     clusters: Clusters,
     users: Mapping[str, User] | None,
+    recorders: Mapping[str, Mapping[str, Recorder]],
     clock: Clock | None = None,
     stopping: asyncio.Event | None = None,
 ) -> ASGIApp:
     """The whole application, for a :class:`~corral.system.http.web_server.WebServer`.
 
     With ``users`` every visitor must log in, even if there are none. Live updates end when ``stopping`` is set.
+    ``recorders`` are by cluster and source; the caller runs them.
     """
     sessions = Sessions(users, clock or Clock())
     app = Starlette(
@@ -161,6 +164,7 @@ def make_app(
     )
     app.state.settings = settings
     app.state.clusters = clusters
+    app.state.recorders = recorders
     app.state.sessions = sessions
     app.state.stopping = stopping or asyncio.Event()
     return SessionMiddleware(app, sessions)

@@ -30,13 +30,13 @@ def describe(data: bytes) -> dict[str, Any]:
         return {"format": "null", "text": "", "size": 0}
     found: dict[str, Any] = {"size": len(data)}
     if data.startswith(_GZIP) and (unzipped := _unzip(data)) is not None:
-        found["gzip"] = True
+        found |= {"gzip": True, "zipped_base64": base64.b64encode(data).decode()}
         data = unzipped
     try:
         text = data.decode()
     except UnicodeDecodeError:
         return found | {"format": "binary", "base64": base64.b64encode(data).decode()}
-    if any(each < " " and each not in "\t\n\r" for each in text):
+    if any(each < " " and each not in "\t\n\r\x1b" for each in text):
         return found | {"format": "binary", "base64": base64.b64encode(data).decode()}
     return found | {"format": _guess(text), "text": text}
 
@@ -55,7 +55,11 @@ def encode(content: dict[str, Any]) -> bytes:
             data = str(content.get("text", "")).encode()
         except UnicodeEncodeError as error:
             raise ConsoleError(f"the text has half a character at position {error.start}") from None
-    return gzip.compress(data, mtime=0) if content.get("gzip") else data
+    if not content.get("gzip"):
+        return data
+    # Compressing the same data again would give other bytes.
+    zipped = base64.b64decode(str(content.get("zipped_base64") or ""))
+    return zipped if _unzip(zipped) == data else gzip.compress(data, mtime=0)
 
 
 def find_fault(kind: str, text: str) -> str | None:

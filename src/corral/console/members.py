@@ -49,6 +49,8 @@ class Member:
     """Leads to the server if the console runs beside it."""
     admin_tls: SSLContext | None = None
     """For the admin port; None: plain HTTP."""
+    voters: int | None = None
+    """The voting servers in the ensemble's configuration, also those whose client address it lacks."""
 
     @property
     def name(self) -> str:
@@ -104,14 +106,17 @@ async def find_members(
     addresses, _ = parse_hosts(address)
     given = [Member(each.host, each.port, admin_port=admin_port, tls=tls) for each in addresses]
     members: list[Member] = []
+    voters = 0
     if client is not None:
         text = (await client.get_config()).data.decode("utf-8", "replace")
         members = [member for line in text.splitlines() if (member := _parse(line, admin_port)) is not None]
+        servers = [line.partition(";")[0] for line in text.splitlines() if line.startswith("server.")]
+        voters = sum(not server.endswith(":observer") for server in servers)
     if tls is not None:
         # Members mostly have the same ports. Others in the ensemble's configuration are those without TLS.
         secured = {each.port for each in given}
         members = [replace(each, tls=tls) if each.port in secured else each for each in members]
-    members = members or given
+    members = [replace(member, voters=voters or None) for member in members or given]
     if own is not None:
         beside = next((i for i, each in enumerate(members) if each.port == given[0].port), 0)
         members[beside] = replace(members[beside], admin_port=None, own=own)

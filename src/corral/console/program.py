@@ -9,6 +9,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from corral.console.app import make_app
+from corral.console.metrics.sources import make_recorders
 from corral.system.http.guard import HostPolicy
 from corral.system.http.users import Role, User, UsersFile, make_user
 from corral.system.http.web_server import WebServer
@@ -35,7 +36,9 @@ class Console:
         self.port = 0
         self._clusters = clusters
         self._stopping = asyncio.Event()
-        app = make_app(settings, clusters, _find_users(settings, clusters), stopping=self._stopping)
+        self._recorders = {cluster.name: make_recorders(cluster) for cluster in clusters}
+        self._recording: list[asyncio.Task[None]] = []
+        app = make_app(settings, clusters, _find_users(settings, clusters), self._recorders, stopping=self._stopping)
         policy = HostPolicy(settings.hosts, "--host or console.hosts", probe_paths=frozenset())
         self._server = WebServer(app, settings.certificate, settings.key, policy)
 
@@ -53,11 +56,16 @@ class Console:
         except ConfigError as error:
             raise ConfigError(str(error), "console.certificate") from None
         self.port = self._server.port
+        recorders = [recorder for of_cluster in self._recorders.values() for recorder in of_cluster.values()]
+        self._recording = [asyncio.create_task(recorder.run()) for recorder in recorders]
         log.info("console: %s", self.url)
 
     async def stop(self) -> None:
         """Close all connections, those to the clusters included."""
         self._stopping.set()
+        for task in self._recording:
+            task.cancel()
+        await asyncio.gather(*self._recording, return_exceptions=True)
         await self._server.stop()
         await self._clusters.close()
         self.stopped.set()

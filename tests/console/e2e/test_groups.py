@@ -9,7 +9,7 @@ from confluent_kafka import AcknowledgeType, Consumer, Message, Producer, ShareC
 
 from corral.console.clusters import Place
 from corral.testing import Broker
-from tests.support.console.browser import browser_page, picture, running_console
+from tests.support.console.browser import browser_page, running_console
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -89,7 +89,6 @@ def test_overview_leads_to_what_is_behind(broker: Broker, url: str, page: Page) 
     consumer.close()
     page.goto(url)
     page.get_by_text("All partitions are available and in sync.").wait_for()
-    picture(page, "console-overview")
     page.get_by_role("link", name="late").click()
     page.get_by_role("heading", name="late").wait_for()
     page.locator(".facts").get_by_text("40", exact=True).wait_for()

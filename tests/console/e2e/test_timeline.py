@@ -14,7 +14,7 @@ from corral.testing import Server
 from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.database import Database
 from corral.timeline.sql.statement import prepare, run
-from tests.support.console.browser import browser_page, picture, running_console
+from tests.support.console.browser import browser_page, running_console
 from tests.support.timeline_data import make_data_set
 
 REGIONS = ("Zürich", "Basel", "Genève", "Lugano")
@@ -63,8 +63,8 @@ def test_a_measure_is_chosen_shown_and_shared(tmp_path: Path) -> None:
     ):
         page.goto(url)
         page.get_by_role("link", name="Timeline").click()
-        page.get_by_text("This data set has no rows yet.").wait_for()
-        page.get_by_label("Data set").select_option("orders")
+        page.get_by_text("This datasource has no rows yet.").wait_for()
+        page.get_by_label("Datasource").select_option("orders")
         # Without a split the table has a row for each bucket.
         page.get_by_role("cell", name="2026-03-02 23:00").wait_for()
         page.get_by_label("Split by").select_option("region")
@@ -77,7 +77,6 @@ def test_a_measure_is_chosen_shown_and_shared(tmp_path: Path) -> None:
         assert box is not None
         page.mouse.move(box["x"] + box["width"] - 1, box["y"] + 20)
         page.locator(".moment", has_text="2026-03-02 23:00").wait_for()
-        picture(page, "console-timeline")
 
         # The statement gives the same rows to any other client.
         with Database(tmp_path) as database:

@@ -13,7 +13,7 @@ from corral import sync
 from corral.console.clusters import Place
 from corral.testing import Ensemble
 from tests.support.console.beside import server_with_console
-from tests.support.console.browser import browser_page, picture, running_console
+from tests.support.console.browser import browser_page, running_console
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -62,7 +62,6 @@ def test_data_of_every_kind_is_shown(service: ServedBeside, page: Page) -> None:
     open_znode(page, service, "/shop/config/database")
     page.get_by_text("JSON · ").wait_for()
     page.locator(".znode.chosen", has_text="database").wait_for()
-    picture(page, "console-tree")
     for name, words in (
         ("features", "YAML · "),
         ("routes", "XML · "),
@@ -135,7 +134,6 @@ def test_editor_checks_and_shows_conflicts_and_history_puts_back(service: Served
         history = page.locator(".history > li")
         history.nth(2).wait_for()
         assert [text.split()[0] for text in history.all_inner_texts()] == ["Data", "Data", "Created"]
-        picture(page, "console-history")
         history.nth(2).get_by_role("button", name="Put this back").click()
         page.get_by_role("dialog").get_by_role("button", name="Put back").click()
         page.get_by_text("Put back.").wait_for()
@@ -257,7 +255,6 @@ def test_ensemble_without_a_member(page: Page) -> None:
                 for _ in range(50):
                     zk.set("/busy", b"x")
                 page.wait_for_timeout(50)
-        picture(page, "console-health")
         ensemble.kill(ensemble.leader())
         page.get_by_text("1 of 3 voting servers is away. None may fail now.").wait_for()
 

@@ -89,9 +89,3 @@ def browser_page(*, width: int = 1280, height: int = 800, **options: Any) -> Ite
         finally:
             browser.close()
     assert not errors
-
-
-def picture(page: Page, name: str) -> None:
-    """Make a picture for the manual, if the environment variable PICTURES asks for that."""
-    if "PICTURES" in os.environ:
-        page.screenshot(path=f"docs/pictures/{name}.png")

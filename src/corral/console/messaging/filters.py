@@ -6,18 +6,20 @@ import json
 import operator
 import re
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 import re2
 
 from corral.console.errors import ConsoleError
+from corral.schemas.json_values import parse_json
 
 _TOKEN: Final = re.compile(
     r"""\s*(?:
       (?P<text>"(?:[^"\\]|\\.)*"|'[^']*')
     | (?P<number>-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(?![\w.])
-    | (?P<sign>==|!=|<=|>=|=|<|>|~|\(|\))
-    | (?P<word>[$\w][^\s=!<>~()"']*)
+    | (?P<sign>&&|\|\||==|!=|<=|>=|=|<|>|~|!|\(|\))
+    | (?P<word>[$\w](?:(?!&&|\|\|)[^\s=!<>~()"'])*)
     )""",
     re.VERBOSE,
 )
@@ -60,6 +62,7 @@ class _Token(NamedTuple):
 def parse_condition(text: str) -> Test:
     """Read a condition: comparisons with ``and``, ``or``, ``not`` and brackets. Raises ConsoleError.
 
+    The words may have any case, and ``&&``, ``||`` and ``!`` mean the same.
     A comparison is ``PATH == VALUE``, with ``!=``, ``<``, ``<=``, ``>``, ``>=``, ``contains`` or ``matches`` (a regular
     expression) as well. A path alone is true if there is something.
     """
@@ -89,27 +92,27 @@ class _Parser:
         """The next token if it is one of these."""
         if self._next < len(self._tokens):
             token = self._tokens[self._next]
-            if token.kind != "text" and token.text in texts:
+            if token.kind != "text" and token.text.lower() in texts:
                 self._next += 1
-                return token.text
+                return token.text.lower()
         return None
 
     def _either(self, depth: int) -> Test:
         tests = [self._both(depth)]
-        while self._take("or"):
+        while self._take("or", "||"):
             tests.append(self._both(depth))
         return tests[0] if len(tests) == 1 else lambda subject: any(test(subject) for test in tests)
 
     def _both(self, depth: int) -> Test:
         tests = [self._single(depth)]
-        while self._take("and"):
+        while self._take("and", "&&"):
             tests.append(self._single(depth))
         return tests[0] if len(tests) == 1 else lambda subject: all(test(subject) for test in tests)
 
     def _single(self, depth: int) -> Test:
         if depth > _NESTING_MAX:
             raise ConsoleError("the condition has too many brackets within each other")
-        if self._take("not"):
+        if self._take("not", "!"):
             test = self._single(depth + 1)
             return lambda subject: not test(subject)
         if self._take("("):
@@ -138,7 +141,7 @@ def _literal(token: _Token) -> Any:
     if token.kind == "text":
         return json.loads(token.text, strict=False) if token.text.startswith('"') else token.text[1:-1]
     if token.kind == "number":
-        return json.loads(token.text)
+        return parse_json(token.text)
     # Text without quotes is taken as it is.
     return {"true": True, "false": False, "null": None}.get(token.text, token.text)
 
@@ -162,7 +165,8 @@ def _path(text: str) -> Callable[[Subject], Any]:
                 found = found[int(step)]
             else:
                 return _MISSING
-        return found
+        # Literals are decimals, and the double 19.9 of Avro or Protobuf must equal the literal 19.9.
+        return Decimal(repr(found)) if isinstance(found, float) else found
 
     return find
 
@@ -182,15 +186,12 @@ def _compare(find: Callable[[Subject], Any], sign: str, wanted: Any) -> Test:
     def ordered(subject: Subject) -> bool:
         found = find(subject)
         value = wanted
-        if isinstance(value, str) != isinstance(found, str):
-            # A key such as "17" can be compared with a number.
-            try:
-                found, value = float(found), float(value)
-            except (TypeError, ValueError):
-                return False
         try:
+            if isinstance(value, str) != isinstance(found, str):
+                # A key such as "17" can be compared with a number.
+                found, value = Decimal(found), Decimal(value)
             return bool(_ORDERS[sign](found, value))
-        except TypeError:
+        except (TypeError, ValueError, ArithmeticError):
             return False
 
     return ordered
@@ -207,4 +208,4 @@ def _equal(found: Any, wanted: Any) -> bool:
 def _text(value: Any) -> str:
     if value is _MISSING or value is None:
         return ""
-    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=str)
+    return str(value) if isinstance(value, (str, Decimal)) else json.dumps(value, ensure_ascii=False, default=str)

@@ -7,14 +7,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.admin.cluster import describe_log_dirs
 from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
-from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
-from corral.kafka.protocol.partitions import LATEST
 
 if TYPE_CHECKING:
     from corral.console.messaging.brokers import Brokers
-    from corral.kafka.admin.cluster import LogDirectory
+    from corral.kafka.admin.cluster import ClusterState, LogDirectory
 
 _VERSION_SETTING: Final = "inter.broker.protocol.version"
 _VERSION_FEATURE: Final = "metadata.version"
@@ -42,8 +40,12 @@ async def describe_brokers(brokers: Brokers) -> dict[str, Any]:
         }
         for (number, address), version in zip(state.brokers.items(), versions, strict=True)
     ]
-    missing = {number for partition in partitions for number in partition.replicas} - state.brokers.keys()
-    return {"id": state.cluster_id or None, "controller": state.controller, "brokers": rows, "missing": sorted(missing)}
+    return {"id": state.cluster_id or None, "controller": state.controller, "brokers": rows, "missing": down(state)}
+
+
+def down(state: ClusterState) -> list[int]:
+    """The brokers that have replicas, but do not run. Of other brokers that do not run, the metadata says nothing."""
+    return sorted({number for partition in state.partitions for number in partition.replicas} - state.brokers.keys())
 
 
 def _show_disk(directory: LogDirectory) -> dict[str, Any]:
@@ -69,17 +71,3 @@ async def _find_version(brokers: Brokers, number: int) -> str | None:
         return None
     level = next((row.max_version_level for row in response.finalized_features if row.name == _VERSION_FEATURE), None)
     return None if level is None else f"{_VERSION_FEATURE} {level}"
-
-
-async def count_written(brokers: Brokers) -> dict[int, int]:
-    """The number of records that were ever written to the partitions that each broker leads now."""
-    state = await brokers.state()
-    leaders = {row.topic_partition: row.leader for row in state.partitions if row.leader in state.brokers}
-    ends, errors = (await list_offsets(brokers, leaders, LATEST, retry_s=0)).split()
-    if errors:
-        brokers.forget_state()
-    counts = dict.fromkeys(state.brokers, 0)
-    for partition, leader in leaders.items():
-        assert leader is not None
-        counts[leader] += ends.get(partition, 0)
-    return counts

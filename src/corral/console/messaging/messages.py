@@ -8,9 +8,11 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.console.messaging.contents import Contents, pretty
+from corral.console.messaging.contents import Contents
 from corral.console.messaging.filters import parse_condition, text_filter
 from corral.console.messaging.internal_topics import read_internal, read_marker
+from corral.kafka.records.json_lines import format_record
+from corral.schemas.json_values import to_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -51,12 +53,14 @@ class Message:
     @cached_property
     def key(self) -> Contents:
         """The key."""
-        return Contents(self.found.record.key, self._reading.key_format, self._reading.key_decoder)
+        record = self.found.record
+        return Contents(record.key, self._reading.key_format, self._reading.key_decoder, record.headers)
 
     @cached_property
     def contents(self) -> Contents:
         """The value."""
-        return Contents(self.found.record.value, self._reading.value_format, self._reading.value_decoder)
+        record = self.found.record
+        return Contents(record.value, self._reading.value_format, self._reading.value_decoder, record.headers)
 
     def part(self, name: str) -> Any:
         """What conditions compare."""
@@ -84,10 +88,16 @@ class Message:
         contents = self.key if name == "key" else self.contents
         return contents.format, contents.text
 
+    def matches(self, name: str, test: Callable[[str], bool]) -> bool:
+        """Whether a test holds for key or value."""
+        if self._internal is not None:
+            return test(self.text(name)[1])
+        return (self.key if name == "key" else self.contents).matches(test)
+
     def _lines(self, name: str) -> str:
         if self._internal is not None:
             value = self._internal[name == "value"]
-            return "" if value is None else pretty(value)
+            return "" if value is None else to_json(value, indent=2)
         return (self.key if name == "key" else self.contents).lines
 
     def as_row(self) -> dict[str, Any]:
@@ -119,8 +129,10 @@ class Message:
         }
         if not self._reading.shows_contents:
             return whole | {"headers": []}
-        for name, data in (("key", record.key), ("value", record.value)):
-            whole[name] = self._lines(name)[:_WHOLE_CHARS]
+        for name, part in (("key", self.key), ("value", self.contents)):
+            data, lines = part.data, self._lines(name)
+            whole[name], whole[f"{name}_is_cut"] = lines[:_WHOLE_CHARS], len(lines) > _WHOLE_CHARS
+            whole[f"{name}_edit"] = dict(zip(("encoding", "text"), part.editable(), strict=True)) if data else None
             whole[f"{name}_size"] = None if data is None else len(data)
             whole[f"{name}_base64"] = None if data is None else base64.b64encode(data).decode()
         whole["headers"] = []
@@ -134,26 +146,11 @@ class Message:
 
     def as_line(self) -> bytes:
         """For a file that ``corral topic produce --json`` reads."""
-        record = self.found.record
-        line: dict[str, Any] = {
-            "topic": self._reading.topic,
-            "partition": self.found.partition,
-            "offset": record.offset,
-            "timestamp": record.timestamp,
-            **_field("key", record.key),
-            **_field("value", record.value),
-        }
-        if record.headers:
-            line["headers"] = [{"name": name, **_field("value", value)} for name, value in record.headers]
-        return json.dumps(line, ensure_ascii=False).encode() + b"\n"
+        return format_record(self._reading.topic, self.found.partition, self.found.record)
 
 
-def _field(name: str, data: bytes | None) -> dict[str, str | None]:
-    """Text, or base64 under another name."""
-    try:
-        return {name: None if data is None else data.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(data or b"").decode()}
+def _header_matches(name: str, data: bytes | None, test: Callable[[str], bool]) -> bool:
+    return Contents(data).matches(lambda text: test(f"{name}={text}".encode("utf-8", "replace").decode()))
 
 
 def make_filter(
@@ -165,18 +162,14 @@ def make_filter(
         tests.append(lambda message: message.found.record.timestamp <= until_ms)
     if key:
         fits_key = text_filter(key)
-        tests.append(lambda message: fits_key(message.text("key")[1]))
+        tests.append(lambda message: message.matches("key", fits_key))
     if header:
         # NAME=VALUE looks for both, other text for either.
         fits_header = text_filter(header)
-        tests.append(
-            lambda message: any(
-                fits_header(f"{name}={Contents(data).text}") for name, data in message.found.record.headers
-            )
-        )
+        tests.append(lambda message: any(_header_matches(*each, fits_header) for each in message.found.record.headers))
     if value:
         fits_value = text_filter(value)
-        tests.append(lambda message: fits_value(message.text("value")[1]))
+        tests.append(lambda message: message.matches("value", fits_value))
     if condition.strip():
         holds = parse_condition(condition)
         tests.append(lambda message: holds(message.part))

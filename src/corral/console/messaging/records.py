@@ -157,7 +157,7 @@ def _read_batch(batch: bytes, header: BatchHeader, partition: int) -> list[Found
     codec = Codec(header.codec).name.lower() if header.codec <= max(Codec) else "unknown"
     return [
         FoundRecord(partition, record, codec, header.producer_id, header.is_transactional, header.is_control)
-        for record in read_records(batch, header)
+        for record in read_records(batch, header, errors="surrogateescape")
     ]
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import heapq
 import math
+from collections import deque
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -15,7 +15,7 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 
     from corral.console.messaging.brokers import Brokers
     from corral.console.messaging.records import FoundRecord
@@ -38,6 +38,8 @@ class Progress(NamedTuple):
     """What there is to look at, as far as is known."""
     positions: dict[int, int]
     """Where a later search can go on, by partition."""
+    skipped: Sequence[int] = ()
+    """The partitions that cannot be read now."""
 
 
 @dataclass(slots=True)
@@ -50,16 +52,23 @@ class _Part:
     block: int
     frontier: float
     """The time of the last record that was looked at."""
-    waiting: list[tuple[float, int, FoundRecord]] = field(default_factory=list)
-    """A heap of what was found, but may not be the next one of the whole topic."""
+    waiting: deque[FoundRecord] = field(default_factory=deque)
+    """What was found, in the order of the search, but may not be the next one of the whole topic."""
 
     @property
     def is_done(self) -> bool:
         return self.low >= self.high
 
+    @property
+    def needs_records(self) -> bool:
+        return not self.is_done and not self.waiting
+
 
 class Search:
-    """One search through what a topic has now. The result is in the order of time across all partitions."""
+    """One search through what a topic has now.
+
+    The records of a partition keep the order of the log, whatever their timestamps. Partitions are merged by time.
+    """
 
     def __init__(
         self,
@@ -104,16 +113,17 @@ class Search:
             block = max(_BLOCK_MIN, limit // len(leaders))
             parts.append(_Part(number, low, max(low, high), block, -self._sign * math.inf))
         total = sum(each.high - each.low for each in parts)
+        skipped = _skipped(self._topic, partitions, (each.number for each in parts))
         async with self._open_connections(leaders):
             left = limit
             while left > 0:
-                todo = [each for each in parts if not each.is_done]
+                todo = [each for each in parts if each.needs_records]
                 if todo:
                     await self._look_further(todo, leaders)
                 ready = self._take(parts, left)
                 left -= len(ready)
-                yield Progress(ready, self._looked_at, total, self._positions(parts))
-                if not todo:
+                yield Progress(ready, self._looked_at, total, self._positions(parts), skipped)
+                if all(each.is_done and not each.waiting for each in parts):
                     return
 
     @asynccontextmanager
@@ -138,18 +148,13 @@ class Search:
         start = part.low if self._sign > 0 else max(part.low, part.high - part.block)
         end = part.high
         position = start
-        found = 0
+        found: list[FoundRecord] = []
         is_first = True
         while position < end:
             answer = await fetch(connection, self._topic, {part.number: position}, only_committed=self._only_committed)
             chunk = answer[part.number]
             records = [each for each in chunk.records if each.record.offset < end]
-            kept = await asyncio.to_thread(_filter, self._keep, records)
-            for each in kept:
-                heapq.heappush(
-                    part.waiting, (self._sign * each.record.timestamp, self._sign * each.record.offset, each)
-                )
-            found += len(kept)
+            found += await asyncio.to_thread(_filter, self._keep, records)
             if records and (self._sign > 0 or is_first):
                 part.frontier = records[0 if self._sign < 0 else -1].record.timestamp
                 is_first = False
@@ -165,32 +170,31 @@ class Search:
             part.low = min(position, end)
         else:
             part.high = start
+        part.waiting.extend(found[:: self._sign])
         if not found:
             part.block = min(part.block * 2, _BLOCK_MAX)
 
     def _take(self, parts: list[_Part], limit: int) -> list[FoundRecord]:
         """What was found and is certainly next: no partition can have anything before it."""
-        bound = min((self._sign * each.frontier for each in parts if not each.is_done), default=math.inf)
+        sign = self._sign
         ready: list[FoundRecord] = []
-        while len(ready) < limit:
-            heads = [each for each in parts if each.waiting]
-            if not heads:
+        while len(ready) < limit and (heads := [each for each in parts if each.waiting]):
+            part = min(heads, key=lambda each: sign * each.waiting[0].record.timestamp)
+            bound = min((sign * each.frontier for each in parts if each.needs_records), default=math.inf)
+            if sign * part.waiting[0].record.timestamp > bound:
                 break
-            part = min(heads, key=lambda each: each.waiting[0][:2])
-            if part.waiting[0][0] > bound:
-                break
-            ready.append(heapq.heappop(part.waiting)[2])
+            ready.append(part.waiting.popleft())
         return ready
 
     def _positions(self, parts: list[_Part]) -> dict[int, int]:
         """The offset before which, or from which on, nothing was handed out."""
         if self._sign > 0:
-            return {
-                each.number: min([each.low, *(found.record.offset for *_, found in each.waiting)]) for each in parts
-            }
-        return {
-            each.number: max([each.high, *(found.record.offset + 1 for *_, found in each.waiting)]) for each in parts
-        }
+            return {each.number: each.waiting[0].record.offset if each.waiting else each.low for each in parts}
+        return {each.number: each.waiting[0].record.offset + 1 if each.waiting else each.high for each in parts}
+
+
+def _skipped(topic: TopicState, wanted: Sequence[int] | None, readable: Iterable[int]) -> list[int]:
+    return sorted(set(wanted or (each.partition for each in topic.partitions)).difference(readable))
 
 
 def _filter(keep: Callable[[FoundRecord], bool], records: list[FoundRecord]) -> list[FoundRecord]:
@@ -235,14 +239,15 @@ async def follow(
     looked_at = 0
     readers = [asyncio.create_task(read_until_it_fails(leader)) for leader in set(leaders.values())]
     try:
-        yield Progress([], 0, 0, dict(positions))
+        skipped = _skipped(topic, partitions, positions)
+        yield Progress([], 0, 0, dict(positions), skipped)
         while True:
             next_found = await found.get()
             if isinstance(next_found, Exception):
                 raise next_found
             records, count = next_found
             looked_at += count
-            yield Progress(records, looked_at, looked_at, dict(positions))
+            yield Progress(records, looked_at, looked_at, dict(positions), skipped)
     finally:
         for reader in readers:
             reader.cancel()

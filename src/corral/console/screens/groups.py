@@ -10,6 +10,7 @@ from corral.console.audit import audit
 from corral.console.errors import ConsoleError
 from corral.console.messaging import group_changes, groups
 from corral.console.messaging.group_changes import Position
+from corral.console.messaging.lag import measure_lag
 from corral.console.messaging.share_deliveries import Deliveries
 from corral.system.http.users import Role
 
@@ -26,7 +27,11 @@ async def _list(call: Call) -> object:
 
 
 async def _measure(call: Call) -> object:
-    return await groups.measure_groups(call.cluster.brokers)
+    """The lag of each group: a number, or with ``details`` also what it consists of."""
+    lags, _ = await measure_lag(call.cluster.brokers)
+    if call.parameter("details", ""):
+        return {lag.group.name: lag.summary() for lag in lags}
+    return {lag.group.name: lag.records or 0 for lag in lags if lag.partitions is not None}
 
 
 async def _follow(call: Call) -> object:

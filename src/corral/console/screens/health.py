@@ -60,6 +60,7 @@ async def _states(cluster: Cluster) -> AsyncIterator[object]:
 async def look(member: Member) -> dict[str, Any]:
     """The state of one server, or why it is not known."""
     state: dict[str, Any] = {"name": member.name, "number": member.number, "votes": member.is_participant}
+    state["voters"] = member.voters
     try:
         answer = await member.ask("server_stats")
     except ConsoleError as error:
@@ -68,6 +69,7 @@ async def look(member: Member) -> dict[str, Any]:
     zxid = stats["last_processed_zxid"]
     state |= {
         "role": stats["server_state"],
+        "votes": member.is_participant and stats["server_state"] != "observer",
         "version": answer["version"],
         "epoch": zxid >> 32,
         "counter": zxid & 0xFFFFFFFF,

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import json
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.api import Download, Events, api
 from corral.console.audit import audit
-from corral.console.errors import ConsoleError
+from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.messaging import producing
 from corral.console.messaging.contents import FORMATS
+from corral.console.messaging.editing import encode_part, plain_bytes
 from corral.console.messaging.messages import Message, Reading, make_filter
 from corral.console.messaging.records import fetch, leaders_of
 from corral.console.messaging.search import Search, follow
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from corral.console.messaging.records import FoundRecord
     from corral.console.messaging.search import Progress
 
+_PAGE: Final = 100
 _LIMIT_MAX: Final = 1000
 _EXPORT_MAX: Final = 1_000_000_000
 _LIVE_ROWS_MAX: Final = 200
@@ -75,15 +76,14 @@ def _positions(call: Call, name: str) -> dict[int, int]:
         raise ConsoleError(f"{name} must be an object with offsets") from None
 
 
-async def _search(call: Call) -> AsyncGenerator[Progress]:
-    """Start the search that the address describes."""
+async def _search(call: Call, order: str, limit: int) -> AsyncGenerator[Progress]:
+    """Start a search with the filters of the address."""
     brokers = call.cluster.brokers
     reading = _reading(call)
     keep = _filter(call, reading)
     partitions = _partitions(call)
     only_committed = call.parameter("all", "") != "1"
     topic = await brokers.topic(reading.topic)
-    order = call.parameter("order", "newest")
     if order == "live":
         return follow(brokers, topic, partitions, keep, only_committed=only_committed)
     before = _positions(call, "before")
@@ -94,9 +94,8 @@ async def _search(call: Call) -> AsyncGenerator[Progress]:
         for (_, partition), offset in (await brokers.offsets_at(led, until + 1)).items():
             before[partition] = min(before.get(partition, offset), offset)
     search = Search(brokers, topic, keep, is_newest_first=order == "newest", only_committed=only_committed)
-    limit = min(max(call.number("limit", 100), 1), _EXPORT_MAX)
     start: int | dict[int, int] = _positions(call, "from") or call.number("since", EARLIEST)
-    return search.run(partitions, limit, start, before)
+    return search.run(partitions, max(call.number("limit", limit), 1), start, before)
 
 
 async def _list(call: Call) -> object:
@@ -106,7 +105,7 @@ async def _list(call: Call) -> object:
         # Errors in the request are sent as an event, too: a page cannot see why a stream was refused.
         reading = _reading(call)
         call.cluster.schemas.forget_failures()
-        async with aclosing(await _search(call)) as found:
+        async with aclosing(await _search(call, call.parameter("order", "newest"), _PAGE)) as found:
             async for progress in found:
                 yield await asyncio.to_thread(_show_progress, progress, reading, limit)
 
@@ -119,19 +118,33 @@ def _show_progress(progress: Progress, reading: Reading, limit: int) -> dict[str
         "looked_at": progress.looked_at,
         "total": progress.total,
         "positions": progress.positions,
+        "skipped": progress.skipped,
     }
 
 
 async def _export(call: Call) -> object:
+    """All messages that match, in the order of the log whatever the page shows, so that an import keeps history."""
     if not call.may_see_contents:
         raise ConsoleError("you may not see the contents of messages", 403)
     reading = _reading(call)
-    search = await _search(call)
+    search = await _search(call, "oldest", _EXPORT_MAX)
+    first = await anext(search)
+    if first.skipped:
+        await search.aclose()
+        raise UnavailableError(
+            f"nothing was exported: partition {first.skipped[0]} of {reading.topic} cannot be read now."
+            " Wait for its leader, or choose another partition"
+        )
+
+    def as_lines(progress: Progress) -> bytes:
+        # Transaction markers are the broker's own records, and cannot be produced.
+        return b"".join(Message(each, reading).as_line() for each in progress.records if not each.is_marker)
 
     async def lines() -> AsyncIterator[bytes]:
-        async with aclosing(search) as found:
-            async for progress in found:
-                yield b"".join(Message(each, reading).as_line() for each in progress.records)
+        async with aclosing(search):
+            yield as_lines(first)
+            async for progress in search:
+                yield as_lines(progress)
 
     return Download(f"{reading.topic}.jsonl", lines())
 
@@ -160,28 +173,14 @@ async def _produce(call: Call) -> object:
     partition = given.get("partition")
     if partition is not None and not isinstance(partition, int):
         raise ConsoleError("partition must be a whole number")
-    audit(call, "writes a message to the topic", call.parameter("topic"))
-    where, offset = await producing.produce(
-        call.cluster.brokers,
-        call.parameter("topic"),
-        partition,
-        _bytes(given, "key"),
-        _bytes(given, "value"),
-        [(str(each.get("name", "")), _bytes(each, "value")) for each in headers],
-    )
-    return {"partition": where, "offset": offset}
-
-
-def _bytes(given: dict[str, Any], name: str) -> bytes | None:
-    """Text, base64, or nothing."""
-    encoded = given.get(f"{name}_base64")
-    if encoded is not None:
-        try:
-            return base64.b64decode(str(encoded), validate=True)
-        except ValueError:
-            raise ConsoleError(f"{name}: this is not base64") from None
-    text = given.get(name)
-    return None if text is None else str(text).encode()
+    topic, schemas = call.parameter("topic"), call.cluster.schemas
+    named = [(str(each.get("name", "")), plain_bytes(each, "value")) for each in headers]
+    key = await asyncio.to_thread(encode_part, given, "key", schemas, topic, named)
+    value = await asyncio.to_thread(encode_part, given, "value", schemas, topic, named)
+    named += [header for header in (*key.headers, *value.headers) if header not in named]
+    audit(call, "writes a message to the topic", topic)
+    where, offset = await producing.produce(call.cluster.brokers, topic, partition, key.data, value.data, named)
+    return {"partition": where, "offset": offset, "schema": value.schema_kind}
 
 
 async def _add_schema(call: Call) -> object:

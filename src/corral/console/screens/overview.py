@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.api import api
 from corral.console.errors import ConsoleError
-from corral.console.messaging import groups, topics
+from corral.console.messaging import topics
+from corral.console.messaging.lag import measure_lag
+from corral.console.messaging.machines import down
 from corral.console.screens.health import look
+from corral.console.screens.metrics import history_of
 from corral.kafka.client.errors import ClientError
 
 if TYPE_CHECKING:
@@ -19,7 +23,7 @@ if TYPE_CHECKING:
     from corral.console.messaging.brokers import Brokers
 
 _TROUBLES: Final = ("offline", "below", "missing", "misled")
-_MOST_BEHIND: Final = 5
+_LISTED: Final = 4
 
 
 async def _show(call: Call) -> object:
@@ -29,7 +33,7 @@ async def _show(call: Call) -> object:
     if cluster.place.coordination is not None or not has_brokers:
         parts["members"] = _members(cluster)
     if has_brokers:
-        parts["topics"] = _topics(cluster.brokers)
+        parts["topics"] = _topics(cluster.brokers, history_of(call, "throughput").latest("topics"))
         parts["groups"] = _groups(cluster.brokers)
     answers = await asyncio.gather(*(_answer_or_error(part) for part in parts.values()))
     return dict(zip(parts, answers, strict=True))
@@ -47,28 +51,37 @@ async def _members(cluster: Cluster) -> list[dict[str, Any]]:
     return list(await asyncio.gather(*[look(member) for member in await cluster.members()]))
 
 
-async def _topics(brokers: Brokers) -> dict[str, Any]:
-    """Sums over all topics, without the brokers' own ones unless something is wrong with them."""
+async def _topics(brokers: Brokers, rates: dict[str, float]) -> dict[str, Any]:
+    """Sums over all topics, and the busiest ones. The troubles include those of internal topics."""
     found = await topics.list_topics(brokers)
+    state = await brokers.state()
     rows = [dict(zip(found["columns"], row, strict=True)) for row in found["topics"]]
     own = [row for row in rows if not row["internal"]]
-    sums = {name: sum(row[name] for row in rows) for name in _TROUBLES}
+    busiest = heapq.nlargest(_LISTED, own, lambda row: rates.get(row["name"], 0))
     return {
         "brokers": len(found["brokers"]),
+        "addresses": {number: str(address) for number, address in state.brokers.items()},
+        "down": down(state),
         "topics": len(own),
         "partitions": sum(row["partitions"] for row in own),
-        **sums,
+        "internal_partitions": sum(row["partitions"] for row in rows if row["internal"]),
+        "busiest": [{"name": row["name"], "rate": rates.get(row["name"])} for row in busiest],
+        **{name: sum(row[name] for row in rows) for name in _TROUBLES},
     }
 
 
 async def _groups(brokers: Brokers) -> dict[str, Any]:
-    """The number of groups, and those that are far behind."""
-    lags = await groups.measure_groups(brokers)
-    behind = sorted(((lag, name) for name, lag in lags.items() if lag), key=lambda each: (-each[0], each[1]))
+    """The number of groups, those with the largest lag, and what the sum leaves out."""
+    lags, silent = await measure_lag(brokers)
+    largest = heapq.nlargest(_LISTED, (lag for lag in lags if lag.records is not None), lambda lag: lag.records or 0)
     return {
-        "groups": len((await groups.list_groups(brokers))["groups"]),
-        "lag": sum(lags.values()),
-        "behind": [{"name": name, "lag": lag} for lag, name in behind[:_MOST_BEHIND]],
+        "groups": len(lags),
+        "lag": sum(lag.records or 0 for lag in lags),
+        "behind": [{"name": lag.group.name, **lag.summary()} for lag in largest if lag.records],
+        "caught_up": [{"name": lag.group.name, **lag.summary()} for lag in largest if not lag.records],
+        "incomplete": sum(not lag.is_complete for lag in lags),
+        "without_offsets": sum(lag.partitions == {} for lag in lags),
+        "silent": silent,
     }
 
 

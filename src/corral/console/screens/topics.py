@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.console.api import api
+from corral.console.api import api, object_in
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError
-from corral.console.messaging import groups, rules, topic_changes, topic_settings, topics
+from corral.console.messaging import configs, groups, topic_changes, topics
+from corral.kafka.admin.configs import ConfigResource, ConfigType
 from corral.system.http.users import Role
 
 if TYPE_CHECKING:
@@ -30,41 +31,26 @@ async def _list_groups(call: Call) -> object:
     return await groups.groups_of_topic(call.cluster.brokers, call.parameter("name"))
 
 
-async def _list_rules(call: Call) -> object:
-    return await rules.list_rules(call.cluster.brokers, call.parameter("name"))
-
-
-async def _add_rule(call: Call) -> object:
-    given = await call.json()
-    audit(call, "adds an access right for the topic", str(given.get("resource")))
-    await rules.add_rule(call.cluster.brokers, given)
-    return {}
-
-
-async def _delete_rule(call: Call) -> object:
-    given = await call.json()
-    audit(call, "deletes an access right for the topic", str(given.get("resource")))
-    await rules.delete_rule(call.cluster.brokers, given)
-    return {}
+def _topic(call: Call) -> ConfigResource:
+    return ConfigResource(ConfigType.TOPIC, call.parameter("name"))
 
 
 async def _list_settings(call: Call) -> object:
-    return await topic_settings.list_settings(call.cluster.brokers, call.parameter("name"))
+    return await configs.list_configs(call.cluster.brokers, _topic(call))
 
 
 async def _change_settings(call: Call) -> object:
     given = await call.json()
-    changes = {str(name): None if value is None else str(value) for name, value in _object(given, "changes").items()}
-    brokers = call.cluster.brokers
+    changes = object_in(given, "changes")
     if not _is_check(given):
         audit(call, "changes settings of the topic", call.parameter("name"))
-    await topic_settings.change_settings(brokers, call.parameter("name"), changes, only_check=_is_check(given))
+    await configs.change_configs(call.cluster.brokers, _topic(call), changes, only_check=_is_check(given))
     return {}
 
 
 async def _create(call: Call) -> object:
     given = await call.json()
-    settings = {str(name): str(value) for name, value in _object(given, "settings").items()}
+    settings = {str(name): str(value) for name, value in object_in(given, "settings").items()}
     if not _is_check(given):
         audit(call, "creates the topic", str(given.get("name")))
     await topic_changes.create_topic(
@@ -94,7 +80,7 @@ async def _add_partitions(call: Call) -> object:
 async def _delete_records(call: Call) -> object:
     given = await call.json()
     try:
-        offsets = {int(partition): int(offset) for partition, offset in _object(given, "offsets").items()}
+        offsets = {int(partition): int(offset) for partition, offset in object_in(given, "offsets").items()}
     except (TypeError, ValueError):
         raise ConsoleError("partitions and offsets must be whole numbers") from None
     brokers = call.cluster.brokers
@@ -132,13 +118,6 @@ def _is_check(given: dict[str, Any]) -> bool:
     return bool(given.get("only_check"))
 
 
-def _object(given: dict[str, Any], name: str) -> dict[str, Any]:
-    value = given.get(name) or {}
-    if not isinstance(value, dict):
-        raise ConsoleError(f"{name} must be an object")
-    return value
-
-
 def _number(given: dict[str, Any], name: str, default: int) -> int:
     value = given.get(name)
     if value in (None, ""):
@@ -163,9 +142,6 @@ ROUTES: Final = [
     api("{cluster}/topic", _describe),
     api("{cluster}/topic", _delete, method="DELETE", role=Role.OPERATOR),
     api("{cluster}/topic/groups", _list_groups),
-    api("{cluster}/topic/rules", _list_rules),
-    api("{cluster}/topic/rules/add", _add_rule, method="POST", role=Role.ADMIN),
-    api("{cluster}/topic/rules/delete", _delete_rule, method="POST", role=Role.ADMIN),
     api("{cluster}/topic/settings", _list_settings),
     api("{cluster}/topic/settings", _change_settings, method="POST", role=Role.OPERATOR),
     api("{cluster}/topic/partitions", _add_partitions, method="POST", role=Role.OPERATOR),

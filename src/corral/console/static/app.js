@@ -1,7 +1,7 @@
 // The frame around all screens: navigation, clusters, login.
 import { loadSession, logIn, logOut, onReach } from "./api.js";
 import { fill, h } from "./dom.js";
-import { SCREENS } from "./screens.js";
+import { SCREENS, SECTIONS } from "./screens.js";
 import { attempt, dialog, field, later } from "./widgets.js";
 
 const ROLES = ["viewer", "operator", "admin"];
@@ -17,7 +17,8 @@ export function link(cluster, screen, rest = "") {
 }
 
 function here() {
-  const [, cluster, screen, ...rest] = location.hash.split("/");
+  const [address, ...query] = location.hash.split("?");
+  const [, cluster, screen, ...rest] = address.split("/");
   const decode = (text) => {
     try {
       return decodeURIComponent(text || "");
@@ -25,7 +26,27 @@ function here() {
       return "";
     }
   };
-  return { cluster: decode(cluster), screen: screen || "", rest: decode(rest.join("/")) };
+  return { cluster: decode(cluster), screen: screen || "", rest: decode(rest.join("/")), address, query: new URLSearchParams(query.join("?")) };
+}
+
+/** Writes searches and filters into the URL, so that it can be shared. Empty ones are left out. */
+function setQuery(values) {
+  const { address, query } = here();
+  for (const [name, value] of Object.entries(values)) {
+    if (value) query.set(name, value === true ? "1" : value);
+    else query.delete(name);
+  }
+  history.replaceState(null, "", `${address || "#/"}${query.size ? `?${query}` : ""}`);
+}
+
+/** Gives a control the value that the URL has under a name, and keeps the URL up to date. Returns the control. */
+function inUrl(name, control) {
+  const key = control.type === "checkbox" ? "checked" : "value";
+  const initial = control[key];
+  const given = here().query.get(name);
+  if (given !== null) control[key] = given;
+  control.addEventListener("input", () => setQuery({ [name]: control[key] !== initial && control[key] }));
+  return control;
 }
 
 async function askForLogin() {
@@ -50,7 +71,12 @@ async function askForLogin() {
 }
 
 function bar(place, cluster) {
-  const screens = cluster ? SCREENS.filter((screen) => !screen.needs || cluster[screen.needs]) : [];
+  const section = ({ title, screens }) => {
+    const links = screens
+      .filter((screen) => !screen.needs || cluster[screen.needs])
+      .map((screen) => h("a", { href: link(cluster.name, screen.name), "aria-current": screen.name === place.screen && "page" }, screen.title));
+    return links.length > 0 && h(".section", title && [h("span", { "aria-hidden": "true" }, title)], title && { role: "group", "aria-label": title }, links);
+  };
   return h(
     "header",
     h("a.brand", { href: "#/" }, h("img", { src: "static/icon.svg", alt: "" }), "Corral"),
@@ -60,13 +86,7 @@ function bar(place, cluster) {
         { "aria-label": "Cluster", onchange: (event) => (location.hash = link(event.target.value, place.screen || "")) },
         session.clusters.map((each) => h("option", { selected: each === cluster }, each.name)),
       ),
-    h(
-      "nav",
-      { "aria-label": "Screens" },
-      screens.map((screen) =>
-        h("a", { href: link(cluster.name, screen.name), "aria-current": screen.name === place.screen && "page" }, screen.title),
-      ),
-    ),
+    h("nav", { "aria-label": "Screens" }, cluster && SECTIONS.map(section)),
     h("button.quiet.theme", { onclick: () => window.switchTheme(), title: "Dark or light", "aria-label": "Dark or light" }, "◐"),
     (session.user || session.can_log_in) &&
       h(
@@ -80,7 +100,7 @@ function bar(place, cluster) {
 
 function show() {
   const place = here();
-  if (open.follow && open.cluster === place.cluster && open.screen === place.screen) return void open.follow(place.rest);
+  if (open.follow && open.cluster === place.cluster && open.screen === place.screen && !place.query.size) return void open.follow(place.rest);
   for (const each of leave.splice(0)) each();
   open = { cluster: place.cluster, screen: place.screen };
   const cluster = session.clusters.find((each) => each.name === place.cluster) || session.clusters[0];
@@ -88,7 +108,7 @@ function show() {
     SCREENS.find((each) => each.name === place.screen) || SCREENS.find((each) => cluster && (!each.needs || cluster[each.needs]));
   document.title = [screen?.title, cluster?.name, "Corral"].filter(Boolean).join(" · ");
   const main = h("main", { id: "main", tabindex: -1 });
-  fill(document.body, h("a.skip", { href: "#main" }, "Skip to the content"), bar({ ...place, screen: screen?.name }, cluster), lost, main);
+  fill(document.body, h("a.skip", { href: "#main", onclick: (event) => (event.preventDefault(), main.focus()) }, "Skip to the content"), bar({ ...place, screen: screen?.name }, cluster), h(".page", lost, main));
   // On a phone the navigation may be wider than the page.
   document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
   if (!cluster) return void fill(main, h("p.empty", session.can_log_in && !session.role ? "Log in to see the clusters." : "No cluster to show: name one when you start the console."));
@@ -98,6 +118,11 @@ function show() {
     places: cluster,
     clusters: session.clusters,
     rest: place.rest,
+    get query() {
+      return here().query;
+    },
+    setQuery,
+    inUrl,
     /** Calls a function when only the rest of the address changes. Without one, the screen is opened again. */
     onRest: (call) => (open.follow = call),
     /** Whether the person has at least this role. */

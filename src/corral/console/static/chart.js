@@ -1,56 +1,136 @@
-// Live line charts, drawn as SVG.
+// @ts-check
+// A line chart over time, with its axes, and the values under the pointer.
 import { fill, h, svg } from "./dom.js";
-import { number } from "./format.js";
 
-const WIDTH = 480;
-const HEIGHT = 110;
-const KEPT = 120;
-/** With fewer points, the line does not take the whole width. */
-const LEAST = 20;
+const WIDTH = 1000;
+const HEIGHT = 300;
+const BURST = 8;
 
-/** A chart of one or more lines. `add(values)` takes a number for each name; null leaves a gap. */
-export function lineChart(title, names, show = number) {
-  const points = [];
-  const drawing = svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": title });
-  const scale = h("span.scale");
+/** @typedef {{name: string, values: (number | null)[]}} Line */
+
+/**
+ * The ticks of the axis for values, the lowest first. They are multiples of 1, 2 or 5 times a power of ten.
+ * @param {Line[]} lines
+ */
+function scale(lines) {
+  const known = lines.flatMap((line) => line.values).filter((value) => value !== null);
+  const highest = known.reduce((a, b) => Math.max(a, b), 0);
+  const lowest = known.reduce((a, b) => Math.min(a, b), 0);
+  const rough = (highest - lowest || 4) / 4;
+  const power = 10 ** Math.floor(Math.log10(rough));
+  const step = power * ([1, 2, 5].find((factor) => factor * power >= rough * 0.999) ?? 10);
+  const first = Math.floor(lowest / step);
+  const count = Math.ceil(highest / step) - first || 1;
+  return Array.from({ length: count + 1 }, (_, i) => (first + i) * step);
+}
+
+/**
+ * The ticks of a logarithmic axis, if one burst would flatten everything else on a linear one; otherwise null.
+ * @param {Line[]} lines
+ * @param {number[]} times
+ */
+function burstScale(lines, times) {
+  const peaks = times.map((_, i) => Math.max(0, ...lines.map((line) => line.values[i] ?? 0))).sort((a, b) => a - b);
+  const [median, highest] = [peaks[Math.floor(peaks.length / 2)], peaks[peaks.length - 1]];
+  if (!(median >= 1 && highest > median * BURST)) return null;
+  const powers = Math.ceil(Math.log10(highest));
+  return [0, ...Array.from({ length: powers }, (_, i) => 10 ** (i + 1))];
+}
+
+const short = new Intl.NumberFormat(undefined, { notation: "compact", maximumSignificantDigits: 3 });
+const exact = new Intl.NumberFormat(undefined, { maximumFractionDigits: 3 });
+
+/** @param {unknown} value */
+export const amount = (value) =>
+  value === null ? "–" : typeof value === "number" ? exact.format(value) : String(value);
+
+/**
+ * The runs of a line without a gap, as lists of indexes.
+ * @param {Line} line
+ */
+function stretches({ values }) {
+  /** @type {number[][]} */
+  const runs = [];
+  values.forEach((value, i) => {
+    if (value === null) return;
+    if (i === 0 || values[i - 1] === null) runs.push([]);
+    runs[runs.length - 1].push(i);
+  });
+  return runs;
+}
+
+/**
+ * @param {string} label
+ * @param {number[]} times in ms, ascending; each line has a value or null for each
+ * @param {Line[]} lines
+ * @param {(ms: number) => string} when writes a time
+ * @param {((value: number) => string)=} live writes a value; with it, the legend shows the newest values
+ */
+export function timeChart(label, times, lines, when, live) {
+  const logTicks = live && burstScale(lines, times);
+  const ticks = logTicks || scale(lines);
+  const level = logTicks ? Math.log1p : Number;
+  const [lowest, highest] = [level(ticks[0]), level(ticks[ticks.length - 1])];
+  const [start, span] = [times[0], times[times.length - 1] - times[0]];
+  const x = (/** @type {number} */ i) => (span ? ((times[i] - start) / span) * WIDTH : WIDTH / 2);
+  const y = (/** @type {number} */ value) => HEIGHT - ((level(value) - lowest) / (highest - lowest)) * HEIGHT;
+  const drawn = lines.flatMap((line, number) =>
+    stretches(line).map((run) => {
+      const path = `M${run.map((i) => `${x(i).toFixed(1)} ${y(line.values[i] ?? 0).toFixed(1)}`).join("L")}`;
+      if (run.length === 1) return svg("path", { d: `${path}h0.01`, class: `line line-${number} dot` });
+      const area = `${path}L${x(run[run.length - 1])} ${y(0)}L${x(run[0])} ${y(0)}Z`;
+      return [
+        lines.length === 1 && svg("path", { d: area, class: "area area-0" }),
+        svg("path", { d: path, class: `line line-${number}` }),
+      ];
+    }),
+  );
+  const pointer = svg("path", { class: "pointer", d: "" });
+  const drawing = svg(
+    "svg",
+    { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
+    ticks.map((tick) => svg("path", { d: `M0 ${y(tick)}H${WIDTH}`, class: "rule" })),
+    drawn,
+    pointer,
+  );
   const legend = h(".legend");
-  const element = h("figure.chart", h("figcaption", title, scale), drawing, legend);
-  const draw = () => {
-    const highest = Math.max(0, ...points.flatMap((values) => values.filter((value) => value !== null)));
-    const span = Math.max(points.length, LEAST);
-    const x = (i) => ((i + span - points.length) / (span - 1)) * WIDTH;
-    const y = (value) => HEIGHT - 2 - (value / (highest || 1)) * (HEIGHT - 8);
-    const grid = [0.25, 0.5, 0.75, 1].map((part) => svg("path", { d: `M0 ${y(part * (highest || 1))}H${WIDTH}`, class: "grid" }));
-    const lines = names.flatMap((_, line) => {
-      // Each stretch without a gap is a line, and for a single name also an area.
-      const stretches = [];
-      points.forEach((values, i) => {
-        if (values[line] === null) return;
-        const isNew = i === 0 || points[i - 1][line] === null;
-        if (isNew) stretches.push([]);
-        stretches.at(-1).push(`${x(i).toFixed(1)} ${y(values[line]).toFixed(1)}`);
-      });
-      return stretches.flatMap((stretch) => {
-        const path = `M${stretch.join("L")}`;
-        const [first, last] = [stretch[0], stretch.at(-1)].map((point) => point.split(" ")[0]);
-        return [
-          names.length === 1 && svg("path", { d: `${path}L${last} ${HEIGHT}L${first} ${HEIGHT}Z`, class: `area area-${line % 6}` }),
-          svg("path", { d: stretch.length > 1 ? path : `${path}h0.1`, class: `line line-${line % 6}` }),
-        ];
-      });
+  const moment = h("span.moment");
+  /** @param {number | null} pointed */
+  const show = (pointed) => {
+    moment.textContent = pointed === null ? (logTicks ? "logarithmic" : "") : when(times[pointed]);
+    pointer.setAttribute("d", pointed === null ? "" : `M${x(pointed)} 0V${HEIGHT}`);
+    const i = pointed ?? (live ? times.length - 1 : null);
+    const keys = lines.map((line, number) => {
+      const value = i === null ? null : (line.values[i] ?? null);
+      const text = live && value !== null ? live(value) : amount(value);
+      return h(`span.key.key-${number}`, h("bdi", line.name), i !== null && [" ", h("b", text)]);
     });
-    fill(drawing, grid, lines);
-    scale.textContent = highest ? `up to ${show(highest)}` : "";
-    const last = points.at(-1) || [];
-    fill(legend, names.map((name, i) => h(`span.key.key-${i % 6}`, name, " ", h("b", last[i] == null ? "–" : show(last[i])))));
+    fill(legend, keys.length ? keys : h("span.faint", "No values yet."));
   };
-  draw();
-  return {
-    element,
-    add: (values) => {
-      points.push(values);
-      if (points.length > KEPT) points.shift();
-      draw();
-    },
+  /** @param {any} event */
+  const follow = (event) => {
+    if (!times.length) return;
+    const box = drawing.getBoundingClientRect();
+    const wanted = start + ((event.clientX - box.left) / box.width) * span;
+    show(times.reduce((best, time, i) => (Math.abs(time - wanted) < Math.abs(times[best] - wanted) ? i : best), 0));
   };
+  drawing.addEventListener("pointermove", follow);
+  drawing.addEventListener("pointerdown", follow);
+  drawing.addEventListener("pointerleave", () => show(null));
+  show(null);
+  // Times at the left, in the middle and at the right; more would not fit on a phone.
+  const marks = new Set(times.length ? [0, 0.5, 1].map((part) => when(start + part * span)) : []);
+  const values = ticks.map((tick) => h("span", { style: { top: `${(y(tick) / HEIGHT) * 100}%` } }, short.format(tick)));
+  const moments = [...marks].map((mark) => h("span", mark));
+  return h(
+    live ? "figure.time-chart.live" : "figure.time-chart",
+    h("figcaption", label, moment),
+    h(
+      ".plot",
+      h(".values", { "aria-hidden": "true" }, values),
+      drawing,
+      h(".moments", { "aria-hidden": "true" }, moments),
+    ),
+    legend,
+  );
 }

@@ -1,9 +1,10 @@
 // The brokers of a cluster: disks, leaders, and how much is written to each.
-import { get, listen, path } from "../api.js";
-import { lineChart } from "../chart.js";
+import { get, path } from "../api.js";
 import { fill, h } from "../dom.js";
 import { bytes, number } from "../format.js";
+import { bySubject, liveCharts, rangeControl } from "../live_charts.js";
 import { refresh } from "../refresh.js";
+import { showConfigs } from "./configs.js";
 import { bar, facts } from "./parts.js";
 
 const FULL = 0.9;
@@ -22,7 +23,7 @@ function disk(each) {
   ];
 }
 
-function card(broker, cluster, most) {
+function card(context, broker, cluster, most) {
   const isController = broker.id === cluster.controller;
   return h(
     ".panel",
@@ -30,7 +31,8 @@ function card(broker, cluster, most) {
       ".title",
       h("h2", { style: { margin: 0 } }, `Broker ${broker.id}`),
       isController && h("span.badge.good", { title: "Decides which replicas lead" }, "controller"),
-      broker.late > 0 && h("span.badge.warning", `▲ ${broker.late} replicas behind`),
+      broker.late > 0 && h("span.badge.warning", `▲ ${broker.late} replicas out of sync`),
+      h("a.spread", { href: context.link(String(broker.id)) }, "Configs"),
     ),
     h("div.faint", broker.place, broker.rack && ` · ${broker.rack}`, broker.version && ` · Kafka ${broker.version}`),
     h("dl.pairs", h("dt", "Leads"), h("dd", bar(broker.leads / most), ` ${number(broker.leads)} partitions`), h("dt", "Has"), h("dd", `${number(broker.replicas)} replicas`)),
@@ -38,7 +40,14 @@ function card(broker, cluster, most) {
   );
 }
 
+async function openConfigs(context) {
+  const title = `broker ${context.rest}`;
+  const configs = await showConfigs(context, { route: "broker/configs", name: context.rest, title, role: "admin", isBroker: true });
+  return h("section", h(".title", h("a.crumb", { href: context.link() }, "Brokers ›"), h("h1", `Configs of ${title}`)), configs);
+}
+
 async function open(context) {
+  if (context.rest) return openConfigs(context);
   const content = h("div");
   const load = async () => {
     const cluster = await get(path`${context.cluster}/brokers`);
@@ -51,16 +60,14 @@ async function open(context) {
         [h("span.mono", cluster.id || "–"), "id of the cluster"],
       ),
       cluster.missing.length > 0 && h("p.bad", { role: "alert" }, `▲ Broker ${cluster.missing.join(", ")} does not run, but should have replicas.`),
-      h(".cards", cluster.brokers.map((each) => card(each, cluster, most))),
+      h(".cards", cluster.brokers.map((each) => card(context, each, cluster, most))),
     );
-    return cluster;
   };
-  const { brokers } = await load();
-  const shown = brokers.slice(0, 6).map((each) => each.id);
-  const rates = lineChart("Messages written per second, by leader", shown.map((id) => `broker ${id}`), (value) => number(Math.round(value)));
-  context.onLeave(listen(path`${context.cluster}/brokers/rates`, {}, (found) => rates.add(shown.map((id) => found[id] ?? null))));
+  await load();
   refresh(context, 5, load);
-  return h("section", h("h1", "Brokers"), h(".panel", { style: { marginBottom: "0.8rem" } }, rates.element), content);
+  const title = h(".title", h("h1", "Brokers"), h(".tools", rangeControl(context)));
+  const rates = { title: "Messages written per second, by leader", lines: bySubject("brokers", "broker "), unit: "/s" };
+  return h("section", title, content, h(".cards.charts", liveCharts(context, { source: "throughput" }, [rates])));
 }
 
 export const BROKERS = { name: "brokers", title: "Brokers", needs: "brokers", open };

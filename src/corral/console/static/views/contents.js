@@ -1,6 +1,7 @@
 // The data of a znode, to look at and to edit.
 import { post } from "../api.js";
 import { fill, h } from "../dom.js";
+import { withLineEnds } from "../line_ends.js";
 import { select } from "../widgets.js";
 
 export const FORMATS = [
@@ -114,6 +115,9 @@ export function editor(content, { save, cancel } = {}) {
   const gzip = h("input", { type: "checkbox", checked: Boolean(content.gzip) });
   text.value = format === "binary" ? [...toBytes(content.base64)].map(hex).join(" ") : content.text || "";
   const original = text.value;
+  /** The text with its own line ends, which the textarea does not keep. */
+  let source = content.text || "";
+  const edited = () => withLineEnds(source, text.value);
 
   const bytesOfHex = () => {
     const digits = text.value.replace(/\s+/g, "");
@@ -155,9 +159,9 @@ export function editor(content, { save, cancel } = {}) {
   const choose = (next) => {
     try {
       if (next === "binary" && format !== "binary") {
-        text.value = [...new TextEncoder().encode(text.value)].map(hex).join(" ");
+        text.value = [...new TextEncoder().encode(edited())].map(hex).join(" ");
       } else if (format === "binary" && next !== "binary") {
-        text.value = new TextDecoder("utf-8", { fatal: true }).decode(bytesOfHex());
+        text.value = source = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytesOfHex());
       }
       format = next;
     } catch {
@@ -170,7 +174,7 @@ export function editor(content, { save, cancel } = {}) {
   };
   const formats = select(FORMATS, format, choose);
   formats.setAttribute("aria-label", "Format");
-  const tidy = h("button.quiet", { type: "button", onclick: () => ((text.value = layOut(text.value)), check()) }, "Format");
+  const tidy = h("button.quiet", { type: "button", onclick: async () => (await check()) || (text.value = layOut(text.value)) }, "Format");
   tidy.hidden = format !== "json";
   return {
     element: h(".editor", h(".tools", formats, tidy, h("label.inline", gzip, "gzip"), status), text),
@@ -178,8 +182,9 @@ export function editor(content, { save, cancel } = {}) {
     isChanged: () => text.value !== original || gzip.checked !== Boolean(content.gzip),
     check,
     read: () => {
-      if (format === "binary") return { base64: toBase64(bytesOfHex()), gzip: gzip.checked };
-      return { text: text.value, gzip: gzip.checked, format: isNull && !text.value ? "null" : format };
+      const zip = { gzip: gzip.checked, zipped_base64: content.zipped_base64 };
+      if (format === "binary") return { base64: toBase64(bytesOfHex()), ...zip };
+      return { text: edited(), ...zip, format: isNull && !text.value ? "null" : format };
     },
   };
 }

@@ -1,9 +1,10 @@
 // One group, live: its members, what they read, and how far they are behind.
 import { listen, path, post, remove } from "../api.js";
-import { lineChart } from "../chart.js";
 import { fill, h } from "../dom.js";
 import { number } from "../format.js";
+import { byMetric, liveCharts, rangeControl } from "../live_charts.js";
 import { attempt, confirm, dialog, field, say, select, table } from "../widgets.js";
+import { lagNote, showLag } from "./lag.js";
 import { bar, facts, many } from "./parts.js";
 
 const RETRY_MS = 5000;
@@ -11,7 +12,7 @@ const CALM = ["Stable", "Empty"];
 
 export function stateOf(state) {
   const kind = state === "Stable" ? "good" : CALM.includes(state) ? "faint" : "warning";
-  const words = { Stable: "● reading", Empty: "○ no members", Dead: "○ gone" };
+  const words = { Stable: "● stable", Empty: "○ no members", Dead: "○ gone" };
   return h(`span.${kind}`, words[state] || state.replace(/([a-z])([A-Z])/g, "$1 $2").toLowerCase());
 }
 
@@ -29,25 +30,15 @@ function deliveries(partition) {
 export function openGroup(context) {
   const name = context.rest;
   const content = h("div");
-  const lag = lineChart("Lag", ["messages"]);
-  const rates = lineChart("Messages per second", ["written", "read"], (value) => number(Math.round(value)));
+  const range = rangeControl(context);
   let group = null;
-  let before = null;
 
   const received = (found) => {
     group = found;
     charts.hidden = false;
-    const sum = (key) => found.partitions.reduce((total, each) => total + (each[key] || 0), 0);
-    const now = { time: performance.now(), written: sum("end"), read: sum("committed") };
-    lag.add([sum("lag")]);
-    if (before) {
-      const seconds = (now.time - before.time) / 1000;
-      rates.add([Math.max(0, now.written - before.written) / seconds, Math.max(0, now.read - before.read) / seconds]);
-    }
-    before = now;
-    draw(sum("lag"));
+    draw();
   };
-  const draw = (behind) => {
+  const draw = () => {
     const members = new Map(group.members.map((member) => [member.id, member]));
     const most = Math.max(1, ...group.partitions.map((each) => each.lag || 0));
     const isQueue = group.type === "share";
@@ -60,11 +51,12 @@ export function openGroup(context) {
       content,
       facts(
         [stateOf(group.state), "state"],
-        [number(behind), "messages behind (lag)"],
+        [showLag(group), "messages behind (lag)"],
         [group.members.length, group.members.length === 1 ? "member" : "members"],
         [group.coordinator, "is its coordinator"],
         group.assignor && [group.assignor, "assigns partitions"],
       ),
+      lagNote(group) && h("p.hint", lagNote(group)),
       h(
         ".tools",
         context.may("operator") && [h("button", { onclick: move }, "Reset offsets…"), h("button.warn", { onclick: erase }, "Delete group…")],
@@ -80,7 +72,7 @@ export function openGroup(context) {
           !isQueue && { title: "Read by", cell: (each) => who(each.member) },
         ].filter(Boolean),
         group.partitions,
-        { empty: "The group has not read anything yet." },
+        { empty: "The group has committed no offsets." },
       ),
       isQueue && h("p.hint", "Every member may get records of every partition. Records that a member has now are not listed: only the broker that leads the partition knows them."),
       h("h2", "Members"),
@@ -101,14 +93,20 @@ export function openGroup(context) {
   };
   const move = () => attempt(() => moveGroup(context, group));
   const erase = async () => {
-    const text = `${name} forgets what it has read: ${many(group.partitions.length, "offset")}. If a consumer uses the name again, it begins where its settings say.`;
+    const text = `${name} forgets what it has read: ${many(group.partitions.filter((each) => each.committed !== null).length, "offset")}. If a consumer uses the name again, it begins where its settings say.`;
     if (!(await confirm("Delete the group", text, { typed: name }))) return;
     if (!(await attempt(() => remove(path`${context.cluster}/group`, { name })))) return;
     say("The group is deleted.");
     context.go("");
   };
   fill(content, h("p.loading", "Loading…"));
-  const charts = h(".cards", h(".panel", lag.element), h(".panel", rates.element));
+  const charts = h(
+    ".cards.charts",
+    liveCharts(context, { source: "groups", subject: name }, [
+      { title: "Lag", lines: byMetric({ lag: "messages" }) },
+      { title: "Messages per second", lines: byMetric({ written: "written", read: "committed" }), unit: "/s" },
+    ]),
+  );
   let stop;
   let retry;
   const follow = () => {
@@ -125,7 +123,7 @@ export function openGroup(context) {
   });
   return h(
     "section",
-    h(".title", h("a.crumb", { href: context.link() }, "Groups ›"), h("h1", h("bdi", name))),
+    h(".title", h("a.crumb", { href: context.link() }, "Consumer groups ›"), h("h1", h("bdi", name)), h(".tools", range)),
     charts,
     content,
   );

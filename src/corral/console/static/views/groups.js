@@ -5,23 +5,25 @@ import { number } from "../format.js";
 import { refresh } from "../refresh.js";
 import { attempt } from "../widgets.js";
 import { openGroup, stateOf } from "./group.js";
+import { showLag, silentNote } from "./lag.js";
 import { facts, grid } from "./parts.js";
 
-const TYPES = { classic: "classic", consumer: "consumer", share: "queue" };
+const TYPES = { classic: "classic", consumer: "consumer", share: "share (queue)" };
 
 async function open(context) {
   if (context.rest) return openGroup(context);
   let groups = [];
-  let lags = {};
-  const search = h("input", { type: "search", placeholder: "Search groups", "aria-label": "Search groups" });
-  const lag = (group) => lags[group.name] ?? -1;
+  let silent = [];
+  let lags = null;
+  const search = context.inUrl("search", h("input", { type: "search", placeholder: "Search groups", "aria-label": "Search groups" }));
+  const lag = (group) => lags?.get(group.name)?.lag ?? -1;
   const rows = grid(
     [
       { title: "Group", cell: (group) => h("bdi.name", group.name), sort: (group) => group.name, width: "minmax(8rem, 2fr)" },
       { title: "State", cell: (group) => stateOf(group.state), sort: (group) => group.state, width: "7.5rem" },
-      { title: "Type", cell: (group) => TYPES[group.type] || group.type, width: "6rem", wide: true },
+      { title: "Type", cell: (group) => TYPES[group.type] || group.type, width: "7.5rem", wide: true },
       { title: "Coordinator", cell: (group) => group.coordinator, number: true, width: "6rem", wide: true },
-      { title: "Lag", cell: (group) => (lag(group) < 0 ? "–" : number(lag(group))), sort: lag, number: true, width: "5rem" },
+      { title: "Lag", cell: (group) => showLag(lags?.get(group.name)), sort: lag, number: true, width: "6.5rem" },
     ],
     { href: (group) => context.link(group.name), label: "Groups", order: { column: 4, isDown: true }, empty: "No group.", above: 15 },
   );
@@ -29,18 +31,17 @@ async function open(context) {
   const show = () => {
     const wanted = search.value.trim().toLowerCase();
     rows.update(groups.filter((group) => group.name.toLowerCase().includes(wanted)));
-    fill(
-      summary,
-      facts([number(groups.length), "groups"], [number(Object.values(lags).reduce((a, b) => a + b, 0)), "messages behind (lag)"]),
-    );
+    const all = [...(lags?.values() ?? [])];
+    const total = lags && { lag: all.reduce((sum, each) => sum + each.lag, 0), is_complete: !silent.length && all.every((each) => each.is_complete) };
+    fill(summary, facts([number(groups.length), "groups"], [showLag(total), "messages behind (lag)"]), silentNote(silent));
   };
   const load = async () => {
     const found = await get(path`${context.cluster}/groups`);
-    groups = found.groups;
+    ({ groups, silent } = found);
     show();
   };
   const measure = async () => {
-    lags = await get(path`${context.cluster}/groups/lag`);
+    lags = new Map(Object.entries(await get(path`${context.cluster}/groups/lag`, { details: true })));
     show();
   };
   search.addEventListener("input", show);
@@ -48,7 +49,7 @@ async function open(context) {
   await load();
   attempt(measure);
   refresh(context, Math.max(4, groups.length / 200), () => load().then(measure));
-  return h("section", h(".title", h("h1", "Groups")), summary, h(".tools", search), rows.element);
+  return h("section", h(".title", h("h1", "Consumer groups")), summary, h(".tools", search), rows.element);
 }
 
-export const GROUPS = { name: "groups", title: "Groups", needs: "brokers", open };
+export const GROUPS = { name: "groups", title: "Consumer groups", needs: "brokers", open };

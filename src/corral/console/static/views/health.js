@@ -1,12 +1,11 @@
 // How the servers of the coordination service are.
-import { lineChart } from "../chart.js";
 import { listen, path as address } from "../api.js";
 import { fill, h } from "../dom.js";
 import { bytes, duration, number } from "../format.js";
+import { bySubject, liveCharts, rangeControl } from "../live_charts.js";
 import { unavailable } from "../widgets.js";
 
 const DAY = 86_400_000;
-const perSecond = (value) => `${value < 10 ? value.toFixed(1) : number(Math.round(value))}/s`;
 const ms = (value) => `${value < 10 ? value.toFixed(2) : Math.round(value)} ms`;
 
 /** What an ensemble can bear, as a sentence with its class. */
@@ -14,13 +13,13 @@ export function judge(members) {
   const voters = members.filter((each) => each.votes);
   const serving = voters.filter((each) => !each.error);
   const leader = members.find((each) => ["leader", "standalone"].includes(each.role));
-  if (members.length === 1) {
-    return leader || !members[0].error
-      ? ["good", "The service runs on one server. If it fails, nothing is served until it is back."]
-      : ["bad", `The only server does not serve clients: ${members[0].error}`];
-  }
+  const [first] = members;
+  if (members.length === 1 && first.role === "standalone") return ["good", "The service runs on one server. If it fails, nothing is served until it is back."];
+  if (members.some((each) => each.role === "standalone")) return ["warning", "These servers are not one ensemble: at least one of them is standalone."];
+  if (voters.length !== first.voters) return judgePart(members);
   const quorum = Math.floor(voters.length / 2) + 1;
   const spare = serving.length - quorum;
+  if (serving.length && (!leader || spare < 0) && !serving.some((each) => each.role === "read-only")) return ["warning", `The console reaches ${serving.length} of ${voters.length} voting servers${leader ? "" : ", and no leader"}.`];
   if (!leader || spare < 0) return ["bad", `No quorum: ${serving.length} of ${voters.length} voting servers serve, and ${quorum} are needed.`];
   const name = `Server ${leader.number ?? leader.name} leads.`;
   const more = ["None may fail now", "One more may fail", "Two more may fail", "Three more may fail"][spare] || `${spare} more may fail`;
@@ -29,58 +28,45 @@ export function judge(members) {
   return [kind, `${name} ${away ? `${away} of ${voters.length} voting servers ${away === 1 ? "is" : "are"} away.` : `All ${voters.length} voting servers serve.`} ${more}.`];
 }
 
-/** By how much a figure has grown in a second; null if that is not known. */
-const rate = (now, before, name, seconds) =>
-  now?.[name] === undefined || before?.[name] === undefined || now[name] < before[name] ? null : (now[name] - before[name]) / seconds;
-
-/** The average time of what happened in between; null if nothing did. */
-function average(now, before, name) {
-  const count = now?.[`cnt_${name}`] - before?.[`cnt_${name}`];
-  return count > 0 ? (now[`sum_${name}`] - before[`sum_${name}`]) / count : null;
+/** As `judge`, if the console does not know all voting servers. A server only serves while its ensemble has a quorum. */
+function judgePart(members) {
+  const serving = members.filter((each) => !each.error && each.role !== "read-only");
+  const [first] = members;
+  if (!serving.length) {
+    return ["bad", members.length === 1 ? `The only known server does not serve clients: ${first.error ?? "it is read-only"}` : `No quorum, or no connection: none of the ${members.length} known servers serves clients.`];
+  }
+  const known = members.length === 1 ? `The one known server is ${first.role === "observer" ? "an" : first.role === "leader" ? "the" : "a"} ${first.role}` : `${serving.length} of the ${members.length} known servers serve`;
+  const size = first.voters ? ` of ${first.voters} voting servers` : "";
+  return ["warning", `${known}, so the ensemble${size} has a quorum. How many more may fail is not known: give the console the addresses of all servers.`];
 }
+
+const CHARTS = [
+  { title: "Requests received", lines: bySubject("requests"), unit: "/s" },
+  { title: "Time of a read", lines: bySubject("readlatency"), unit: " ms" },
+  { title: "Time of a write", lines: bySubject("updatelatency"), unit: " ms" },
+  { title: "Time to sync the disk", lines: bySubject("fsynctime"), unit: " ms" },
+  { title: "Connections", lines: bySubject("connections") },
+  { title: "Znodes", lines: bySubject("znodes") },
+];
 
 async function openHealth(context) {
   const verdict = h("p.verdict", { role: "status" }, "Asking the servers…");
   const cards = h(".cards");
-  const charts = h(".cards.charts");
-  let drawn = "";
-  let lines = [];
-  let last = new Map();
-  let lastAt = 0;
-
   const show = ({ members }) => {
-    const now = performance.now();
     const [kind, text] = judge(members);
     verdict.className = `verdict ${kind}`;
     verdict.textContent = text;
     const newest = members.reduce((best, each) => (each.epoch > best.epoch || (each.epoch === best.epoch && each.counter > best.counter) ? each : best), { epoch: -1, counter: 0 });
-    fill(cards, members.map((member) => card(member, newest)));
-    const names = members.map((each) => (each.number === null ? each.name : `server ${each.number}`));
-    if (names.join() !== drawn) {
-      drawn = names.join();
-      lines = [
-        [lineChart("Requests received", names, perSecond), (each, before, s) => rate(each, before, "packets_received", s)],
-        [lineChart("Time of a read", names, ms), (each, before) => average(each, before, "readlatency")],
-        [lineChart("Time of a write", names, ms), (each, before) => average(each, before, "updatelatency")],
-        [lineChart("Time to sync the disk", names, ms), (each, before) => average(each, before, "fsynctime")],
-        [lineChart("Connections", names), (each) => each.connections ?? null],
-        [lineChart("Znodes", names), (each) => each.znode_count ?? null],
-      ];
-      fill(charts, lines.map(([chart]) => h(".panel", chart.element)));
-    }
-    if (lastAt) {
-      const seconds = (now - lastAt) / 1000;
-      for (const [chart, value] of lines) chart.add(members.map((each) => (each.error ? null : value(each, last.get(each.name), seconds))));
-    }
-    last = new Map(members.map((each) => [each.name, each]));
-    lastAt = now;
+    const isCompared = members.filter((each) => !each.error).length > 1;
+    fill(cards, members.map((member) => card(member, isCompared && newest)));
   };
   const stop = listen(address`${context.cluster}/health`, {}, show, (reason) => {
     verdict.className = "verdict bad";
     verdict.textContent = reason || "The console has stopped asking.";
   });
   context.onLeave(stop);
-  return h("section", h("h1", "Health"), verdict, cards, charts);
+  const title = h(".title", h("h1", "ZooKeeper servers"), h(".tools", rangeControl(context)));
+  return h("section", title, verdict, cards, h(".cards.charts", liveCharts(context, { source: "servers" }, CHARTS)));
 }
 
 const fact = (name, value, kind) => h("div", h("dt", name), h(kind ? `dd.${kind}` : "dd", value));
@@ -98,7 +84,7 @@ function card(member, newest) {
       "dl.figures",
       fact("Connections", number(member.connections)),
       fact("Waiting requests", number(member.outstanding), member.outstanding > 1000 ? "warning" : ""),
-      fact("Behind the newest", lag === null ? "an older epoch" : lag === 0 ? "nothing" : `${number(lag)} transactions`, lag === null || lag > 1000 ? "warning" : ""),
+      newest && fact("Behind the newest", lag === null ? "an older epoch" : lag === 0 ? "nothing" : `${number(lag)} transactions`, lag === null || lag > 1000 ? "warning" : ""),
       fact("Average latency", ms(member.latency)),
       fact("Worst latency", ms(member.latency_max)),
       member.approximate_data_size !== undefined && fact("Data", bytes(member.approximate_data_size)),
@@ -139,4 +125,4 @@ function certificates(found) {
   });
 }
 
-export const HEALTH = { name: "health", title: "Health", needs: "coordination", open: openHealth };
+export const HEALTH = { name: "health", title: "Servers", needs: "coordination", open: openHealth };

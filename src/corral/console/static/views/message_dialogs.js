@@ -1,67 +1,134 @@
-// Write a message, or an earlier one again.
-import { path, post } from "../api.js";
+// @ts-check
+// Write a message, or an earlier one again. What was not edited is sent as the bytes that it was.
+import { path, post, RequestError } from "../api.js";
 import { h } from "../dom.js";
-import { attempt, dialog, field, say } from "../widgets.js";
+import { withLineEnds } from "../line_ends.js";
+import { attempt, dialog, field, say, select } from "../widgets.js";
 
-/** A field for text or null. Bytes of an earlier message are sent as they were, unless the person changes the text. */
-function content(label, control, was, encoded) {
-  const isNull = h("input", { type: "checkbox", checked: encoded === null });
-  const change = () => (control.disabled = isNull.checked);
-  control.value = was || "";
-  isNull.addEventListener("change", change);
-  change();
+/** @typedef {{name: string, text: string, format: string, value_base64: string | null}} Header */
+
+const NEW_ENCODINGS = [
+  ["auto", "with the topic's schema, if it has one"],
+  ["text", "as text"],
+  ["hex", "from hex"],
+];
+/** @type {Record<string, string>} */
+const HINTS = {
+  text: "",
+  hex: "The bytes in hex, because they are not plain text.",
+  schema: "JSON, which is encoded with the schema of the original.",
+};
+
+/**
+ * The editor of the key or the value.
+ * @param {"key" | "value"} part
+ * @param {any} message
+ * @param {string=} schema the key of a schema that the user has given
+ */
+function partEditor(part, message, schema) {
+  const label = part === "key" ? "Key" : "Value";
+  const original = message[`${part}_base64`];
+  /** @type {{encoding: string, text: string} | undefined} */
+  const edit = message[`${part}_edit`];
+  const control = h(`textarea.${part}-editor`, { spellcheck: "false", dir: "auto", rows: 1, value: edit?.text ?? "" });
+  const unedited = control.value;
+  const isNull = h("input", { type: "checkbox", checked: original === null });
+  const encoding = select(NEW_ENCODINGS, "auto");
+  encoding.setAttribute("aria-label", `Encoding of the ${part === "key" ? "key" : "payload"}`);
+  const disable = () => {
+    control.disabled = isNull.checked;
+  };
+  isNull.addEventListener("change", disable);
+  disable();
+  const hint = edit ? (HINTS[edit.encoding] ?? `It is compressed with ${edit.encoding} again.`) : encoding;
   return {
-    element: h("div", field(label, control), h("label.hint", isNull, " null")),
-    read: (name) => {
-      if (isNull.checked) return { [name]: null };
-      if (encoded && control.value === (was || "")) return { [`${name}_base64`]: encoded };
-      return { [name]: control.value };
+    element: h("div", field(label, control), h(".tools.hint", h("label.inline", isNull, "null"), hint)),
+    read: () => {
+      // A new message with an empty key has none.
+      if (isNull.checked || (part === "key" && original === undefined && !control.value)) return { [part]: null };
+      if (edit && control.value === unedited) return { [`${part}_base64`]: original };
+      return {
+        [part]: withLineEnds(edit?.text ?? "", control.value),
+        [`${part}_encoding`]: edit?.encoding ?? encoding.value,
+        [`${part}_original_base64`]: edit && original,
+        [`${part}_schema`]: schema,
+      };
     },
   };
 }
 
-/** `message` is one to begin with, as the page of a message has it. Returns where the new one is, or undefined. */
-export function writeMessage(context, message) {
-  return dialog(
-    message.value_base64 === undefined ? `Write to ${context.topic}` : `Send again to ${context.topic}`,
-    (close) => {
-      const key = content("Key", h("input.mono", { autocomplete: "off", dir: "auto" }), message.key, message.key_base64 ?? (message.headers ? null : undefined));
-      const value = content("Value", h("textarea", { spellcheck: "false", dir: "auto" }), message.value, message.value_base64);
-      const partition = h("input", { type: "number", min: 0, placeholder: "the key decides", value: message.partition ?? "" });
-      const headers = h("textarea", { rows: 3, style: { minHeight: "4.5rem" }, spellcheck: "false", placeholder: "name=value" });
-      const before = message.headers || [];
-      headers.value = before.map((each) => `${each.name}=${each.text}`).join("\n");
-      const originally = headers.value;
-      const readHeaders = () => {
-        if (headers.value === originally) return before.map((each) => ({ name: each.name, ...(each.value_base64 === null ? { value: null } : { value_base64: each.value_base64 }) }));
-        return headers.value.split("\n").filter(Boolean).map((line) => {
-          const at = line.indexOf("=");
-          return at < 0 ? { name: line, value: "" } : { name: line.slice(0, at), value: line.slice(at + 1) };
-        });
-      };
-      const submit = async (event) => {
-        event.preventDefault();
-        const wanted = {
-          partition: partition.value === "" ? null : Number(partition.value),
-          headers: readHeaders(),
-          ...key.read("key"),
-          ...value.read("value"),
-        };
-        const found = await attempt(() => post(path`${context.cluster}/messages`, wanted, { topic: context.topic }));
-        if (!found) return;
-        say(`Written to partition ${found.partition} at offset ${found.offset}.`);
-        close(found);
-      };
-      return h(
-        "form",
-        { onsubmit: submit },
-        key.element,
-        value.element,
-        field("Headers", headers, "One on each line"),
-        field("Partition", partition),
-        h(".buttons", h("button", { type: "button", onclick: () => close() }, "Cancel"), h("button.main", "Write")),
+/**
+ * The editor of the headers, one on each line. A header that a line cannot hold can be kept or removed, but not edited.
+ * @param {Header[]} before
+ */
+function headerEditor(before) {
+  const known = before.map((header) => {
+    const line = `${header.name}=${header.text}`;
+    const isText = ["text", "JSON", "empty"].includes(header.format) && !/[\r\n␛]/.test(line);
+    return {
+      header,
+      line: isText ? line : `${header.name}=‹${header.format}: ${header.text}›`.replace(/[\r\n]/g, "↵"),
+    };
+  });
+  const value = known.map(({ line }) => line).join("\n");
+  const control = h("textarea.header-editor", { rows: 3, spellcheck: "false", placeholder: "name=value", value });
+  const read = () => {
+    const unused = [...known];
+    return /** @type {string[]} */ (control.value.split("\n")).filter(Boolean).map((line) => {
+      const index = unused.findIndex((entry) => entry.line === line);
+      if (index >= 0) {
+        const [{ header }] = unused.splice(index, 1);
+        return { name: header.name, value_base64: header.value_base64 };
+      }
+      const [name, ...rest] = line.split("=");
+      if (rest[0]?.startsWith("‹"))
+        throw new RequestError(`The header ${name} is not plain text: keep, replace or remove it.`, 400);
+      return { name, value: rest.join("=") };
+    });
+  };
+  return { element: field("Headers", control, "One on each line"), read };
+}
+
+/**
+ * Returns where the new message is, or undefined.
+ * @param {any} context
+ * @param {any} message one to begin with, as the page of a message has it
+ * @param {{key_schema?: string, value_schema?: string}} schemas
+ */
+export function writeMessage(context, message, schemas) {
+  const key = partEditor("key", message, schemas.key_schema);
+  const value = partEditor("value", message, schemas.value_schema);
+  const headers = headerEditor(message.headers ?? []);
+  const partition = h("input", { type: "number", min: 0, placeholder: "the key decides", value: message.partition });
+  const send = () => {
+    const wanted = { partition: partition.value === "" ? null : Number(partition.value), headers: headers.read() };
+    return post(
+      path`${context.cluster}/messages`,
+      { ...wanted, ...key.read(), ...value.read() },
+      { topic: context.topic },
+    );
+  };
+  /** @param {(result?: unknown) => void} close */
+  const form = (close) => {
+    /** @param {Event} event */
+    const submit = async (event) => {
+      event.preventDefault();
+      const written = await attempt(send);
+      if (!written) return;
+      say(
+        `Written ${written.schema ? `as ${written.schema} ` : ""}to partition ${written.partition} at offset ${written.offset}.`,
       );
-    },
-    { wide: true },
-  );
+      close(written);
+    };
+    return h(
+      "form",
+      { onsubmit: submit },
+      key.element,
+      value.element,
+      headers.element,
+      field("Partition", partition),
+      h(".buttons", h("button", { type: "button", onclick: () => close() }, "Cancel"), h("button.main", "Write")),
+    );
+  };
+  return dialog(`${message.headers ? "Send again" : "Write"} to ${context.topic}`, form, { wide: true });
 }

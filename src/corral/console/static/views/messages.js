@@ -24,6 +24,12 @@ export function moment(ms) {
   return isNarrow() ? date.toLocaleDateString() : `${date.toLocaleDateString()} ${time}`;
 }
 
+/** A time as a datetime-local field has it. The URL has ms since the epoch, which mean the same in every zone. */
+function localTime(ms) {
+  const date = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+  return Number.isNaN(date.getTime()) ? "" : date.toISOString().slice(0, 19);
+}
+
 const place = (message) => `${message.partition}:${message.offset}`;
 
 /** Users' text as it is. Its own direction must not change that of the line. */
@@ -42,11 +48,16 @@ export async function showMessages(context) {
   const key = input({ type: "search", placeholder: "Text or /expression/" });
   const header = input({ type: "search", placeholder: "name=value" });
   const where = input({ type: "search", placeholder: "amount > 100" });
-  const since = input({ type: "datetime-local", step: 1 });
-  const until = input({ type: "datetime-local", step: 1 });
   const offset = input({ type: "number", min: 0 });
   const uncommitted = h("input", { type: "checkbox", onchange: () => start() });
-  const formats = { key: { format: "auto", schema: "" }, value: { format: "auto", schema: "" } };
+  for (const [name, control] of Object.entries({ order, partition, value, key, header, where, offset, uncommitted })) context.inUrl(name, control);
+  order.value ||= "newest";
+  const { query } = context;
+  const timeInput = (name) => input({ type: "datetime-local", step: 1, value: query.has(name) && localTime(Number(query.get(name))) });
+  const [since, until] = [timeInput("since"), timeInput("until")];
+  const formatOf = (part) => ({ format: query.get(`${part}_format`) || "auto", schema: query.get(`${part}_schema`) || "" });
+  const formats = { key: formatOf("key"), value: formatOf("value") };
+  const isDetailed = [...query.keys()].some((name) => /^(since|until|offset|uncommitted)$|_(format|schema)$/.test(name));
 
   let messages = [];
   let known = new Set();
@@ -57,13 +68,15 @@ export async function showMessages(context) {
       { title: "Time", cell: (each) => h("span.faint", moment(each.time)), width: isNarrow() ? "4.6rem" : "10.5rem" },
       { title: "Partition", cell: (each) => each.partition, number: true, width: "4.2rem", wide: true },
       { title: "Offset", cell: (each) => number(each.offset), number: true, width: "5.5rem", wide: true },
-      { title: "Key", cell: (each) => text(each.key, each.key_format, "message-key"), width: isNarrow() ? "minmax(3rem, 1fr)" : "minmax(3rem, 0.6fr)" },
+      { title: "Key", cell: (each) => text(each.key, each.key_format, "message-key"), width: isNarrow() ? "minmax(3rem, 1fr)" : "minmax(3rem, 0.8fr)" },
       { title: "Value", cell: (each) => text(each.value, each.value_format, "message-value"), width: isNarrow() ? "minmax(6rem, 2fr)" : "minmax(6rem, 3fr)" },
       { title: "Size", cell: (each) => bytes(each.size), number: true, width: "5rem", wide: true },
     ],
-    { open: (message) => showMessage(message), label: "Messages", empty: "No message.", above: 24 },
+    { open: (message) => showMessage(message), label: "Messages", empty: "No message.", above: 21 },
   );
   const state = h("p.hint", { role: "status" });
+  const skipped = h(".warning");
+  const exportButton = h("button", { type: "button", onclick: () => download(), title: "All messages that match, in the order of the log" }, "Export");
   const progress = h("i");
   const working = h(".working", progress);
   const more = h("button", { type: "button", onclick: () => run(true) }, "More");
@@ -100,6 +113,8 @@ export async function showMessages(context) {
   const run = (isMore) => {
     finish();
     const given = { ...parameters(), limit: PAGE };
+    const shared = ["since", "until", "key_format", "value_format", "key_schema", "value_schema"];
+    context.setQuery(Object.fromEntries(shared.map((name) => [name, given[name] !== "auto" && given[name]])));
     const isLive = order.value === "live";
     if (isMore) given[order.value === "oldest" ? "from" : "before"] = JSON.stringify(positions);
     else {
@@ -118,6 +133,8 @@ export async function showMessages(context) {
       for (const each of fresh) known.add(place(each));
       messages = isLive ? [...fresh.reverse(), ...messages].slice(0, KEPT) : [...messages, ...fresh];
       positions = found.positions;
+      fill(skipped, found.skipped.length > 0 && `Partition ${found.skipped.join(", ")} cannot be read now, and is left out.`);
+      exportButton.disabled = found.skipped.length > 0;
       if (fresh.length) rows.update(messages);
       progress.style.width = isLive ? "100%" : `${Math.max(2, (found.looked_at / Math.max(found.total, 1)) * 100)}%`;
       const looked = isLive ? `${many(found.looked_at, "message")} since the start` : `looked at ${number(found.looked_at)} of ${number(found.total)}`;
@@ -145,7 +162,7 @@ export async function showMessages(context) {
       }
       start();
     };
-    const control = select([...FORMATS, ["schema", "with a schema …"]], "auto", choose);
+    const control = select([...FORMATS, ["schema", "with a schema …"]], formats[part].schema ? "schema" : formats[part].format, choose);
     return control;
   };
 
@@ -166,7 +183,7 @@ export async function showMessages(context) {
           if (event.key === "ArrowRight") step(1);
           if (event.key === "ArrowLeft") step(-1);
         };
-        const content = later(get(path`${context.cluster}/message`, own).then((whole) => describe(context, whole, close)));
+        const content = later(get(path`${context.cluster}/message`, own).then((whole) => describe(context, whole, close, own)));
         return h(
           ".message",
           { onkeydown: move },
@@ -184,11 +201,11 @@ export async function showMessages(context) {
   };
 
   const download = () => {
-    const query = new URLSearchParams(Object.entries({ ...parameters(), limit: 1_000_000_000 }).filter(([, each]) => each !== null));
+    const query = new URLSearchParams(Object.entries(parameters()).filter(([, each]) => each !== null));
     h("a", { href: `api/${path`${context.cluster}/messages/export`}?${query}`, download: `${topic}.jsonl` }).click();
   };
   const write = async () => {
-    if ((await writeMessage(context, {})) && order.value === "newest") start();
+    if ((await writeMessage(context, {}, parameters())) && order.value === "newest") start();
   };
   const submit = (event) => {
     event.preventDefault();
@@ -206,12 +223,13 @@ export async function showMessages(context) {
       h("button.main", "Search"),
       halt,
       h("span.spread"),
-      h("button", { type: "button", onclick: download }, "Export"),
+      exportButton,
       context.may("operator") && h("button", { type: "button", onclick: write }, "Write a message"),
     ),
     h(".filters", field("Value", value), field("Key", key), field("Header", header), field("Condition", where)),
     h(
       "details",
+      { open: isDetailed },
       h("summary", "Time, offsets and formats"),
       h(
         ".filters",
@@ -224,6 +242,7 @@ export async function showMessages(context) {
       ),
     ),
     working,
+    skipped,
     state,
     rows.element,
     h(".tools", more),
@@ -231,10 +250,10 @@ export async function showMessages(context) {
 }
 
 /** One message with everything that is known about it. */
-function describe(context, whole, close) {
+function describe(context, whole, close, schemas) {
   const again = async () => {
     close();
-    await attempt(() => writeMessage(context, whole));
+    await attempt(() => writeMessage(context, whole, schemas));
   };
   const part = (title, content, format, size) => [
     h("h2", title, " ", h("span.faint", `${format}${size === undefined || size === null ? "" : `, ${bytes(size)}`}`)),
@@ -257,9 +276,10 @@ function describe(context, whole, close) {
       h("dl", whole.headers.map((each) => [h("dt", h("bdi", each.name)), h("dd", each.format === "null" ? h("span.faint", "null") : h("bdi", each.text))])),
     ],
     part("Value", whole.value, whole.value_format, whole.value_size),
+    (whole.key_is_cut || whole.value_is_cut) && h("p.warning", "Only the beginning is shown. An export has all of it."),
     h(
       ".tools",
-      !isHidden && h("button", { onclick: () => attempt(() => navigator.clipboard.writeText(whole.value)) }, "Copy the value"),
+      !isHidden && h("button", { onclick: () => attempt(() => navigator.clipboard.writeText(whole.value_edit?.text ?? "")) }, "Copy the value"),
       !isHidden && context.may("operator") && !whole.is_marker && h("button", { onclick: again }, "Send again"),
     ),
   );

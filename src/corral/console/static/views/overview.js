@@ -1,79 +1,236 @@
+// @ts-check
 // The first screen: how each cluster is, and where to look next.
 import { get, path } from "../api.js";
 import { fill, h } from "../dom.js";
 import { number } from "../format.js";
+import { bySubject, liveCharts, rangeControl, rounded } from "../live_charts.js";
 import { refresh } from "../refresh.js";
 import { judge } from "./health.js";
+import { showLag, silentNote } from "./lag.js";
 import { facts, many } from "./parts.js";
+import { taskLag, taskState } from "./replication.js";
 
-const REFRESH_S = 5;
+const REFRESH_S = 3;
+const LISTED = 4;
 
-/** What is wrong with partitions, the worst first, as a sentence with its class. */
+/** @typedef {(rest: string, screen: string) => string} Link */
+
+/**
+ * What is wrong with partitions, the worst first, as a sentence with its class.
+ * @param {any} found
+ */
 function judgeTopics(found) {
-  if (!found.topics) return ["faint", "There are no topics yet."];
-  if (found.offline) return ["bad", `${many(found.offline, "partition is", "partitions are")} offline.`];
-  if (found.below) return ["bad", `${many(found.below, "partition refuses", "partitions refuse")} writes: too few replicas are in sync.`];
-  if (found.missing) return ["warning", `${many(found.missing, "partition is", "partitions are")} not fully in sync.`];
-  return ["good", "All partitions are available and in sync."];
+  const all = found.partitions + found.internal_partitions;
+  if (!all) return ["faint", "There are no topics yet."];
+  const troubles = [
+    found.offline && `${number(found.offline)} offline`,
+    found.below && `${number(found.below)} below min.insync.replicas`,
+    found.missing && `${number(found.missing)} under-replicated`,
+  ].filter(Boolean);
+  if (!troubles.length) return ["good", "All partitions are available and in sync."];
+  const internal = found.internal_partitions ? `, ${number(found.internal_partitions)} of them internal` : "";
+  return [
+    found.offline || found.below ? "bad" : "warning",
+    `Of ${many(all, "partition")}${internal}: ${troubles.join(", ")}.`,
+  ];
 }
 
-/** A panel that leads to another screen. `found` is undefined until the console has answered. */
-function card(title, href, found, describe) {
-  const content = found === undefined ? h("p.loading", "Loading…") : found.error ? h("p.bad", found.error) : describe(found);
-  return h("section.panel.overview", h("h3", h("a", { href }, title, h("span", { "aria-hidden": "true" }, " ›"))), content);
-}
+/**
+ * Names that lead to a screen, each with a figure.
+ * @param {[href: string, name: string, figure: unknown][]} rows
+ */
+const ranking = (rows) =>
+  rows.length > 0 &&
+  h(
+    "ul.ranking",
+    rows.slice(0, LISTED).map(([href, name, figure]) => h("li", h("a", { href }, h("bdi", name)), h("span", figure))),
+    rows.length > LISTED && h("li.faint", `and ${number(rows.length - LISTED)} more`),
+  );
 
+/** @param {any[]} members */
 function showMembers(members) {
   const [kind, text] = judge(members);
-  const serving = members.filter((each) => !each.error);
-  const sum = (name) => number(serving.reduce((total, each) => total + (each[name] || 0), 0));
-  const most = (name) => number(Math.max(0, ...serving.map((each) => each[name] || 0)));
+  const serving = members.filter((member) => !member.error);
+  const connections = serving.reduce((sum, member) => sum + member.connections, 0);
+  const znodes = Math.max(...serving.map((member) => member.znode_count));
   return [
+    serving.length > 0 && facts([number(znodes), "znodes"], [number(connections), "connections"]),
     h(`p.${kind}`, text),
-    facts([serving.length < members.length ? `${serving.length} of ${members.length}` : members.length, members.length === 1 ? "server" : "servers"], [sum("connections"), "connections"], [most("znode_count"), "znodes"]),
   ];
 }
 
-function showTopics(found) {
-  const [kind, text] = judgeTopics(found);
-  return [
-    h(`p.${kind}`, text),
-    facts([number(found.brokers), found.brokers === 1 ? "broker" : "brokers"], [number(found.topics), "topics"], [number(found.partitions), "partitions"]),
-  ];
-}
-
-const showGroups = (link) => (found) => [
-  h(
-    found.behind.length ? "p" : "p.good",
-    !found.groups && h("span.faint", "No consumer has joined a group yet."),
-    found.groups > 0 && !found.behind.length && "All groups have read everything.",
-    found.behind.length > 0 && "Behind: ",
-    found.behind.map(({ name, lag }, i) => [i > 0 && ", ", h("a", { href: link(name, "groups") }, h("bdi", name)), ` ${number(lag)}`]),
-  ),
-  facts([number(found.groups), "groups"], [number(found.lag), "messages behind (lag)"]),
+/** @type {(found: any, link: Link) => unknown} */
+const showBrokers = (found, link) => [
+  facts([number(found.brokers), found.brokers === 1 ? "broker runs" : "brokers run"]),
+  found.down.length > 0 && h("p.bad", `Broker ${found.down.join(", ")} ${found.down.length > 1 ? "are" : "is"} down.`),
+  ranking(Object.entries(found.addresses).map(([id, address]) => [link(id, "brokers"), `Broker ${id}`, address])),
 ];
 
-async function open(context) {
-  const places = context.clusters.map((cluster) => {
-    const link = (rest, screen) => context.linkTo(cluster.name, screen, rest);
-    const cards = h(".cards");
-    const draw = (found = {}) =>
-      fill(
-        cards,
-        cluster.coordination && card("Coordination", link("", "health"), found.members, showMembers),
-        cluster.brokers && card("Topics", link("", "topics"), found.topics, showTopics),
-        cluster.brokers && card("Consumer groups", link("", "groups"), found.groups, showGroups(link)),
-      );
-    draw();
-    const load = async () => draw(await get(path`${cluster.name}/overview`));
-    const place = cluster.coordination || "";
-    return { load, element: h("div", h("h2", h("bdi", cluster.name), " ", h("span.faint", place)), cards) };
-  });
-  // One cluster that does not answer must not hold up the others.
-  const load = () => Promise.all(places.map((each) => each.load()));
-  load().catch(() => {});
-  refresh(context, REFRESH_S, load);
-  return h("section", h("h1", "Overview"), places.map((each) => each.element));
+/** @type {(found: any, link: Link) => unknown} */
+function showTopics(found, link) {
+  const [kind, text] = judgeTopics(found);
+  return [
+    facts([number(found.topics), "topics"], [number(found.partitions), "partitions"]),
+    h(`p.${kind}`, text),
+    ranking(
+      found.busiest.map((/** @type {any} */ { name, rate }) => [
+        link(name, "topics"),
+        name,
+        rate === null ? "–" : `${rounded(rate)}/s`,
+      ]),
+    ),
+  ];
+}
+
+/** @type {(found: any, link: Link) => unknown} */
+function showGroups(found, link) {
+  const isComplete = !found.incomplete && !found.silent.length;
+  const isCaughtUp = isComplete && !found.behind.length && found.groups > found.without_offsets;
+  return [
+    facts([number(found.groups), "groups"], [`${isComplete ? "" : "≥ "}${number(found.lag)}`, "messages behind (lag)"]),
+    isComplete && !found.groups && h("p.faint", "No consumer has joined a group yet."),
+    isCaughtUp && h("p.good", "No group is behind."),
+    silentNote(found.silent),
+    found.incomplete > 0 && h("p.warning", `The lag of ${many(found.incomplete, "group")} is not fully known.`),
+    found.without_offsets > 0 &&
+      h("p.faint", `${many(found.without_offsets, "group has", "groups have")} committed no offsets.`),
+    ranking(
+      [...found.behind, ...found.caught_up].map((/** @type {any} */ group) => [
+        link(group.name, "groups"),
+        group.name,
+        showLag(group),
+      ]),
+    ),
+  ];
+}
+
+/** @type {(found: {tasks: any[], alarms: any[]}, link: Link) => unknown} */
+function showTasks({ tasks, alarms }, link) {
+  if (!tasks.length)
+    return h(
+      "p.faint",
+      "None. ",
+      h("code", "corral replicator"),
+      " copies MySQL and MariaDB to topics or other servers.",
+    );
+  const troubled = tasks.filter((task) => task.state !== "running");
+  const sorted = [...troubled, ...tasks.filter((task) => task.state === "running")];
+  return [
+    facts([`${tasks.length - troubled.length} of ${tasks.length}`, "running"]),
+    alarms.length > 0 && h("p.bad", `${many(alarms.length, "alarm is", "alarms are")} open.`),
+    ranking(
+      sorted.map((task) => [
+        link(task.name, "replication"),
+        task.name,
+        [taskState(task.state), task.state === "running" && ` · lag ${taskLag(task)}`],
+      ]),
+    ),
+  ];
+}
+
+/** @type {(names: string[], link: Link) => unknown} */
+function showDatasources(names, link) {
+  if (!names.length) return h("p.faint", "None. ", h("code", "corral timeline"), " rolls topics up by time.");
+  return [
+    facts([number(names.length), names.length === 1 ? "datasource" : "datasources"]),
+    ranking(names.map((name) => [link(encodeURIComponent(name), "timeline"), name, ""])),
+  ];
+}
+
+/**
+ * The panels of one cluster, and the function that updates them.
+ * @param {any} context
+ * @param {any} cluster
+ */
+function clusterPanels(context, cluster) {
+  /** @type {Link} */
+  const link = (rest, screen) => context.linkTo(cluster.name, screen, rest);
+  /** @type {{title: string, screen: string, needs: string, route: string, part?: string, show: (found: any, link: Link) => unknown}[]} */
+  const all = [
+    { title: "Topics", screen: "topics", needs: "brokers", route: "overview", part: "topics", show: showTopics },
+    {
+      title: "Consumer groups",
+      screen: "groups",
+      needs: "brokers",
+      route: "overview",
+      part: "groups",
+      show: showGroups,
+    },
+    { title: "Brokers", screen: "brokers", needs: "brokers", route: "overview", part: "topics", show: showBrokers },
+    {
+      title: "ZooKeeper",
+      screen: "health",
+      needs: "coordination",
+      route: "overview",
+      part: "members",
+      show: showMembers,
+    },
+    { title: "Replicator tasks", screen: "replication", needs: "coordination", route: "replication", show: showTasks },
+    { title: "Datasources", screen: "timeline", needs: "timeline", route: "timeline", show: showDatasources },
+  ];
+  const cards = all
+    .filter((card) => cluster[card.needs])
+    .map((card) => ({ ...card, content: h("div", h("p.loading", "Loading…")) }));
+  /** @param {string} route */
+  const loadRoute = async (route) => {
+    // One part that does not respond must not hide the others.
+    const response = await get(path`${cluster.name}/${route}`).catch((error) => ({ error: error.message }));
+    for (const { part, show, content } of cards.filter((card) => card.route === route)) {
+      const found = (part && response[part]) ?? response;
+      const isMissing = part && found === response;
+      fill(content, found.error || isMissing ? h("p.bad", found.error ?? "Not known now.") : show(found, link));
+    }
+  };
+  const charts = cluster.brokers
+    ? [
+        liveCharts(context, { cluster: cluster.name, source: "throughput" }, [
+          { title: "Messages written per second", lines: bySubject("topics"), unit: "/s" },
+        ]),
+        liveCharts(context, { cluster: cluster.name, source: "groups" }, [
+          { title: "Consumer lag", lines: bySubject("lag") },
+        ]),
+      ]
+    : liveCharts(context, { cluster: cluster.name, source: "servers" }, [
+        { title: "Requests per second", lines: bySubject("requests"), unit: "/s" },
+        { title: "Connections", lines: bySubject("connections") },
+      ]);
+  const panels = cards.map(({ title, screen, content }) =>
+    h(
+      "section.panel.overview",
+      h("h3", h("a", { href: link("", screen) }, title, h("span", { "aria-hidden": "true" }, " ›"))),
+      content,
+    ),
+  );
+  return {
+    loaders: [...new Set(cards.map((card) => card.route))].map((route) => () => loadRoute(route)),
+    element: h(
+      ".cluster",
+      context.clusters.length > 1 && h("h2", h("bdi", cluster.name), " ", h("span.faint", cluster.coordination)),
+      h(".cards.charts", charts),
+      h(".cards.summaries", panels),
+    ),
+  };
+}
+
+/** @param {any} context */
+function open(context) {
+  const range = rangeControl(context);
+  const clusters = /** @type {any[]} */ (context.clusters).map((cluster) => clusterPanels(context, cluster));
+  for (const load of clusters.flatMap((cluster) => cluster.loaders)) {
+    load();
+    refresh(context, REFRESH_S, load);
+  }
+  const [only] = context.clusters.length === 1 ? context.clusters : [];
+  return h(
+    "section",
+    h(
+      ".title",
+      h("h1", "Overview"),
+      only && h("span.faint", h("bdi", only.name), only.coordination && ` · ZooKeeper at ${only.coordination}`),
+      h(".tools", range),
+    ),
+    clusters.map((cluster) => cluster.element),
+  );
 }
 
 export const OVERVIEW = { name: "overview", title: "Overview", open };

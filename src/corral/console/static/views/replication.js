@@ -1,15 +1,18 @@
 // The tasks of the MySQL replicator.
 import { get, path, post } from "../api.js";
-import { lineChart } from "../chart.js";
 import { fill, h, svg } from "../dom.js";
 import { duration, number, time } from "../format.js";
+import { byMetric, liveCharts } from "../live_charts.js";
 import { refresh } from "../refresh.js";
 import { attempt, confirm, dialog, field, say, table } from "../widgets.js";
 
 const LOOK_S = 2;
 const KINDS = { running: "good", copying: "good", failed: "bad", "no worker": "bad", retrying: "warning" };
-const mark = (state) => h(`span.${KINDS[state] || "faint"}`, `● ${state}`);
-const lag = (report) => (report.lag_s == null ? "–" : duration(report.lag_s * 1000));
+export const taskState = (state) => h(`span.${KINDS[state] || "faint"}`, `● ${state}`);
+/** The last report of a task that does not run says nothing about now. */
+const isFlowing = (task) => task.state === "running" || task.state === "copying";
+export const taskLag = (task) => (isFlowing(task) && task.report.lag_s != null ? duration(task.report.lag_s * 1000) : "–");
+const rowRate = (task) => number(isFlowing(task) ? task.report.rows_per_s : 0);
 
 async function act(context, name, action, more = {}) {
   const isDone = await attempt(() => post(path`${context.cluster}/replication/task`, { name, action, ...more }).then(() => true));
@@ -22,9 +25,9 @@ async function openList(context) {
     { title: "Task", cell: (task) => [h("b.inline", task.name), task.group && h("span.faint", ` in ${task.group}`)] },
     { title: "From", cell: (task) => task.source },
     { title: "To", cell: (task) => task.target },
-    { title: "State", cell: (task) => [mark(task.state), task.report.reason && h(".faint", task.report.reason)] },
-    { title: "Behind", cell: (task) => lag(task.report), number: true },
-    { title: "Rows/s", cell: (task) => number(task.report.rows_per_s), number: true },
+    { title: "State", cell: (task) => [taskState(task.state), task.report.reason && h(".faint", task.report.reason)] },
+    { title: "Lag", cell: (task) => taskLag(task), number: true },
+    { title: "Rows/s", cell: (task) => rowRate(task), number: true },
     { title: "Run by", cell: (task) => task.workers[0] || "–" },
   ];
   const load = async () => {
@@ -41,29 +44,27 @@ async function openList(context) {
   };
   await load();
   refresh(context, LOOK_S, load);
-  return h("div", h("h1", "Replication"), place);
+  return h("div", h("h1", "Replicator tasks"), place);
 }
 
 /** Source, worker and target as a picture, with what flows between them. */
 function pipeline(task) {
-  const report = task.report;
-  const isFlowing = task.state === "running" || task.state === "copying";
   const box = (x, title, text, kind) => [
     svg("rect", { x, y: 14, width: 200, height: 62, rx: 10, class: `box ${kind}` }),
     svg("text", { x: x + 100, y: 40, class: "title" }, title),
     svg("text", { x: x + 100, y: 60, class: "detail" }, text.length > 30 ? `${text.slice(0, 29)}…` : text),
   ];
   const arrow = (x, text) => [
-    svg("path", { d: `M${x} 45h92m-9 -6l9 6l-9 6`, class: isFlowing ? "flow flowing" : "flow" }),
+    svg("path", { d: `M${x} 45h92m-9 -6l9 6l-9 6`, class: isFlowing(task) ? "flow flowing" : "flow" }),
     svg("text", { x: x + 46, y: 34, class: "detail" }, text),
   ];
   return svg(
     "svg",
     { viewBox: "0 0 812 90", class: "pipeline", role: "img", "aria-label": `${task.source} to ${task.target}: ${task.state}` },
     box(4, "Source", task.source, ""),
-    arrow(208, `${number(report.rows_per_s)} rows/s`),
+    arrow(208, `${rowRate(task)} rows/s`),
     box(306, task.workers[0] || "no worker", task.state, KINDS[task.state] || ""),
-    arrow(510, `${lag(report)} behind`),
+    arrow(510, `lag ${taskLag(task)}`),
     box(608, "Target", task.target, ""),
   );
 }
@@ -95,8 +96,10 @@ async function openTask(context) {
   const name = context.rest;
   const head = h("div");
   const details = h("div");
-  const chart = lineChart("Rows per second", ["rows"]);
-  const behind = lineChart("Behind the source", ["seconds"], (value) => `${value.toFixed(1)} s`);
+  const charts = liveCharts(context, { source: "tasks", subject: name }, [
+    { title: "Rows per second", lines: byMetric({ rows: "rows" }), unit: "/s" },
+    { title: "Lag behind the source, in seconds", lines: byMetric({ lag: "lag" }), unit: " s" },
+  ]);
   const button = (task, text, action, isPossible) =>
     h("button", { disabled: !isPossible, onclick: () => act(context, name, action) }, text);
   const load = async () => {
@@ -104,11 +107,11 @@ async function openTask(context) {
     const report = task.report;
     const isWanted = task.wanted === "running" && task.state !== "failed";
     const facts = [
-      ["State", [mark(task.state), ` since ${time(report.since_ms)}`]],
+      ["State", [taskState(task.state), ` since ${time(report.since_ms)}`]],
       report.reason && ["Reason", report.reason],
       ["Position", h("code", report.position || "–")],
       ["Rows", `${number(report.copied_rows)} copied, ${number(report.changed_rows)} changed by this run`],
-      report.tables_left > 0 && ["First copy", `${report.tables_left} tables are left`],
+      report.tables_left > 0 && ["Snapshot", `${report.tables_left} tables are left`],
       ["Workers", task.workers.length ? task.workers.join(", then ") : "none"],
       ["Last request", task.asked_ms ? `${task.wanted} by ${task.asked_by || "?"}, ${time(task.asked_ms)}` : "–"],
       ["Last report", `${duration(Math.max(0, task.now_ms - report.at_ms))} ago`],
@@ -132,18 +135,16 @@ async function openTask(context) {
       h("table", facts.filter(Boolean).map(([title, value]) => h("tr", h("th", { scope: "row" }, title), h("td", value)))),
       h("details", h("summary", "Settings"), h("pre", JSON.stringify(task.settings, null, 2))),
     );
-    chart.add([report.rows_per_s]);
-    behind.add([report.lag_s]);
   };
   await load();
   refresh(context, LOOK_S, load);
-  const back = h("a", { href: context.link("") }, "All tasks");
-  return h("div", back, h("h1", name), head, h(".split", h(".panel", details), h(".panel", chart.element, behind.element)));
+  const title = h(".title", h("a.crumb", { href: context.link("") }, "Replicator tasks ›"), h("h1", name));
+  return h("div", title, head, h(".cards.charts", charts), h(".panel", details));
 }
 
 export const REPLICATION = {
   name: "replication",
-  title: "Replication",
+  title: "MySQL replicator",
   needs: "coordination",
   open: (context) => (context.rest ? openTask(context) : openList(context)),
 };

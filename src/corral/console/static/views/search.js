@@ -7,14 +7,16 @@ import { dialog, field } from "../widgets.js";
 /** Asks for a text, and shows where it is while the console looks. */
 export function openSearch(context, path) {
   let stop = () => {};
+  const { query } = context;
+  context.onLeave(() => stop());
   return dialog(
     "Search",
     (close) => {
-      const text = h("input", { type: "search", required: true, autofocus: true, "aria-label": "Text" });
-      const root = h("input", { value: path, spellcheck: "false" });
-      const inData = h("input", { type: "checkbox", checked: true });
-      const sameCase = h("input", { type: "checkbox" });
-      const regex = h("input", { type: "checkbox" });
+      const text = h("input", { type: "search", required: true, autofocus: true, "aria-label": "Text", value: query.get("search") });
+      const root = h("input", { value: query.get("below") ?? path, spellcheck: "false" });
+      const inData = h("input", { type: "checkbox", checked: !query.has("names_only") });
+      const sameCase = h("input", { type: "checkbox", checked: query.has("case") });
+      const regex = h("input", { type: "checkbox", checked: query.has("regex") });
       const state = h("p.faint", { role: "status" }, "Names and data are searched where they are; nothing is indexed.");
       const results = h("ul.results");
       const go = h("button.main", "Search");
@@ -27,11 +29,12 @@ export function openSearch(context, path) {
       const show = ({ path: found, in: place, shown }) =>
         h(
           "li",
-          h("a", { href: context.link(found), dir: "auto", onclick: () => (stop(), close()) }, found),
+          h("a", { href: context.link(found), dir: "auto", onclick: () => (stop(), close(found)) }, found),
           place === "data" && h("code.faint", " ", shown),
         );
       const submit = (event) => {
-        event.preventDefault();
+        event?.preventDefault();
+        context.setQuery({ search: text.value, below: root.value, names_only: !inData.checked, case: sameCase.checked, regex: regex.checked });
         stop();
         fill(results);
         let count = 0;
@@ -51,6 +54,7 @@ export function openSearch(context, path) {
           (reason) => end(reason),
         );
       };
+      if (text.value) submit();
       return h(
         "form",
         { onsubmit: submit },
@@ -68,5 +72,9 @@ export function openSearch(context, path) {
       );
     },
     { wide: true },
-  ).finally(() => stop());
+  ).then((followed) => {
+    stop();
+    // After a result was followed, Back leads to the search again.
+    if (!followed) context.setQuery({ search: null, below: null, names_only: null, case: null, regex: null });
+  });
 }

@@ -36,7 +36,7 @@ async function openSessions(context) {
     { open: show, label: "Sessions", order: { column: 0, isDown: false }, empty: "No session matches.", above: 14 },
   );
 
-  const filter = h("input", { type: "search", placeholder: "Filter by address, session or identity", "aria-label": "Filter", oninput: () => draw() });
+  const filter = context.inUrl("search", h("input", { type: "search", placeholder: "Filter by address, session or identity", "aria-label": "Filter", oninput: () => draw() }));
   const summary = h("div", { role: "status" });
   const notes = h("div");
   const content = h("div");
@@ -63,7 +63,7 @@ async function openSessions(context) {
   await load();
   refresh(context, 5, load);
   fill(content, summary, h(".tools", filter), rows.element);
-  return h("section", h("h1", "Sessions"), content, notes);
+  return h("section", h("h1", "ZooKeeper sessions"), content, notes);
 }
 
 /** One session: what ends with it. Resolves to true when it was ended. */

@@ -1,10 +1,10 @@
-// Data sets that `corral timeline` has made of topics: one measure over time, as a chart, a table and SQL.
+// Datasources that `corral timeline` has made of topics: one measure over time, as a chart, a table and SQL.
 import { get, path } from "../api.js";
+import { amount, timeChart } from "../chart.js";
 import { fill, h } from "../dom.js";
 import { repeat } from "../refresh.js";
 import { attempt, field, say, select, table } from "../widgets.js";
 import { bar } from "./parts.js";
-import { amount, timeChart } from "./timeline_chart.js";
 
 const style = new URL("timeline.css", import.meta.url).href;
 const RECENT = [
@@ -18,7 +18,7 @@ const RECENT = [
 const OWN = "from … to …";
 const REFRESH_S = 30;
 
-/** The choice as a part of the address, and back: the name of the data set, then what is not the default. */
+/** The choice as a part of the address, and back: the name of the datasource, then what is not the default. */
 function write({ name, ...others }) {
   const chosen = Object.entries(others).filter(([key, value]) => value || (key === "interval" && value === ""));
   const query = new URLSearchParams(chosen).toString();
@@ -69,7 +69,7 @@ function results(answer, choice) {
   const title = answer.measures.find(([key]) => key === answer.measure)[1];
   const when = clock(answer.bucket);
   if (!answer.times.length) {
-    return h(".panel", h("p.empty", answer.last_ms === null ? "This data set has no rows yet." : "No rows in this interval."));
+    return h(".panel", h("p.empty", answer.last_ms === null ? "This datasource has no rows yet." : "No rows in this interval."));
   }
   const lines = answer.lines.map((line) => ({ name: choice.split ? named(line.name) : title, values: line.values }));
   const label = `${title} per ${spoken(answer.bucket)}${choice.split && ` and ${choice.split}`}`;
@@ -104,7 +104,7 @@ export async function open(context) {
     return h(
       "section",
       h("h1", "Timeline"),
-      h("p.empty", "There are no data sets yet. ", h("code", "corral timeline"), " makes them of topics."),
+      h("p.empty", "There are no datasources yet. ", h("code", "corral timeline"), " makes them of topics."),
     );
   }
   let choice = read(context.rest);
@@ -139,7 +139,7 @@ export async function open(context) {
     };
     fill(
       controls,
-      field("Data set", select(names, choice.name, (name) => change({ name, measure: "", split: "" }))),
+      field("Datasource", select(names, choice.name, (name) => change({ name, measure: "", split: "" }))),
       field("Interval", select(intervals, isOwn ? OWN : choice.interval, pickInterval)),
       isOwn && bounds(),
       field("Measure", select(answer?.measures || [], answer?.measure, (measure) => change({ measure }))),

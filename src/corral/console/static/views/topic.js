@@ -2,21 +2,23 @@
 import { get, path, post } from "../api.js";
 import { fill, h } from "../dom.js";
 import { bytes, number } from "../format.js";
+import { byMetric, liveCharts } from "../live_charts.js";
 import { refresh } from "../refresh.js";
 import { attempt, later, say, table } from "../widgets.js";
 import { addPartitions, deleteRecords, deleteTopic, moveReplicas } from "./topic_dialogs.js";
 import { stateOf } from "./group.js";
 import { bar, facts, tabs } from "./parts.js";
 import { showMessages } from "./messages.js";
-import { showRules } from "./topic_rules.js";
-import { showSettings } from "./topic_settings.js";
+import { showAcls } from "./acls.js";
+import { showConfigs } from "./configs.js";
+import { showLag } from "./lag.js";
 
 const REFRESH_S = 3;
 
 export function openTopic(context) {
   const [name, part = "partitions"] = context.rest.split("/");
-  const inner = { ...context, topic: name };
-  const parts = { partitions: showPartitions, messages: showMessages, groups: showGroups, settings: showSettings, access: showRules };
+  const inner = Object.assign(Object.create(context), { topic: name });
+  const parts = { partitions: showPartitions, messages: showMessages, groups: showGroups, settings: showSettings, access: showAcls };
   const link = (to) => context.link(`${name}${to === "partitions" ? "" : `/${to}`}`);
   return h(
     "section",
@@ -26,11 +28,17 @@ export function openTopic(context) {
       [link("messages"), "Messages", part === "messages"],
       [link("groups"), "Groups", part === "groups"],
       [link("settings"), "Settings", part === "settings"],
-      [link("access"), "Access", part === "access"],
+      [link("access"), "ACLs", part === "access"],
     ]),
     later((parts[part] || showPartitions)(inner)),
   );
 }
+
+const showSettings = (context) => showConfigs(context, { route: "topic/settings", name: context.topic, title: context.topic, role: "operator" });
+
+/** What the marks on replicas mean. It shows no numbers, which would read as a report on brokers. */
+const legend = () =>
+  h("p.hint", "Legend: ", h("span.broker.leads", "leader"), h("span.broker", "in sync"), h("span.broker.late", "out of sync"), h("span.broker.gone", "down"), " The first replica is the preferred leader.");
 
 function replicas(partition) {
   const { adding = [], removing = [] } = partition.move || {};
@@ -56,8 +64,8 @@ function state(partition) {
     const part = copied.length ? Math.min(...copied, 1) : 1;
     return h("span.warning", "moving ", bar(part, "filling"), ` ${Math.floor(part * 100)} %`);
   }
-  if (partition.is_below_minimum) return h("span.bad", { title: "Writes with acks=all fail" }, "▲ below the minimum");
-  if (partition.in_sync.length < partition.replicas.length) return h("span.warning", "▲ not fully in sync");
+  if (partition.is_below_minimum) return h("span.bad", { title: "Writes with acks=all fail" }, "▲ below min ISR");
+  if (partition.in_sync.length < partition.replicas.length) return h("span.warning", "▲ under-replicated");
   if (partition.leader !== partition.replicas[0]) return h("span.warning", `led by ${partition.leader}, not ${partition.replicas[0]}`);
   return h("span.good", "● in sync");
 }
@@ -111,26 +119,27 @@ async function showPartitions(context) {
         cell: (each) => (count(each) === null ? "–" : [bar(count(each) / most), h("span.count", number(count(each)))]),
         number: true,
       },
-      { title: "Size", cell: (each) => bytes(size(each)), number: true },
+      { title: "Size", cell: (each) => (Object.keys(each.sizes).length ? bytes(size(each)) : "–"), number: true },
     ];
     fill(
       content,
       facts(
-        [number(partitions.reduce((sum, each) => sum + (count(each) || 0), 0)), "messages"],
-        [bytes(onDisks), "on all disks"],
+        [(partitions.some((each) => each.end === null) ? "≥ " : "") + number(partitions.reduce((sum, each) => sum + (count(each) || 0), 0)), "messages"],
+        [bytes(onDisks), partitions.every((each) => each.replicas.every((id) => id in each.sizes)) ? "on all disks" : "on the brokers that report it"],
         [number(partitions.length), "partitions"],
         [Math.max(...partitions.map((each) => each.replicas.length)), "replicas"],
-        topic.minimum && [topic.minimum, "have to be in sync"],
+        topic.minimum && [topic.minimum, "min.insync.replicas"],
       ),
       actions && h(".tools", actions),
       table(columns, partitions),
-      h("p.hint", h("span.broker.leads", "1"), "leads; the first replica is the preferred leader. ", h("span.broker.late", "2"), "misses records."),
+      legend(),
       leaders(topic),
     );
   };
   await load();
   refresh(context, REFRESH_S, load);
-  return content;
+  const rate = { title: "Messages written per second", lines: byMetric({ topics: name }), unit: "/s" };
+  return h("div", content, !topic.is_internal && h(".cards.charts", liveCharts(context, { source: "throughput", subject: name }, [rate])));
 }
 
 /** Who reads the topic, and how far behind. */
@@ -143,7 +152,7 @@ async function showGroups(context) {
       { title: "Group", cell: (group) => h("a", { href: context.link(group.name, "groups") }, h("bdi", group.name)) },
       { title: "State", cell: (group) => stateOf(group.state) },
       { title: "Partitions", cell: (group) => number(group.partitions), number: true },
-      { title: "Lag", cell: (group) => [bar(group.lag / most, "filling"), h("span.count", number(group.lag))], number: true },
+      { title: "Lag", cell: (group) => [bar(group.lag / most, "filling"), h("span.count", showLag(group))], number: true },
     ];
     fill(content, table(columns, groups, { empty: "No group has committed an offset of this topic." }));
   };

@@ -10,8 +10,8 @@ import { openTopic } from "./topic.js";
 
 const TROUBLES = [
   ["offline", "bad", "offline", "No replica that may lead is running: nothing can be read or written."],
-  ["below", "bad", "below the minimum", "Too few replicas are in sync: writes with acks=all fail."],
-  ["missing", "warning", "not fully in sync", "Some replicas do not have all records."],
+  ["below", "bad", "below min ISR", "Too few replicas are in sync: writes with acks=all fail."],
+  ["missing", "warning", "under-replicated", "Some replicas do not have all records."],
   ["misled", "warning", "not led by the preferred replica", "The load may be uneven."],
 ];
 
@@ -28,9 +28,9 @@ export async function open(context) {
   if (context.rest) return openTopic(context);
   let topics = [];
   let sizes = {};
-  let trouble = null;
-  const search = h("input", { type: "search", placeholder: "Search topics", "aria-label": "Search topics" });
-  const internal = h("input", { type: "checkbox" });
+  let trouble = context.query.get("state");
+  const search = context.inUrl("search", h("input", { type: "search", placeholder: "Search topics", "aria-label": "Search topics" }));
+  const internal = context.inUrl("internal", h("input", { type: "checkbox" }));
   const size = (topic) => sizes[topic.name]?.[0] ?? -1;
   const count = (topic) => sizes[topic.name]?.[1] ?? -1;
   const rows = grid(
@@ -39,7 +39,7 @@ export async function open(context) {
       { title: "State", cell: status, sort: urgency, width: "minmax(4rem, 1.2fr)" },
       { title: "Partitions", cell: (topic) => number(topic.partitions), sort: (topic) => topic.partitions, number: true, width: "5.5rem", wide: true },
       { title: "Replicas", cell: (topic) => topic.copies, sort: (topic) => topic.copies, number: true, width: "4.6rem", wide: true },
-      { title: "Messages", cell: (topic) => (count(topic) < 0 ? "…" : number(count(topic))), sort: count, number: true, width: "6rem" },
+      { title: "Messages", cell: (topic) => (count(topic) < 0 ? "…" : `${topic.offline ? "≥ " : ""}${number(count(topic))}`), sort: count, number: true, width: "6rem" },
       { title: "Size", cell: (topic) => (size(topic) < 0 ? "…" : bytes(size(topic))), sort: size, number: true, width: "6rem", wide: true },
     ],
     { href: (topic) => context.link(topic.name), label: "Topics", order: { column: 1, isDown: true }, empty: "No topic matches." },
@@ -47,13 +47,14 @@ export async function open(context) {
   const summary = h("div");
   const show = () => {
     const wanted = search.value.trim().toLowerCase();
-    const visible = topics.filter((topic) => internal.checked || !topic.internal || topic[trouble]);
+    const visible = topics.filter((topic) => internal.checked || !topic.internal || urgency(topic) > 1);
     rows.update(visible.filter((topic) => (!trouble || topic[trouble]) && topic.name.toLowerCase().includes(wanted)));
     const partitions = visible.reduce((sum, topic) => sum + topic.partitions, 0);
-    const chips = TROUBLES.filter(([key]) => topics.some((topic) => topic[key])).map(([key, kind, text, reason]) => {
+    const chips = TROUBLES.filter(([key]) => key === trouble || topics.some((topic) => topic[key])).map(([key, kind, text, reason]) => {
       const affected = topics.reduce((sum, topic) => sum + topic[key], 0);
       const press = () => {
         trouble = trouble === key ? null : key;
+        context.setQuery({ state: trouble });
         show();
       };
       const attributes = { onclick: press, title: reason, "aria-pressed": String(trouble === key) };
@@ -61,7 +62,7 @@ export async function open(context) {
     });
     fill(
       summary,
-      facts([number(visible.length), "topics"], [number(partitions), "partitions"]),
+      facts([number(visible.length), "topics"], [number(partitions), "partitions"], visible.length < topics.length && [number(topics.length - visible.length), "internal, not shown"]),
       chips.length ? h(".tools", chips) : topics.length > 0 && h("p.good", "All partitions are available and in sync."),
     );
   };
@@ -89,7 +90,7 @@ export async function open(context) {
     "section",
     h(".title", h("h1", "Topics"), h(".tools", context.may("operator") && h("button.main", { onclick: create }, "New topic"))),
     summary,
-    h(".tools", search, h("label", internal, " Show the brokers' own topics")),
+    h(".tools", search, h("label", internal, " Show internal topics")),
     rows.element,
   );
 }

@@ -158,9 +158,10 @@ async function openTree(context) {
 
   await branches.load(branches.root, { from: 0 });
   queueMicrotask(() => choose(chosen));
+  if (context.query.has("search")) openSearch(context, chosen);
   return h(
     ".tree-screen",
-    h("h1.unseen", "Tree"),
+    h("h1.unseen", "Znode tree"),
     h(
       ".tools.path-bar",
       bar,
@@ -171,4 +172,4 @@ async function openTree(context) {
   );
 }
 
-export const TREE = { name: "tree", title: "Tree", needs: "coordination", open: openTree };
+export const TREE = { name: "tree", title: "Znode tree", needs: "coordination", open: openTree };

@@ -1,23 +1,23 @@
-"""The settings of topics: values, where they come from, what they mean, and how to change them."""
+"""The configs of topics and brokers: values, where they come from, what they mean, and how to change them."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.errors import ConsoleError
-from corral.kafka.admin.configs import ConfigResource, ConfigSource, ConfigType, alter_configs, describe_topic_configs
+from corral.kafka.admin.configs import ConfigSource, ConfigType, alter_configs, describe_configs
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.console.messaging.brokers import Brokers
-    from corral.kafka.admin.configs import ConfigEntry
+    from corral.kafka.admin.configs import ConfigEntry, ConfigResource
 
 _SOURCES: Final[dict[int, str]] = {
     ConfigSource.TOPIC: "this topic",
-    ConfigSource.DYNAMIC_BROKER: "the broker, changed while it ran",
-    ConfigSource.DYNAMIC_DEFAULT_BROKER: "all brokers, changed while they ran",
-    ConfigSource.STATIC_BROKER: "the broker's file",
+    ConfigSource.DYNAMIC_BROKER: "dynamic, one broker",
+    ConfigSource.DYNAMIC_DEFAULT_BROKER: "dynamic, all brokers",
+    ConfigSource.STATIC_BROKER: "server.properties",
     ConfigSource.DEFAULT: "default",
 }
 _TYPES: Final = ("", "boolean", "text", "int", "short", "long", "double", "list", "class", "password")
@@ -60,36 +60,45 @@ _MEANINGS: Final = {
 }
 
 
-async def list_settings(brokers: Brokers, topic: str) -> list[dict[str, Any]]:
-    """All settings of a topic."""
-    entries = (await describe_topic_configs(brokers, [topic], with_details=True)).complete("the settings of {}")[topic]
-    return [_show(name, entry) for name, entry in entries.items()]
+async def _describe(brokers: Brokers, resource: ConfigResource) -> dict[str, ConfigEntry]:
+    return (await describe_configs(brokers, [resource], with_details=True)).complete("the configs of {}")[resource]
 
 
-def _show(name: str, entry: ConfigEntry) -> dict[str, Any]:
-    return {
-        "name": name,
-        "value": entry.value,
-        "source": _SOURCES.get(entry.source, "unknown"),
-        "is_own": entry.is_own,
-        "default": entry.inherited,
-        "type": _TYPES[entry.value_type] if 0 <= entry.value_type < len(_TYPES) else "",
-        "meaning": _MEANINGS.get(name) or entry.documentation,
-        "is_read_only": entry.is_read_only,
-    }
+async def list_configs(brokers: Brokers, resource: ConfigResource) -> list[dict[str, Any]]:
+    """All configs of a topic or a broker. Sensitive ones have no value."""
+    meanings = _MEANINGS if resource.type is ConfigType.TOPIC else {}
+    return [
+        {
+            "name": name,
+            "value": entry.value,
+            "source": _SOURCES.get(entry.source, "unknown"),
+            "is_own": entry.is_own,
+            "is_for_all": entry.source == ConfigSource.DYNAMIC_DEFAULT_BROKER,
+            "is_default": entry.source == ConfigSource.DEFAULT,
+            "default": entry.inherited,
+            "type": _TYPES[entry.value_type] if 0 <= entry.value_type < len(_TYPES) else "",
+            "meaning": meanings.get(name) or entry.documentation,
+            "is_read_only": entry.is_read_only,
+        }
+        for name, entry in (await _describe(brokers, resource)).items()
+    ]
 
 
-async def change_settings(brokers: Brokers, topic: str, changes: Mapping[str, str | None], *, only_check: bool) -> None:
-    """Give a topic settings; None goes back to the default. Raises ConsoleError."""
-    if not changes:
+async def change_configs(
+    brokers: Brokers, resource: ConfigResource, given: Mapping[str, object], *, only_check: bool
+) -> None:
+    """Set configs; None deletes one. Raises ConsoleError."""
+    if not given:
         raise ConsoleError("there is nothing to change")
-    results = await alter_configs(brokers, {ConfigResource(ConfigType.TOPIC, topic): changes}, validate_only=only_check)
-    results.complete(f"the settings of {topic}")
+    changes = {name: None if value is None else str(value) for name, value in given.items()}
+    (await alter_configs(brokers, {resource: changes}, validate_only=only_check)).complete("the configs of {}")
     if only_check:
         return
 
     async def is_known() -> bool:
-        own = {each["name"]: each["value"] for each in await list_settings(brokers, topic) if each["is_own"]}
+        entries = await _describe(brokers, resource)
+        # The resource of all brokers lists only what is set for it.
+        own = {name: entry.value for name, entry in entries.items() if entry.is_own or not resource.name}
         # The value of a secret is not told.
         return all(
             name not in own if value is None else own.get(name, "") in (value, None) for name, value in changes.items()

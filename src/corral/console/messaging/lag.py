@@ -1,0 +1,104 @@
+"""Consumer lag: the records of its topics that a group has not committed, and what is not known about them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from corral.kafka.admin.group_offsets import fetch_group_offsets
+from corral.kafka.admin.groups import GroupType, list_groups
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from corral.console.messaging.brokers import Brokers
+    from corral.kafka.admin.group_offsets import GroupOffset, GroupOffsets
+    from corral.kafka.admin.groups import Group
+    from corral.kafka.admin.offsets import OffsetRange
+    from corral.kafka.protocol.partitions import TopicPartition
+
+
+class PartitionLag(NamedTuple):
+    """A group in one partition. None: not known, or for ``committed``, no committed offset."""
+
+    committed: int | None
+    first: int | None
+    end: int | None
+    lag: int | None
+
+
+class GroupLag(NamedTuple):
+    """A group in all partitions of the topics that it reads."""
+
+    group: Group
+    partitions: dict[TopicPartition, PartitionLag] | None
+    """None if its coordinator does not report its offsets."""
+
+    @property
+    def records(self) -> int | None:
+        """The sum of what is known; None if nothing is."""
+        known = [row.lag for row in (self.partitions or {}).values() if row.lag is not None]
+        return sum(known) if known else None
+
+    @property
+    def is_complete(self) -> bool:
+        return self.partitions is not None and all(row.lag is not None for row in self.partitions.values())
+
+    def summary(self) -> dict[str, Any]:
+        """For the page. ``uncommitted`` is the part of the lag in partitions without a committed offset."""
+        uncommitted = sum(row.lag or 0 for row in (self.partitions or {}).values() if row.committed is None)
+        return {"lag": self.records, "uncommitted": uncommitted, "is_complete": self.is_complete}
+
+
+async def all_groups(brokers: Brokers) -> tuple[list[Group], list[int]]:
+    """All groups, and the brokers whose groups are missing."""
+    listed, errors = (await list_groups(brokers, retry_s=0)).split()
+    return sorted((group for of_broker in listed.values() for group in of_broker), key=lambda g: g.name), sorted(errors)
+
+
+async def measure_lag(brokers: Brokers, topic: str | None = None) -> tuple[list[GroupLag], list[int]]:
+    """The lag of all groups in one topic or in all, and the brokers whose groups are missing."""
+    groups, silent = await all_groups(brokers)
+    fetched, _ = (await fetch_group_offsets(brokers, groups, retry_s=0)).split()
+    committed = {
+        name: {partition: entry for partition, entry in offsets.items() if topic in (None, partition.topic)}
+        for name, offsets in fetched.items()
+    }
+    return await lag_of(brokers, groups, committed), silent
+
+
+async def lag_of(
+    brokers: Brokers,
+    groups: Iterable[Group],
+    committed: Mapping[str, GroupOffsets],
+    assigned: Iterable[TopicPartition] = (),
+) -> list[GroupLag]:
+    """The lag of groups in every partition of each topic that has a ``committed`` or an ``assigned`` partition."""
+    named = {name: {*offsets, *assigned} for name, offsets in committed.items()}
+    state = await brokers.state()
+    if any(partition.topic not in state.topics for partitions in named.values() for partition in partitions):
+        state = await brokers.state(is_new=True)
+    for partitions in named.values():
+        for topic in {partition.topic for partition in partitions} & state.topics.keys():
+            partitions.update(state.topics[topic].topic_partitions)
+    ranges = await brokers.known_ranges(set().union(*named.values()))
+
+    def measure(group: Group) -> GroupLag:
+        if group.name not in committed:
+            return GroupLag(group, None)
+        offsets = committed[group.name]
+        rows = {key: _partition_lag(group, offsets.get(key), ranges.get(key)) for key in sorted(named[group.name])}
+        return GroupLag(group, rows)
+
+    return list(map(measure, groups))
+
+
+def _partition_lag(group: Group, entry: GroupOffset | None, bounds: OffsetRange | None) -> PartitionLag:
+    first, end = bounds or (None, None)
+    lag = None if entry is None else entry.lag
+    if lag is None and bounds is not None:
+        if entry is not None:
+            lag = bounds.end - bounds.clamp(entry.offset)
+        elif group.type != GroupType.SHARE or first == end:
+            # A share group gets its start offset from the broker, so its absence says nothing about what was read.
+            lag = bounds.end - bounds.clamp(0)
+    return PartitionLag(None if entry is None else entry.offset, first, end, lag)

@@ -1,0 +1,1 @@
+"""The recent past of a cluster's figures, which the charts show."""

@@ -26,6 +26,7 @@ class Subcommand(NamedTuple):
 
 SECTIONS: Final = {
     "Start and stop": {
+        "demo": Subcommand("corral.cli.demo", "Try everything: the services and the console, with a sample shop."),
         "broker": Subcommand("corral.cli.servers.broker", "Run a broker for Kafka's clients, and what it needs."),
         "server": Subcommand("corral.cli.servers.server", "Run a coordination server for ZooKeeper's clients."),
         "start": Subcommand("corral.cli.servers.control", "Start a server in the background."),

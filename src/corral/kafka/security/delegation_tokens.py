@@ -178,7 +178,7 @@ class DelegationTokens:
             salted = salt_password(mechanism, password, salt, ITERATIONS_MIN)
             credential = ScramCredential.of_salted(mechanism, salted, salt, ITERATIONS_MIN)
             self._credentials[token_id, mechanism] = credential
-        return TokenCredential(credential, token.owner, min(token.max_ms, token.expires_ms))
+        return TokenCredential(credential, token.owner.removeprefix("User:"), min(token.max_ms, token.expires_ms))
 
     async def create(
         self, token_id: str, owner: str, requester: str, renewers: tuple[str, ...], lifetime_ms: int

@@ -19,6 +19,8 @@ _DAY_MS: Final = 86_400_000
 COPIED_BY: Final = "corral.copied.by"
 """The only key that Kafka does not have."""
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
+LISTED_IF_SET: Final = (COPIED_BY, TAKES_DEAD_LETTERS, "remote.copy.lag.bytes", "remote.copy.lag.ms")
+"""Kafka 3.9 refuses these keys, so tools that copy all configs of a topic must not see their defaults."""
 
 
 class ConfigType(enum.IntEnum):
@@ -78,6 +80,8 @@ class LogConfig:
     min_compaction_lag_ms: int = 0
     min_insync_replicas: int = 1
     preallocate: bool = False
+    remote_copy_lag_bytes: int = -1
+    remote_copy_lag_ms: int = 0
     remote_log_copy_disable: bool = False
     remote_log_delete_on_disable: bool = False
     remote_storage_enable: bool = False
@@ -264,6 +268,8 @@ _TYPES: Final[Mapping[str, tuple[ConfigType, Callable[[str], Any]]]] = {
     "min.compaction.lag.ms": _long(0),
     "min.insync.replicas": _int(1),
     "preallocate": _BOOLEAN,
+    "remote.copy.lag.bytes": _long(-1),
+    "remote.copy.lag.ms": _long(-1),
     "remote.log.copy.disable": _BOOLEAN,
     "remote.log.delete.on.disable": _BOOLEAN,
     "remote.storage.enable": _BOOLEAN,

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Final
 
-from corral.kafka.log.config import COPIED_BY, TAKES_DEAD_LETTERS, TOPIC_KEYS, ConfigType, LogConfig, text_of
+from corral.kafka.log.config import LISTED_IF_SET, TOPIC_KEYS, ConfigType, LogConfig, text_of
 from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
 from corral.kafka.server.config.known_keys import Scope, known_keys
@@ -41,8 +41,7 @@ def describe_topic(
     """The settings of a topic that has these overrides."""
     entries = []
     for name, key in TOPIC_KEYS.items():
-        # Tools copy what is listed to other clusters, and Kafka 3.9 refuses these keys.
-        if name in (COPIED_BY, TAKES_DEAD_LETTERS) and name not in overrides:
+        if name in LISTED_IF_SET and name not in overrides:
             continue
         value = text_of(getattr(effective, name.replace(".", "_")))
         if name in overrides and key.type is ConfigType.LIST:

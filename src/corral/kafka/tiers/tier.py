@@ -20,6 +20,7 @@ from corral.kafka.log.files import OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, 
 from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.results import AWAITED, NOTHING, Slice, TimestampAndOffset
+from corral.kafka.log.retention import newest_ms
 from corral.kafka.log.segment import NO_OFFSET, find_batch, read_headers
 from corral.kafka.log.time_search import find_record_since
 from corral.kafka.tiers.contents import (
@@ -36,6 +37,7 @@ from corral.kafka.tiers.contents import (
     segment_name,
     topic_folder,
 )
+from corral.kafka.tiers.copy_lag import is_due
 from corral.kafka.tiers.copying import SegmentFiles, copy_segment
 from corral.kafka.tiers.stores import StoreError
 from corral.system.errors import StorageError
@@ -469,7 +471,7 @@ class Tier:
         self._led_epoch = epoch
 
     async def _copy_next(self, epoch: int) -> bool:
-        """Copy the oldest segment that is not in the store. False if there is none."""
+        """Copy the oldest segment that is not in the store. False if none is due."""
         context, partition_log = self._context, self.partition.log
         found = self._next_segment()
         if found is None:
@@ -479,6 +481,10 @@ class Tier:
             # The next round copies it.
             partition_log.check_timestamps()
         if segment.largest_record_timestamp is None:
+            return False
+        age_ms = context.clock.wall_ms() - (newest_ms(segment) or 0)
+        newer_bytes = sum(each.size for each in partition_log.segments if each.base_offset >= end_offset)
+        if not is_due(partition_log.config, age_ms, newer_bytes):
             return False
         files = self._files(segment, end_offset, segment.largest_record_timestamp)
         settings = context.settings

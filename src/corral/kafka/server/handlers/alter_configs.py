@@ -24,6 +24,7 @@ from corral.kafka.protocol.messages.configs import (
 )
 from corral.kafka.server.group_configs import group_entity
 from corral.kafka.server.handlers.configs import BROKER, CLIENT_METRICS, GROUP, LOGGER, TOPIC, check_broker
+from corral.kafka.server.loggers import change_loggers
 from corral.system.settings.errors import ConfigError
 from corral.system.turns import in_turns
 
@@ -100,6 +101,10 @@ class AlterConfigsHandlers:
     ) -> tuple[ErrorCode, str | None]:
         configs = self.entity_configs
         try:
+            if kind == LOGGER and is_unique and not is_replacement:
+                check_broker(self.node_id, name, "Node id must be an integer, but it is: ", "expected {}")
+                change_loggers(changes, validate_only=validate_only)
+                return ErrorCode.NONE, None
             async with configs.changing:
                 known = self._known_entity(kind, name)
                 if known and not is_replacement:
@@ -135,8 +140,6 @@ class AlterConfigsHandlers:
             return self._changed_broker(name, changes, is_replacement=is_replacement)
         if kind == GROUP:
             return self.group_configs.change_group(name, changes, is_replacement=is_replacement)
-        if kind == LOGGER:
-            raise ChangeError(ErrorCode.INVALID_CONFIG, "Corral's log levels are set when the broker starts")
         if kind in _NAMES:
             message = f"AlterConfigs is only supported for topics and brokers, but resource type is {_NAMES[kind]}"
             raise ChangeError(ErrorCode.INVALID_REQUEST, message)

@@ -21,6 +21,7 @@ from corral.kafka.protocol.messages.configs import (
 )
 from corral.kafka.server.config.descriptions import descriptions
 from corral.kafka.server.config_entries import Source, broker_entries, cluster_entries, topic_entries
+from corral.kafka.server.loggers import logger_entries
 
 if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
@@ -86,7 +87,7 @@ class DescribeConfigsHandlers:
             return self.group_configs.group_entries(name)
         if resource.resource_type == LOGGER:
             check_broker(self.node_id, name, "Broker id must be an integer, but it is: ", "expected {}")
-            return []
+            return logger_entries()
         raise ChangeError(
             ErrorCode.INVALID_REQUEST, f"Resources of type {resource.resource_type} have no configuration here"
         )

@@ -79,6 +79,7 @@ CHANGE_MS: Final = 700
 _VARIABLE: Final = (
     (r"TopicId: \S+", "TopicId: ID"),
     (r"(zookeeper\.connect|log\.dirs)=\S+", r"\1="),
+    ("Elr: N/A", "Elr: "),  # with ZooKeeper, Apache does not serve DescribeTopicPartitions
     (r"log4j:.*\n", ""),
     (r"\s+at .*", ""),
 )

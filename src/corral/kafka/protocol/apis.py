@@ -12,6 +12,7 @@ from corral.kafka.protocol.messages import (
     data,
     groups,
     offsets,
+    quorum,
     security,
     share_groups,
     share_state,
@@ -101,10 +102,12 @@ APIS: Final[dict[int, Api]] = {
         security.AlterUserScramCredentialsRequest,
         security.AlterUserScramCredentialsResponse,
     ),
+    55: Api("DescribeQuorum", quorum.DescribeQuorumRequest, quorum.DescribeQuorumResponse),
     56: Api("AlterPartition", brokers.AlterPartitionRequest, brokers.AlterPartitionResponse),
     57: Api("UpdateFeatures", cluster.UpdateFeaturesRequest, cluster.UpdateFeaturesResponse),
     60: Api("DescribeCluster", cluster.DescribeClusterRequest, cluster.DescribeClusterResponse),
     61: Api("DescribeProducers", transactions.DescribeProducersRequest, transactions.DescribeProducersResponse),
+    64: Api("UnregisterBroker", quorum.UnregisterBrokerRequest, quorum.UnregisterBrokerResponse),
     65: Api(
         "DescribeTransactions", transactions.DescribeTransactionsRequest, transactions.DescribeTransactionsResponse
     ),
@@ -130,6 +133,8 @@ APIS: Final[dict[int, Api]] = {
     77: Api("ShareGroupDescribe", share_groups.ShareGroupDescribeRequest, share_groups.ShareGroupDescribeResponse),
     78: Api("ShareFetch", share_groups.ShareFetchRequest, share_groups.ShareFetchResponse),
     79: Api("ShareAcknowledge", share_groups.ShareAcknowledgeRequest, share_groups.ShareAcknowledgeResponse),
+    80: Api("AddRaftVoter", quorum.AddRaftVoterRequest, quorum.AddRaftVoterResponse),
+    81: Api("RemoveRaftVoter", quorum.RemoveRaftVoterRequest, quorum.RemoveRaftVoterResponse),
     83: Api(
         "InitializeShareGroupState",
         share_state.InitializeShareGroupStateRequest,
@@ -170,4 +175,5 @@ APIS: Final[dict[int, Api]] = {
         share_groups.DeleteShareGroupOffsetsRequest,
         share_groups.DeleteShareGroupOffsetsResponse,
     ),
+    94: Api("UnregisterController", quorum.UnregisterControllerRequest, quorum.UnregisterControllerResponse),
 }

@@ -98,14 +98,13 @@ class ApiVersionsHandlers:
         for wanted in message.feature_updates:
             result = UpdatableFeatureResult(feature=wanted.feature, error_message=None)
             results.append(result)
-            if wanted.feature not in levels:
-                result.error_code = ErrorCode.INVALID_REQUEST
+            level = levels.get(wanted.feature)
+            if wanted.max_version_level != level:
+                reason = "Corral does not have this feature." if level is None else f"Its level is fixed at {level}."
+                result.error_code = ErrorCode.INVALID_UPDATE_VERSION
                 result.error_message = (
-                    "Could not apply finalized feature update because the provided feature is not supported."
+                    f"Invalid update version {wanted.max_version_level} for feature {wanted.feature}. {reason}"
                 )
-            elif wanted.max_version_level != levels[wanted.feature]:
-                result.error_code = ErrorCode.FEATURE_UPDATE_FAILED
-                result.error_message = f"{wanted.feature} has level {levels[wanted.feature]}, which cannot be changed."
         failed = next((each for each in results if each.error_code), None)
         if request.version >= _ONE_RESULT_SINCE and failed is not None:
             response = UpdateFeaturesResponse(error_code=failed.error_code, error_message=failed.error_message)

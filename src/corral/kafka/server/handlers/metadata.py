@@ -1,8 +1,4 @@
-"""Questions about the cluster, its topics and their leaders, answered from the metadata cache.
-
-DescribeTopicPartitions is not answered, as by Apache's brokers with ZooKeeper: clients then ask for Metadata. Its
-answer would need eligible leader replicas, which exist in KRaft only.
-"""
+"""Questions about the cluster, its topics and their leaders, answered from the metadata cache."""
 
 from __future__ import annotations
 
@@ -20,6 +16,11 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponseCursor,
+    DescribeTopicPartitionsResponsePartition,
+    DescribeTopicPartitionsResponseTopic,
     MetadataRequest,
     MetadataRequestTopic,
     MetadataResponse,
@@ -49,6 +50,9 @@ CLUSTER_OPERATIONS: Final = sum(1 << each for each in (5, 7, 8, 9, 10, 11, 12))
 CREATION_WAIT_MS: Final = 1000
 """How long an answer waits for the leaders of a topic that it has created. After that the client asks again."""
 
+PAGE_PARTITIONS_MAX: Final = 2000
+"""Partitions in one DescribeTopicPartitions response: the default of Kafka's ``max.request.partition.size.limit``."""
+
 _TOPIC_US: Final = 10
 _PARTITION_US: Final = 8
 _CREATION_US: Final = 100
@@ -61,7 +65,7 @@ _CONTROLLERS_ONLY: Final = 2
 
 @dataclass(frozen=True, slots=True)
 class MetadataHandlers:
-    """Metadata and DescribeCluster (KIP-700)."""
+    """Metadata, DescribeTopicPartitions (KIP-966) and DescribeCluster (KIP-700)."""
 
     authorizer: Authorizer | None
     cluster_id: str
@@ -138,8 +142,11 @@ class MetadataHandlers:
         """What a client may do with a topic, if it asks for that."""
         message = request.message
         assert isinstance(message, MetadataRequest)
-        if not message.include_topic_authorized_operations:
-            return NOT_REQUESTED
+        return (
+            self._authorized_operations(request, name) if message.include_topic_authorized_operations else NOT_REQUESTED
+        )
+
+    def _authorized_operations(self, request: Request, name: str) -> int:
         if self.authorizer is None:
             return TOPIC_OPERATIONS
         return self.authorizer.operations(request, ResourceType.TOPIC, name)
@@ -182,13 +189,8 @@ class MetadataHandlers:
         topic = cache.topics.get(name or "")
         if topic is not None:
             return await self._describe(topic, request, turn)
-        error = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        try:
-            check_name(name or "")
-        except TopicError as invalid:
-            error = invalid.code
         return MetadataResponseTopic(
-            error_code=error,
+            error_code=_missing_topic_error(name or ""),
             name=name or "",
             is_internal=(name or "") in INTERNAL_TOPICS,
             topic_authorized_operations=self._topic_operations(request, name or ""),
@@ -207,6 +209,81 @@ class MetadataHandlers:
                 del topic.answers[key, turn]
                 topic.answers[key] = encoded
         return encoded
+
+    async def describe_partitions(self, request: Request) -> None:
+        """One page of partitions, by topic name and index, from the request's cursor on."""
+        message = request.message
+        assert isinstance(message, DescribeTopicPartitionsRequest)
+        named, cursor = {topic.name for topic in message.topics}, message.cursor
+        if cursor is not None and (cursor.partition_index < 0 or (named and cursor.topic_name not in named)):
+            invalid = [
+                DescribeTopicPartitionsResponseTopic(error_code=ErrorCode.INVALID_REQUEST, name=topic.name)
+                for topic in message.topics
+            ]
+            request.reply(DescribeTopicPartitionsResponse(topics=invalid))
+            return
+        first_name, first_index = ("", 0) if cursor is None else (cursor.topic_name, cursor.partition_index)
+        room = max(1, min(message.response_partition_limit, PAGE_PARTITIONS_MAX))
+        response, refused, turn = DescribeTopicPartitionsResponse(), [], Turn()
+        for name in sorted(name for name in named or self.metadata.topics if name >= first_name):
+            await turn.spend(_TOPIC_US)
+            if not self._may_describe(request, name, is_named=bool(named)):
+                if named:
+                    code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                    refused.append(DescribeTopicPartitionsResponseTopic(error_code=code, name=name))
+                continue
+            index = first_index if name == first_name else 0
+            if room and (named or name in self.metadata.topics):
+                described = await self._describe_page(request, name, range(index, index + room), turn)
+                response.topics.append(described)
+                room -= len(described.partitions)
+                index += len(described.partitions)
+                if room or index >= self.metadata.partition_count(name):
+                    continue
+            if not room:
+                response.next_cursor = DescribeTopicPartitionsResponseCursor(topic_name=name, partition_index=index)
+                break
+        response.topics += refused
+        request.reply(response)
+
+    def _may_describe(self, request: Request, name: str, *, is_named: bool) -> bool:
+        """Only the denial of a topic that the client has named is logged."""
+        if self.authorizer is None:
+            return True
+        if not is_named:
+            return self.authorizer.allows(request, Operation.DESCRIBE, ResourceType.TOPIC, name)
+        return self.authorizer.demand(
+            request, Operation.DESCRIBE, ResourceType.TOPIC, name, api="DescribeTopicPartitions"
+        )
+
+    async def _describe_page(
+        self, request: Request, name: str, indexes: range, turn: Turn
+    ) -> DescribeTopicPartitionsResponseTopic:
+        cache = self.metadata
+        described = DescribeTopicPartitionsResponseTopic(
+            name=name,
+            is_internal=name in INTERNAL_TOPICS,
+            topic_authorized_operations=self._authorized_operations(request, name),
+        )
+        topic = cache.topics.get(name)
+        if topic is None:
+            described.error_code = _missing_topic_error(name)
+            return described
+        described.topic_id = topic.topic_id
+        for index in range(indexes.start, min(indexes.stop, cache.partition_count(name))):
+            state = topic.partitions.get(index)
+            # The controller has not announced a partition whose replicas have all been offline since its creation.
+            partition = DescribeTopicPartitionsResponsePartition(partition_index=index, leader_id=-1)
+            # The last members of an ISR stay in it, so there are no eligible leader replicas beside them.
+            partition.eligible_leader_replicas = partition.last_known_elr = []
+            if state is not None:
+                partition.leader_id = state.leader if cache.endpoint(state.leader, request.listener) else -1
+                partition.leader_epoch = state.leader_epoch
+                partition.replica_nodes, partition.isr_nodes = state.replicas, state.isr
+                partition.offline_replicas = _offline_replicas(cache, state, request.listener)
+            described.partitions.append(partition)
+            await turn.spend(_PARTITION_US)
+        return described
 
     def describe_cluster(self, request: Request) -> None:
         """Describe the brokers and the controller."""
@@ -235,6 +312,14 @@ class MetadataHandlers:
                 cluster_authorized_operations=CLUSTER_OPERATIONS if with_operations else NOT_REQUESTED,
             )
         )
+
+
+def _missing_topic_error(name: str) -> ErrorCode:
+    try:
+        check_name(name)
+    except TopicError as invalid:
+        return invalid.code
+    return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def _refusal(topic: MetadataRequestTopic, request: Request, code: ErrorCode) -> MetadataResponseTopic:

@@ -67,6 +67,7 @@ HANDLERS: Final[Mapping[type, Mapping[type[Message], Callable[[Any, Request], Aw
     },
     MetadataHandlers: {
         cluster.MetadataRequest: MetadataHandlers.describe_topics,
+        cluster.DescribeTopicPartitionsRequest: MetadataHandlers.describe_partitions,
         cluster.DescribeClusterRequest: MetadataHandlers.describe_cluster,
     },
     LogOffsetHandlers: {

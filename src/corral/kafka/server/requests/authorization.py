@@ -2,7 +2,8 @@
 
 A request is checked before its handler sees it. What the client may not ask for is taken out, and the response gets the
 errors for it, so that handlers need not know of ACLs. These check for themselves: Produce and Fetch, whose messages
-are parsed by hand; Metadata, which caches responses; and ShareFetch, whose sessions remember partitions.
+are parsed by hand; Metadata, which caches responses; DescribeTopicPartitions, whose pages count only what the client
+may see; and ShareFetch, whose sessions remember partitions.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from corral.kafka.protocol.messages import (
     data,
     groups,
     offsets,
+    quorum,
     security,
     share_groups,
     share_state,
@@ -119,6 +121,11 @@ REQUEST_ACLS: Final[Mapping[type[Message], tuple[RequestAcl, ...]]] = {
     topics.AlterPartitionReassignmentsRequest: (RequestAcl(Operation.ALTER),),
     topics.ListPartitionReassignmentsRequest: (RequestAcl(Operation.DESCRIBE),),
     cluster.UpdateFeaturesRequest: (RequestAcl(Operation.ALTER),),
+    quorum.DescribeQuorumRequest: (RequestAcl(Operation.DESCRIBE),),
+    quorum.AddRaftVoterRequest: (RequestAcl(Operation.ALTER),),
+    quorum.RemoveRaftVoterRequest: (RequestAcl(Operation.ALTER),),
+    quorum.UnregisterBrokerRequest: (RequestAcl(Operation.ALTER),),
+    quorum.UnregisterControllerRequest: (RequestAcl(Operation.ALTER),),
     cluster.DescribeLogDirsRequest: (RequestAcl(Operation.DESCRIBE),),
     cluster.AlterReplicaLogDirsRequest: (RequestAcl(Operation.ALTER),),
 }
@@ -147,6 +154,7 @@ OPEN: Final = frozenset(
     {
         cluster.ApiVersionsRequest,
         cluster.MetadataRequest,
+        cluster.DescribeTopicPartitionsRequest,
         security.SaslHandshakeRequest,
         security.SaslAuthenticateRequest,
         security.CreateDelegationTokenRequest,

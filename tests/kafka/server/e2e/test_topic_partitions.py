@@ -1,0 +1,54 @@
+"""DescribeTopicPartitions: pages, cursors, and topics that the client may not see."""
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import (
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsRequestCursor,
+    DescribeTopicPartitionsTopicRequest,
+)
+from corral.kafka.security.acls import Entry, Operation, Pattern, Permission, ResourceType
+from corral.kafka.security.authorizer import ACL_AUTHORIZER
+from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
+from tests.support.waiting import until
+
+
+async def page(client, names="", limit=2000, cursor=None):
+    """Each topic with its error or its partitions, and the next cursor."""
+    request = DescribeTopicPartitionsRequest(
+        topics=[DescribeTopicPartitionsTopicRequest(name=name) for name in names],
+        response_partition_limit=limit,
+        cursor=cursor and DescribeTopicPartitionsRequestCursor(topic_name=cursor[0], partition_index=cursor[1]),
+    )
+    response = await client.ask(request, 0)
+    topics = [(t.name, t.error_code or [p.partition_index for p in t.partitions]) for t in response.topics]
+    return topics, response.next_cursor and (response.next_cursor.topic_name, response.next_cursor.partition_index)
+
+
+def test_pages(tmp_path):
+    async def test():
+        settings = {"authorizer_class_name": ACL_AUTHORIZER, "allow_everyone_if_no_acl_found": "true"}
+        async with running_broker(tmp_path, **settings) as services, await KafkaConnection.open(services) as client:
+            for name, partitions in ("d", 1), ("a", 3), ("b", 2), ("c", 2):
+                await client.create_topic(name, partitions)
+            await until(lambda: services.broker.metadata.partition_total == 8)
+            denial = Entry("User:*", "*", Operation.ALL, Permission.DENY)
+            await services.broker.acls.add(Pattern(ResourceType.TOPIC, "b"), [denial])
+
+            assert await page(client) == ([("a", [0, 1, 2]), ("c", [0, 1]), ("d", [0])], None)
+            assert await page(client, limit=0) == ([("a", [0])], ("a", 1))
+            assert await page(client, limit=3) == ([("a", [0, 1, 2])], ("c", 0))
+            assert await page(client, limit=2, cursor=("a", 2)) == ([("a", [2]), ("c", [0])], ("c", 1))
+            assert await page(client, limit=2, cursor=("c", 1)) == ([("c", [1]), ("d", [0])], None)
+            assert await page(client, "dbx!d") == (
+                [
+                    ("!", ErrorCode.INVALID_TOPIC_EXCEPTION),
+                    ("d", [0]),
+                    ("x", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+                    ("b", ErrorCode.TOPIC_AUTHORIZATION_FAILED),
+                ],
+                None,
+            )
+            for cursor in ("c", 0), ("a", -1):
+                assert await page(client, "a", cursor=cursor) == ([("a", ErrorCode.INVALID_REQUEST)], None)
+
+    run(test())

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from corral.kafka.kraft import records
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.schema import Message, Struct, parse_versions
 from tests.support.interop.peers import PEERS
@@ -32,13 +33,13 @@ TYPES = {
 }
 
 
-def schemas(release: str) -> dict[str, Any]:
+def schemas(release: str, library: str = "kafka-clients") -> dict[str, Any]:
     """The messages of a release by their names."""
-    (jar,) = (PEERS / release).glob("kafka-clients-*.jar")
+    (jar,) = (PEERS / release).glob(f"{library}-[0-9]*.jar")
     found = {}
     with zipfile.ZipFile(jar) as archive:
         for name in archive.namelist():
-            if name.startswith("common/message/") and name.endswith(".json"):
+            if name.startswith("common/") and name.endswith(".json"):
                 text = re.sub(r"^\s*//.*$", "", archive.read(name).decode(), flags=re.MULTILINE)
                 schema = json.loads(re.sub(r'(?<=[,{}\[\]])\s*//[^"\n]*$', "", text, flags=re.MULTILINE))
                 found[schema["name"]] = schema
@@ -99,3 +100,20 @@ def test_layouts_are_kafkas(release: str) -> None:
             assert layout_of_struct(message, version, is_flexible=is_flexible) == expected, (message, version)
             compared += 1
     assert compared > 400
+
+
+def test_all_records_of_the_metadata_log_are_known() -> None:
+    known = schemas("kafka-4", "kafka-metadata")
+    assert {schema["apiKey"] for schema in known.values()} == records.RECORDS.keys() | records.SKIPPED.keys()
+    for schema in known.values():
+        versions = parse_versions(schema["validVersions"])
+        record = records.RECORDS.get(schema["apiKey"])
+        if record is None:
+            assert records.SKIPPED[schema["apiKey"]] == versions[-1]
+            continue
+        assert (record.__name__, record.VERSIONS) == (schema["name"], versions)
+        # Their tags hold only a name and a reason.
+        if record not in (records.BeginTransactionRecord, records.AbortTransactionRecord):
+            for version in versions:
+                expected = layout_of_schema(schema["fields"], {}, version, is_flexible=True)
+                assert layout_of_struct(record, version, is_flexible=True) == expected, (record, version)

@@ -88,9 +88,9 @@ class ClusterMember:
         if stored_cluster_id is not None and stored_cluster_id != self.cluster_id:
             if is_kraft:
                 raise IdentityError(
-                    f"the log directories belong to the KRaft cluster {stored_cluster_id}, and Corral does not read "
-                    "KRaft's metadata. Use other log.dirs, and copy the running cluster with `corral move`. "
-                    "`corral recover --new-cluster` takes over the records in place, but no settings, ACLs or users"
+                    f"the log directories belong to the KRaft cluster {stored_cluster_id}, but this broker has reached "
+                    f"cluster {self.cluster_id}. Start it with the node's own file, which has process.roles. "
+                    "`corral recover --new-cluster` moves the records into this cluster, but no settings, ACLs or users"
                 )
             raise IdentityError(
                 f"the log directories belong to cluster {stored_cluster_id}, but zookeeper.connect leads to cluster "

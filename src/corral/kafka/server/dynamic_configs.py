@@ -42,6 +42,8 @@ log: Final = logging.getLogger(__name__)
 
 _ADVERTISED: Final = "advertised.listeners"
 _HOST_LIMITS: Final = "max.connections.per.ip.overrides"
+_ENCRYPTED: Final = ",encryptedPassword:"
+"""Part of every password that the encoder has encrypted."""
 _DEFAULTS: Final = f"brokers/{DEFAULT_ENTITY}"
 _HOW_TO_EDIT: Final = (
     "with `corral shell`. If the coordination service runs in the broker's process, start it alone for that:"
@@ -158,10 +160,8 @@ class DynamicConfigs:
 
     def _check_stored(self, entity: str) -> None:
         """Apache's brokers and tools store keys that Corral cannot follow. Raises ConfigError for guarded ones."""
-        for key, text in self._entities[entity].items():
-            if self._takes_effect(key, entity) or self._asks_for_nothing(key, text) or key == ALL_CORDONED:
-                continue
-            if _is_harmful_to_ignore(key):
+        for key in keys_without_effect(self._config, entity, self._entities[entity]):
+            if is_harmful_to_ignore(key):
                 raise ConfigError(
                     f"{key} in the znode /config/{entity} is refused, because Corral cannot follow it there; move it to"
                     f" server.properties, and remove it from the znode {_HOW_TO_EDIT}",
@@ -204,6 +204,9 @@ class DynamicConfigs:
         """Passwords are stored encrypted. Raises ConfigError."""
         if change.value is None or change.operation != Operation.SET or not is_password(change.name):
             return change
+        if self._config.node is not None and self._config.encoder.password_encoder_secret is None:
+            # Kafka 4 has no such secret. Only nodes can read the metadata, as with KRaft.
+            return change
         return change._replace(value=self._config.encoder.encode(change.value))
 
     def _check_effect(self, entity: str, changed: Mapping[str, str]) -> None:
@@ -212,7 +215,7 @@ class DynamicConfigs:
             if key == _HOST_LIMITS and not has_reference(text) and not all(map(is_ip_address, parse_host_limits(text))):
                 # A look-up in DNS would stall the event loop.
                 raise ConfigError(f"{key} takes host names only in server.properties; use IP addresses", key)
-            if self._takes_effect(key, entity) or self._asks_for_nothing(key, text):
+            if _takes_effect(self._config, key, entity) or _asks_for_nothing(self._config, key, text):
                 continue
             if key in NO_EFFECT and key in known_keys():
                 _check_number(key, text)
@@ -227,33 +230,11 @@ class DynamicConfigs:
                 reason = "the key is unknown"
             raise ConfigError(f"Cannot update {key} dynamically: {reason}", key)
 
-    def _takes_effect(self, key: str, entity: str) -> bool:
-        if not key.startswith(LISTENER_PREFIX):
-            if entity == _DEFAULTS and key in (_ADVERTISED, CORDONED):
-                return False
-            return key in RECONFIGURABLE or key in TOPIC_DEFAULTS or is_provider_key(key)
-        network = self._config.network
-        try:
-            listener, mechanism, own = split_listener_key(key, network)
-        except ConfigError:
-            return False
-        if mechanism or all(address.listener != listener for address in network.addresses):
-            return False
-        is_tls = own in TLS_KEYS and network.protocol(listener).endswith("SSL")
-        return own in LISTENER_LIMITS or (is_tls and entity != _DEFAULTS and known_keys()[own].scope is Scope.BROKER)
-
-    def _asks_for_nothing(self, key: str, text: str) -> bool:
-        """Whether a value is the one that is in force anyway."""
-        if key in RESTRICTED:
-            return RESTRICTED[key].accepts(text)
-        known = known_keys().get(key)
-        return not is_password(key) and text == self._config.texts.get(key, known and known.default)
-
     def _in_force(self, of_all: Mapping[str, str], of_broker: Mapping[str, str]) -> dict[str, str]:
         """The stored settings that take effect, decrypted and resolved. Raises ConfigError."""
         dynamic: dict[str, str] = {}
         for entity, stored in ((_DEFAULTS, of_all), (self._own, of_broker)):
-            dynamic |= self._resolve(stored, [key for key in stored if self._takes_effect(key, entity)])
+            dynamic |= self._resolve(stored, [key for key in stored if _takes_effect(self._config, key, entity)])
         return dynamic
 
     def _resolve(self, stored: Mapping[str, str], keys: Iterable[str]) -> dict[str, str]:
@@ -272,7 +253,11 @@ class DynamicConfigs:
             # Metadata responses would show any file of this machine to the client that sets the key.
             raise ConfigError(f"{_ADVERTISED} can only refer to providers of server.properties", _ADVERTISED)
         providers = Providers(declaring, self._config.environment, system_properties(static).get(ALLOWED_CLASSES))
-        texts = self._config.encoder.read({key: stored[key] for key in keys if not is_provider_key(key)})
+        texts = {key: stored[key] for key in keys if not is_provider_key(key)}
+        may_be_plain = self._config.node is not None
+        texts |= self._config.encoder.read(
+            {key: text for key, text in texts.items() if not may_be_plain or _ENCRYPTED in text}
+        )
         return {key: providers.resolve(key, text) for key, text in texts.items()}
 
     def _resolve_topic_defaults(self, entity: str, stored: Mapping[str, str]) -> Mapping[str, str]:
@@ -319,12 +304,45 @@ class DynamicConfigs:
         return redact_text(message)
 
 
+def keys_without_effect(config: BrokerConfig, entity: str, stored: Mapping[str, str]) -> list[str]:
+    """The stored keys that ask for something that a broker does not follow. See :func:`is_harmful_to_ignore`."""
+    return [
+        key
+        for key, text in stored.items()
+        if not (_takes_effect(config, key, entity) or _asks_for_nothing(config, key, text) or key == ALL_CORDONED)
+    ]
+
+
+def _takes_effect(config: BrokerConfig, key: str, entity: str) -> bool:
+    if not key.startswith(LISTENER_PREFIX):
+        if entity == _DEFAULTS and key in (_ADVERTISED, CORDONED):
+            return False
+        return key in RECONFIGURABLE or key in TOPIC_DEFAULTS or is_provider_key(key)
+    network = config.network
+    try:
+        listener, mechanism, own = split_listener_key(key, network)
+    except ConfigError:
+        return False
+    if mechanism or all(address.listener != listener for address in network.addresses):
+        return False
+    is_tls = own in TLS_KEYS and network.protocol(listener).endswith("SSL")
+    return own in LISTENER_LIMITS or (is_tls and entity != _DEFAULTS and known_keys()[own].scope is Scope.BROKER)
+
+
+def _asks_for_nothing(config: BrokerConfig, key: str, text: str) -> bool:
+    """Whether a value is the one that is in force anyway."""
+    if key in RESTRICTED:
+        return RESTRICTED[key].accepts(text)
+    known = known_keys().get(key)
+    return not is_password(key) and text == config.texts.get(key, known and known.default)
+
+
 def _broker_keys(error: ConfigError) -> list[str]:
     """The keys of an error. A default of topics is checked under the key of topics, so that is translated."""
     return [*(broker_key.name for key in error.keys for broker_key in BROKER_KEYS.get(key, ())), *error.keys]
 
 
-def _is_harmful_to_ignore(key: str) -> bool:
+def is_harmful_to_ignore(key: str) -> bool:
     """Whether Apache's broker would follow a stored key about security or data. It ignores unknown keys too."""
     if key.startswith(LISTENER_PREFIX):
         return not key.endswith((*NO_EFFECT, *LISTENER_LIMITS))

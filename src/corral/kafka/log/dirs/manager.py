@@ -161,7 +161,7 @@ class LogManager:
             elif marked_partition(path.name, STRAY) is not None:
                 log.warning("%s is a log that was set aside. %s", path, _KEPT)
             elif path.name == KRAFT_METADATA:
-                log.warning("%s is the metadata log of a KRaft node. Corral neither reads nor changes it", path)
+                log.info("%s is the metadata log of a KRaft node. It stays as it is", path)
             elif (partition := partition_of(path.name)) is not None and path.is_dir():
                 names.append((partition, path))
         checked = opened_count = 0

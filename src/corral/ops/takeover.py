@@ -1,0 +1,230 @@
+"""Prepares the nodes of a stopped KRaft cluster for their first start with Corral (docs/kafka/takeover.md)."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.kraft.conversion import BROKER_RESOURCE, Conversion, broker_entity, convert
+from corral.kafka.kraft.metadata_log import read_metadata_log
+from corral.kafka.kraft.takeover import TAKEOVER_FILE, ZNODES_FILE, Takeover, file_sizes, stored_partitions
+from corral.kafka.log.checkpoints import META_PROPERTIES, PARTITION_METADATA, MetaProperties, read_topic_id
+from corral.kafka.log.dirs.directory import KRAFT_METADATA, LOCK_FILE, QUORUM_DATA
+from corral.kafka.server.dynamic_configs import is_harmful_to_ignore, keys_without_effect
+from corral.node.dialing import Dialer
+from corral.node.startup import directories_of
+from corral.ops.doctor.machine import is_locked
+from corral.ops.errors import OpsError
+from corral.system.host import Machine
+from corral.system.net.address import Address
+from corral.system.net.dialing import dial
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from corral.kafka.kraft.image import MetadataImage
+    from corral.kafka.server.config import BrokerConfig
+    from corral.kafka.server.config.node import NodeSettings
+    from corral.ops.processes.broker_arguments import BrokerArguments
+    from corral.ops.reporter import Reporter
+
+_NAMES_SHOWN: Final = 10
+_PROBE_S: Final = 3.0
+
+
+class Options(NamedTuple):
+    """The flags of ``corral takeover``."""
+
+    is_dry_run: bool = False
+    accepts_omissions: bool = False
+    probes: bool = True
+    """Whether to connect to the controllers' addresses, to see that they are stopped."""
+
+
+class _Plan(NamedTuple):
+    takeover: Takeover
+    conversion: Conversion
+
+
+def take_over(reporter: Reporter, nodes: Sequence[BrokerArguments], options: Options) -> None:
+    """Check all given nodes, and then write their files. Raises OpsError, StorageError."""
+    plans = []
+    for args in nodes:
+        config = args.read().config
+        if config.node is None:
+            raise OpsError(f"{args.properties} is not the file of a KRaft node: it has no process.roles")
+        if (plan := _plan(reporter, config, config.node, options)) is not None:
+            plans.append(plan)
+    if len({plan.takeover.cluster_id for plan in plans}) > 1:
+        raise OpsError("the nodes belong to different clusters. Nothing was changed")
+    if any(plan.conversion.blockers for plan in plans):
+        raise OpsError("the cluster cannot be taken over as it is: see the lines with 'refused'. Nothing was changed")
+    if options.is_dry_run:
+        reporter.info("This was a dry run. Nothing was changed.")
+        return
+    if any(plan.conversion.omissions for plan in plans) and not options.accepts_omissions:
+        raise OpsError("see the lines with 'not carried over'. To go on, add --accept-omissions. Nothing was changed")
+    for takeover, conversion in plans:
+        takeover.write(conversion.znodes)
+        _keep_owner(takeover.directory)
+    reporter.info("Done. When this has run on all nodes, start each with `corral broker` and the same file.")
+
+
+def _plan(reporter: Reporter, config: BrokerConfig, node: NodeSettings, options: Options) -> _Plan | None:
+    """Read one node, and report. None if its takeover is already complete."""
+    directory = node.metadata_directory
+    directories = directories_of(config, node)
+    if not _needs_takeover(node):
+        reporter.info(f"Node {node.node_id} is already taken over.")
+        return None
+    cluster_id = _cluster_id(node, directories)
+    locked = next((each for each in directories if is_locked(each / LOCK_FILE)), None)
+    running = locked and f"a running node uses {locked}"
+    if running and not options.is_dry_run:
+        raise OpsError(f"{running}. Stop the whole cluster first")
+    # Taken first, so that the guard notices a node that starts while this one reads.
+    sizes = file_sizes(directory)
+    log = read_metadata_log(directory)
+    voters = log.voters(node.voters)
+    if node.is_controller and not voters:
+        raise OpsError(f"neither the metadata in {directory} nor controller.quorum.voters names the voters")
+    controllers = dict.fromkeys((*(Address(host, port) for _, host, port in voters), *node.controllers))
+    if options.probes and not running:
+        running = asyncio.run(_find_running_controller(node, list(controllers)))
+    if running and not options.is_dry_run:
+        raise OpsError(f"{running}. Stop the whole cluster first")
+    conversion = convert(log.image)
+    if running:
+        conversion.notes.append(f"{running}. The takeover itself needs a stopped cluster")
+    elif log.torn_bytes:
+        conversion.notes.append(
+            f"the metadata log ends with an incomplete batch of {log.torn_bytes} bytes. It is ignored"
+        )
+    if node.is_broker:
+        _check_settings(conversion, config, node, log.image)
+        _check_logs(conversion, config, node, log.image)
+    takeover = Takeover(directory, cluster_id, node.node_id, voters, log.end, sizes)
+    _report(reporter, takeover, log.image, conversion)
+    return _Plan(takeover, conversion)
+
+
+def _needs_takeover(node: NodeSettings) -> bool:
+    """False if Corral has started on the node. Raises OpsError if Apache Kafka has run there, too."""
+    earlier = Takeover.read(node.metadata_directory)
+    if earlier is None:
+        return True
+    has_started = (node.metadata_directory / QUORUM_DATA).exists()
+    if earlier.is_current:
+        # Even if Corral's metadata is lost: the partitions have moved on, and no longer fit Apache's.
+        return not (has_started or earlier.is_imported)
+    if not has_started:
+        return True
+    raise OpsError(
+        f"both Corral and Apache Kafka have run on {node.metadata_directory} since the takeover, each with its own "
+        f"metadata. To keep Kafka's and lose Corral's, delete {QUORUM_DATA} there on all nodes, and run this again"
+    )
+
+
+def _cluster_id(node: NodeSettings, directories: Sequence[Path]) -> str:
+    """Raises OpsError unless all directories are those of this node."""
+    cluster_ids = set()
+    for directory in directories:
+        identity = MetaProperties.read(directory / META_PROPERTIES)
+        if identity is None or not identity.is_kraft or identity.cluster_id is None:
+            raise OpsError(f"{directory} has no {META_PROPERTIES} of a KRaft node. Is this the node's file and disk?")
+        if identity.broker_id != node.node_id:
+            raise OpsError(f"{directory} belongs to node {identity.broker_id}, but node.id is {node.node_id}")
+        cluster_ids.add(identity.cluster_id)
+    if len(cluster_ids) > 1:
+        raise OpsError(f"the directories of node {node.node_id} belong to different clusters: {sorted(cluster_ids)}")
+    if not (node.metadata_directory / KRAFT_METADATA).is_dir():
+        raise OpsError(f"{node.metadata_directory} has no {KRAFT_METADATA}. Check metadata.log.dir")
+    return cluster_ids.pop()
+
+
+async def _find_running_controller(node: NodeSettings, addresses: Sequence[Address]) -> str | None:
+    """Says which controller of Apache Kafka still runs. Corral's may run: a node can be taken over late."""
+    dialer = Dialer(node, None, Machine())
+    for address in addresses:
+        try:
+            transport, _ = await dial(asyncio.Protocol, *address, timeout_s=_PROBE_S)
+        except OSError:
+            continue
+        transport.abort()
+        if await dialer.status(address) is None:
+            return f"a controller that is not Corral's runs at {address} (if it is only a proxy, add --no-probe)"
+    return None
+
+
+def _check_settings(conversion: Conversion, config: BrokerConfig, node: NodeSettings, image: MetadataImage) -> None:
+    """Add the findings that depend on the broker's file."""
+    for name in ("", str(node.node_id)):
+        whose = f"broker {name}" if name else "all brokers"
+        for key in keys_without_effect(config, broker_entity(name), image.configs.get((BROKER_RESOURCE, name), {})):
+            if is_harmful_to_ignore(key):
+                conversion.blockers.append(
+                    f"Corral cannot follow the dynamic config {key} of {whose}. Move it to server.properties"
+                )
+            else:
+                conversion.notes.append(f"the dynamic config {key} of {whose} is kept, but has no effect")
+    if conversion.omits_acls and config.authorizer.allow_everyone_if_no_acl_found:
+        conversion.blockers.append(
+            "with allow.everyone.if.no.acl.found=true, an ACL that is not carried over can open its resource to "
+            "everyone. Replace or delete those ACLs"
+        )
+
+
+def _check_logs(conversion: Conversion, config: BrokerConfig, node: NodeSettings, image: MetadataImage) -> None:
+    """Compare the broker's logs with its replicas."""
+    stored = {
+        key: read_topic_id(path / PARTITION_METADATA)
+        for directory in config.storage.directories
+        for key, path in stored_partitions(directory).items()
+    }
+    assigned = {
+        (topic.name, index): topic_id
+        for topic_id, topic in image.topics.items()
+        for index, partition in topic.partitions.items()
+        if node.node_id in partition.replicas
+    }
+    matching = {key for key, topic_id in assigned.items() if key in stored and stored[key] in (topic_id, None)}
+    for keys, problem in (
+        (assigned.keys() - matching, "replicas of this node have no log here"),
+        (stored.keys() - matching, "logs belong to no replica of this node, and will not be served"),
+    ):
+        if keys:
+            names = ", ".join(f"{topic}-{index}" for topic, index in sorted(keys)[:_NAMES_SHOWN])
+            conversion.notes.append(f"{len(keys)} {problem}: {names}{', …' if len(keys) > _NAMES_SHOWN else ''}")
+
+
+def _report(reporter: Reporter, takeover: Takeover, image: MetadataImage, conversion: Conversion) -> None:
+    counts = {
+        "topics": len(image.topics),
+        "partitions": sum(len(topic.partitions) for topic in image.topics.values()),
+        "configs": sum(map(len, image.configs.values())),
+        "ACLs": len(image.acls),
+        "SCRAM users": len({user for user, _ in image.credentials}),
+        "quotas": sum(map(len, image.quotas.values())),
+        "delegation tokens": len(image.tokens),
+    }
+    reporter.info(f"Node {takeover.node_id} of cluster {takeover.cluster_id}, in {takeover.directory}")
+    reporter.info(f"  voters: {', '.join(f'{each}@{Address(host, port)}' for each, host, port in takeover.voters)}")
+    reporter.info(f"  its copy of the metadata log ends at offset {takeover.end.offset}, epoch {takeover.end.epoch}")
+    reporter.info(f"  {', '.join(f'{name}: {count}' for name, count in counts.items())}")
+    for label, lines in (
+        ("note", conversion.notes),
+        ("not carried over", conversion.omissions),
+        ("refused", conversion.blockers),
+    ):
+        for line in lines:
+            reporter.info(f"  {label}: {line}")
+
+
+def _keep_owner(directory: Path) -> None:
+    """The node's own user must be able to read what root has written."""
+    if os.geteuid() == 0:
+        owner = (directory / META_PROPERTIES).stat()
+        for name in (ZNODES_FILE, TAKEOVER_FILE):
+            os.chown(directory / name, owner.st_uid, owner.st_gid)

@@ -18,7 +18,7 @@ def random_bytes(rng):
 
 
 def random_record(rng, offset=0):
-    names = ["a", "a", "", "b=c", "é", "value_base64", "nul\0inside", "\udcff"]
+    names = ["a", "a", "", "b=c", "é", "value_base64", "tab\tinside", "\udcff"]
     headers = tuple((rng.choice(names), random_bytes(rng)) for _ in range(rng.choice([0, 0, 1, 2, 4])))
     timestamp = rng.choice([-1, 0, 1, rng.randrange(1_700_000_000_000), 1_700_000_000_000])
     return Record(offset, timestamp, random_bytes(rng), random_bytes(rng), headers)

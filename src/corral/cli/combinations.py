@@ -57,23 +57,25 @@ def find_parameter(command: click.Command, spelling: str) -> click.Parameter | N
     return None
 
 
+def given_options(spellings: str, *, or_in_environment: bool = False) -> list[str]:
+    """Which of some options are on the command line."""
+    context = click.get_current_context()
+    sources = {ParameterSource.COMMANDLINE, *([ParameterSource.ENVIRONMENT] if or_in_environment else [])}
+    parameters = {spelling: find_parameter(context.command, spelling) for spelling in spellings.split()}
+    return [
+        spelling
+        for spelling, parameter in parameters.items()
+        if parameter is not None and context.get_parameter_source(parameter.name or "") in sources
+    ]
+
+
 def enforce(*rules: Rule) -> None:
     """Raise click.UsageError if the command line breaks a rule. Environment variables never break one."""
-    context = click.get_current_context()
-
-    def given(spellings: str, *sources: ParameterSource) -> list[str]:
-        parameters = {spelling: find_parameter(context.command, spelling) for spelling in spellings.split()}
-        return [
-            spelling
-            for spelling, parameter in parameters.items()
-            if parameter is not None and context.get_parameter_source(parameter.name or "") in sources
-        ]
-
     for rule in rules:
-        for option in given(rule.options, ParameterSource.COMMANDLINE):
-            if rule.needs and not given(rule.needs, ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT):
+        for option in given_options(rule.options):
+            if rule.needs and not given_options(rule.needs, or_in_environment=True):
                 raise click.UsageError(f"{option} needs {' or '.join(rule.needs.split())}")
-            for other in given(rule.excludes, ParameterSource.COMMANDLINE):
+            for other in given_options(rule.excludes):
                 if other != option:
                     raise click.UsageError(f"{option} cannot be combined with {other}")
 

@@ -17,6 +17,7 @@ _NUMBER_LIKE: Final = re.compile(
     re.IGNORECASE,
 )
 """A spreadsheet makes numbers or dates of these: 007, 1e5, 1-2, SEPT2."""
+_SIGNED_NUMBER: Final = re.compile(r"[+-][\d.,]+")
 _KEPT_INTEGER: Final = re.compile(r"0|[1-9]\d{0,10}")
 
 spreadsheet_option = click.option(
@@ -47,7 +48,7 @@ class CsvCells:
 
 
 def _is_formula(text: str) -> bool:
-    return bool(_FORMULA.match(text)) and not _NUMBER_LIKE.match(text, 1)
+    return bool(_FORMULA.match(text)) and not _SIGNED_NUMBER.fullmatch(text)
 
 
 def _would_change(text: str) -> bool:

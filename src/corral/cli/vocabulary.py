@@ -110,7 +110,11 @@ _CLUSTER_PARAMETERS: Final = {
 class TermOption(click.Option):
     """An option whose help and errors leave out its aliases."""
 
-    shown: list[str]
+    def __init__(self, *args: Any, aliases: tuple[str, ...] = (), **attributes: Any) -> None:
+        """``aliases`` are for an option that only one command has, such as a spelling of kcat."""
+        super().__init__(*args, **attributes)
+        self.shown = self.opts
+        self.opts = [*self.opts, *aliases]
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
         """See click."""

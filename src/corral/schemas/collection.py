@@ -19,7 +19,7 @@ from corral.schemas.framing import (
     read_message_path,
     write_frame,
 )
-from corral.schemas.kinds import FIRST_MESSAGE, Schema, SchemaError, UnknownSchemaError, make_schema
+from corral.schemas.kinds import Schema, SchemaError, UnknownSchemaError, make_schema
 from corral.schemas.protobuf_fields import read_fields
 from corral.schemas.protobuf_values import View
 from corral.schemas.registry import find_latest, load_schema
@@ -90,7 +90,7 @@ class Schemas:
         return decode
 
     def decode(
-        self, topic: str, part: str, data: bytes, headers: Headers, given: Schema | None = None, wanted: str = "auto"
+        self, topic: str, part: str, data: bytes, headers: Headers, given: Encoder | None = None, wanted: str = "auto"
     ) -> Decoded | None:
         """Decode with the given schema, the registry's or the folder's; None if there is none. Raises SchemaError.
 
@@ -108,7 +108,7 @@ class Schemas:
                 raise schema.with_traceback(None)
         local = self._find_in_folder(topic, part)
         if local is not None and (wanted not in ("avro", "protobuf") or wanted == local.kind.lower()):
-            return _decode_with_own_schema(local, part, data, frame)
+            return _decode_with_own_schema(Encoder(local), part, data, frame)
         return None
 
     def encoder(
@@ -130,27 +130,36 @@ class Schemas:
                 pass
             else:
                 return self.encoder_by_id(schema_id)
-        schema = given or self._find_in_folder(topic, part)
-        return None if schema is None else Encoder(schema)
+        local = self._find_in_folder(topic, part)
+        return given or (None if local is None else Encoder(local))
 
     def encoder_by_id(self, schema_id: int, message: str = "") -> Encoder:
         """What encodes with a schema of the registry, and puts its id first. Raises SchemaError."""
+        schema = self._require(schema_id)
+        path = schema.find_message(message)
+        return Encoder(schema, path, write_frame(schema_id, schema.kind, path))
+
+    def encoder_by_header(self, part: str, frame: bytes) -> Encoder:
+        """What encodes with the schema that a header names. Raises SchemaError."""
+        schema = self._require(read_id(frame)[0])
+        return Encoder(schema, read_message_path(frame, schema.kind)[0], headers=((header_name(part), frame),))
+
+    def _require(self, schema_id: SchemaId) -> Schema:
         if self.registry is None:
             raise SchemaError(f"schema {schema_id} needs a schema registry")
         schema = self._find_by_id(self.registry, schema_id)
         if not isinstance(schema, Schema):
             raise schema.with_traceback(None)
-        path = schema.find_message(message)
-        return Encoder(schema, path, write_frame(schema_id, schema.kind, path))
+        return schema
 
-    def _find_given(self, key: str | None) -> Schema | None:
+    def _find_given(self, key: str | None) -> Encoder | None:
         if not key:
             return None
         with self._lock:
             given = self._given.get(key)
         if given is None:
             raise SchemaError("the schema is not known any more: give it again")
-        return given
+        return Encoder(given)
 
     def _find_by_id(self, registry: str, number: SchemaId) -> Schema | SchemaError:
         with self._lock:
@@ -187,12 +196,13 @@ class Schemas:
         return None
 
 
-def _decode_with_own_schema(schema: Schema, part: str, data: bytes, header: bytes | None) -> Decoded:
+def _decode_with_own_schema(own: Encoder, part: str, data: bytes, header: bytes | None) -> Decoded:
     """The data may or may not come from a registry's serializer. No Protobuf message begins with byte 0."""
+    schema = own.schema
     if header is not None or (schema.kind == "Protobuf" and has_prefix(data)):
         return _decode_framed(schema, part, data, header)
     try:
-        return Decoded(schema.decode(data, FIRST_MESSAGE), Encoder(schema))
+        return Decoded(schema.decode(data, own.message_path), own)
     except SchemaError:
         if not has_prefix(data):
             raise

@@ -70,12 +70,18 @@ def make_schema(kind: str, text: str, message: str = "", imports: Path | None = 
     raise SchemaError(f"{kind!r} is not a kind of schema: it has to be avro or protobuf")
 
 
-def make_avro(text: str, named: dict[str, Any] | None = None) -> Schema:
-    """``named`` has the types of referenced schemas, and receives the types of this one. Raises SchemaError."""
+def import_fastavro() -> Any:
+    """The library. Raises SchemaError."""
     try:
         import fastavro
     except ImportError:
         raise SchemaError(f"Avro needs a library: {install_hint('schemas')}") from None
+    return fastavro
+
+
+def make_avro(text: str, named: dict[str, Any] | None = None) -> Schema:
+    """``named`` has the types of referenced schemas, and receives the types of this one. Raises SchemaError."""
+    fastavro = import_fastavro()
     types = {} if named is None else named
     try:
         # Registries accept a default of the wrong type, and reading with the writer's schema uses no default.
@@ -202,12 +208,16 @@ def _compile(files: dict[str, str], main: str, imports: Path | None) -> bytes:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text, "utf-8")
         output = directory / "compiled"
-        places = [directory, *([imports] if imports is not None else []), Path(grpc_tools.__path__[0]) / "_proto"]
+        places = [
+            directory,
+            *([imports.resolve()] if imports is not None else []),
+            Path(grpc_tools.__path__[0]) / "_proto",
+        ]
         command = [sys.executable, "-m", "grpc_tools.protoc", *(f"-I{place}" for place in places)]
         command += [f"-Igoogle/type={folder}" for folder in google_type_folders()]
         command += ["--include_imports", f"--descriptor_set_out={output}", main]
         try:
-            ended = subprocess.run(command, capture_output=True, timeout=_COMPILE_S, check=False)
+            ended = subprocess.run(command, cwd=directory, capture_output=True, timeout=_COMPILE_S, check=False)
         except subprocess.TimeoutExpired:
             raise SchemaError("compiling the schema takes too long") from None
         if ended.returncode:

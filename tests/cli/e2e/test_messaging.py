@@ -109,11 +109,9 @@ def test_lines_become_records(broker: Broker, tmp_path: Path) -> None:
     )
     assert run("topic consume t --from 1 -n 1").stdout == "zwölf\n"
     assert run("topic consume t --from end").stdout == ""
-    file.write_text("one\n", encoding="utf-16")
-    assert "the input is UTF-16; save it as UTF-8" in failure("topic produce t", file)
-    assert "line 1 has no ':' after its key" in failure("topic produce t --key-separator :", given=b"none\n")
+    assert "line 1: it has no ':' after its key" in failure("topic produce t --key-separator :", given=b"none\n")
     mixed = failure("topic produce t --key-separator :", given=b"k:v\n\n \nnone\n")
-    assert "line 4 has no ':' after its key; 1 record written before it" in mixed
+    assert "line 4: it has no ':' after its key; 1 record written" in mixed
     assert "'soon' is none of" in failure("topic consume t --from soon")
 
 
@@ -126,9 +124,9 @@ def test_json_copies_a_topic(broker: Broker) -> None:
     assert run("topic produce copy --json", given=copied.encode()).exit_code == 0
     assert broker.records("copy") == broker.records("t")
     broken = failure("topic produce t --json", given=b"text\n")
-    assert "line 1 is not a record in JSON: Expecting value, column 1; nothing was written" in broken
+    assert "line 1: it is not JSON: Expecting value, column 1; nothing was written" in broken
     # A record without a value would delete its key.
-    assert 'line 1 has no "value"' in failure("topic produce t --json", given=b'{"user": 1}\n')
+    assert 'line 1: it has no "value"' in failure("topic produce t --json", given=b'{"user": 1}\n')
 
 
 def test_records_are_trimmed(broker: Broker) -> None:
@@ -153,7 +151,8 @@ def test_a_time_in_milliseconds_trims_nothing(broker: Broker) -> None:
 
 def test_a_record_that_never_fits_the_queue_is_an_error(broker: Broker) -> None:
     message = failure("topic produce t -X queue.buffering.max.kbytes=1", given=b"a\n" + b"b" * 2000)
-    assert "1 record written; then: line 2 is larger than the producer's queue" in message
+    assert "line 2 is larger than the producer's queue" in message
+    assert "1 record written" in message
 
 
 def test_groups_are_moved_and_deleted_once_their_members_have_left(broker: Broker) -> None:

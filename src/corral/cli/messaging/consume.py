@@ -2,212 +2,182 @@
 
 from __future__ import annotations
 
-import base64
 import os
-import re
 import sys
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.files.options import print_json
+from corral.cli.combinations import Rule, enforce
+from corral.cli.csv_output import spreadsheet_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
-from corral.cli.messaging.output import printable, progress
-from corral.cli.messaging.positions import Position, PositionType, find_offsets
-from corral.kafka.client.librdkafka import make_consumer
+from corral.cli.messaging.output import counted, printable, progress, split_names
+from corral.cli.messaging.output_formats import (
+    BinaryFormatter,
+    CsvFormatter,
+    Formatter,
+    OutputError,
+    json_formatter,
+    template_formatter,
+)
+from corral.cli.messaging.positions import Position, PositionType
+from corral.cli.messaging.reading import WAIT_S, Reading
+from corral.cli.messaging.schema_options import Decoders, SchemaOptions, schema_options
+from corral.cli.messaging.templates import PLACEHOLDERS
+from corral.cli.vocabulary import TermOption
+from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from corral.kafka.records.batch import Record
 
-    from confluent_kafka import Consumer, Message
-
-_TOKEN: Final = re.compile(r"%([tpoTksh%])|\\([nt\\])")
-_ESCAPES: Final = {"n": b"\n", "t": b"\t", "\\": b"\\"}
-_FETCHED: Final = 1000
-_WAIT_S: Final = 0.5
-
-
-def format_record(form: str, message: Message) -> bytes:
-    """A record in a form of the user's, with kcat's placeholders."""
-    out = bytearray()
-    at = 0
-    for token in _TOKEN.finditer(form):
-        out += os.fsencode(form[at : token.start()])
-        at = token.end()
-        if token[2]:
-            out += _ESCAPES[token[2]]
-            continue
-        match token[1]:
-            case "t":
-                out += (message.topic() or "").encode()
-            case "p":
-                out += b"%d" % (message.partition() or 0)
-            case "o":
-                out += b"%d" % (message.offset() or 0)
-            case "T":
-                out += b"%d" % message.timestamp()[1]
-            case "k":
-                out += _bytes(message.key())
-            case "s":
-                out += _bytes(message.value())
-            case "h":
-                headers = ((name, _bytes(value)) for name, value in headers_of(message))
-                out += b",".join(name.encode() + b"=" + value for name, value in headers)
-            case _:
-                out += b"%"
-    return bytes(out + os.fsencode(form[at:]))
+_BINARY: Final = {"avro": "Avro", "protobuf": "Protobuf"}
+_RULES: Final = (
+    Rule("--json --csv --format", excludes="--json --csv --format --key-separator --delimiter"),
+    Rule("-e", excludes="--follow"),
+    Rule("-Z", excludes="--null"),
+)
 
 
-def headers_of(message: Message) -> list[tuple[str, bytes | None]]:
-    """The headers of a record, which are always a list when they come from the library."""
-    return cast("list[tuple[str, bytes | None]]", message.headers() or [])
-
-
-def _bytes(value: Any) -> bytes:
-    return b"" if value is None else value if isinstance(value, bytes) else str(value).encode()
-
-
-def record_object(message: Message) -> dict[str, Any]:
-    """A record for JSON: text where it is UTF-8, base64 elsewhere."""
-    found: dict[str, Any] = {
-        "topic": message.topic(),
-        "partition": message.partition(),
-        "offset": message.offset(),
-        "timestamp": message.timestamp()[1],
-    }
-    found |= _json_field("key", message.key()) | _json_field("value", message.value())
-    if headers := headers_of(message):
-        listed = [{"name": name, **_json_field("value", value)} for name, value in headers]
-        # An object is handier, but has each name only once.
-        is_simple = len({name for name, _ in headers}) == len(headers) and all("value" in each for each in listed)
-        found["headers"] = {each["name"]: each["value"] for each in listed} if is_simple else listed
-    return found
-
-
-def _json_field(name: str, data: Any) -> dict[str, str | None]:
-    """Text, or base64 under another name."""
-    try:
-        return {name: None if data is None else _bytes(data).decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(_bytes(data)).decode()}
-
-
-def print_record(form: str, message: Message) -> None:
-    """Print a record. On a terminal, characters that would control it are shown as escapes."""
-    data = format_record(form, message)
-    if sys.stdout.isatty():
-        text = data.decode(errors="backslashreplace")
-        sys.stdout.write("\n".join("\t".join(map(printable, line.split("\t"))) for line in text.split("\n")))
-    else:
-        sys.stdout.buffer.write(data)
-
-
-@click.command()
+@click.command(context_settings={"allow_extra_args": True})
 @click.argument("name", metavar="TOPIC")
-@click.option("--from", "position", type=PositionType(), default="beginning", show_default=True, metavar="POSITION")
-@click.option("-n", "--count", type=click.IntRange(1), help="End after this number of records.")
+@click.option(
+    "--from",
+    "position",
+    cls=TermOption,
+    aliases=("-o", "--offset"),
+    type=PositionType("-"),
+    metavar="POSITION",
+    help="Where to begin; for a group, where it has committed nothing.  [default: beginning]",
+)
+@click.option(
+    "-n",
+    "--count",
+    cls=TermOption,
+    aliases=("-c", "--num"),
+    type=click.IntRange(1),
+    help="End after this number of records.",
+)
 @click.option("-f", "--follow", is_flag=True, help="Wait for new records until Ctrl-C.")
+@click.option("-e", is_flag=True, hidden=True, expose_value=False)
 @click.option("-p", "--partition", "chosen", type=click.IntRange(0), multiple=True, help="Only this partition.")
-@click.option("-g", "--group", help="Read as a member of this group, and commit what was printed.")
+@click.option(
+    "-g",
+    "--group",
+    cls=TermOption,
+    aliases=("-G",),
+    help="Read as a member of this group, and commit what was printed.",
+)
 @click.option(
     "--format",
     "form",
-    default=r"%s\n",
-    show_default=True,
-    help="%s value, %k key, %h headers, %t topic, %p partition, %o offset, %T time in ms.",
+    metavar="TEMPLATE|avro|protobuf",
+    help=f"A template: {PLACEHOLDERS}. Or the values as an Avro container file, or as length-delimited Protobuf"
+    r" messages.  [default: %s\n]",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object for each record.")
+@click.option(
+    "--json", "as_json", cls=TermOption, aliases=("-J",), is_flag=True, help="Print one JSON object for each record."
+)
+@click.option("--csv", "as_csv", is_flag=True, help="Print a row for each record, with the fields of its value.")
+@click.option(
+    "--columns",
+    metavar="NAME,…",
+    callback=split_names,
+    help="With --csv: fields of the value, @key, @value, @partition, @offset, @timestamp, @headers.",
+)
+@spreadsheet_option
+@click.option("-K", "--key-separator", metavar="TEXT", help="Print the key and this text before each value.")
+@click.option("-D", "--delimiter", metavar="TEXT", help=r"Print this after each value.  [default: \n]")
+@click.option("--null", metavar="TEXT", help="Print this for a null key or value.  [default: nothing]")
+@click.option("-Z", "shows_nulls", is_flag=True, hidden=True)
+@schema_options
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0, min_open=True),
+    metavar="SECONDS",
+    help=f"Fail if the brokers cannot be read for this long.  [default: {WAIT_S:g}; with --follow, never]",
+)
+@click.option("-q", "--quiet", is_flag=True, help="Show no progress.")
 @cluster_options
 def consume(
     cluster: Cluster,
+    schemas: SchemaOptions,
     name: str,
-    position: Position,
+    *,
+    position: Position | None,
     count: int | None,
     follow: bool,
     chosen: tuple[int, ...],
     group: str | None,
-    form: str,
+    form: str | None,
     as_json: bool,
+    as_csv: bool,
+    columns: tuple[str, ...],
+    for_spreadsheet: bool,
+    key_separator: str | None,
+    delimiter: str | None,
+    null: str | None,
+    shows_nulls: bool,
+    wait_s: float | None,
+    quiet: bool,
 ) -> None:
     """Print the records of a topic from a POSITION to its present end.
 
-    POSITION is beginning, end, an offset, an age such as 30m, or a time.
+    POSITION is beginning, end, an offset, -10 for the last ten of each partition, an age such as 30m, or a time.
+    With a schema, Avro and Protobuf are printed as JSON.
     """
+    for extra in click.get_current_context().args:
+        hint = ": -f is --follow, and a template needs --format" if follow else ": name one topic"
+        raise click.UsageError(f"{extra!r} is one argument too many{hint}")
+    enforce(*_RULES)
     if group and chosen:
         raise click.UsageError("the group decides which partitions this member reads: leave out --partition")
-    from confluent_kafka import TopicPartition
+    form = "json" if as_json else "csv" if as_csv else form
+    null = "NULL" if shows_nulls else null
+    if form != "csv" and (columns or for_spreadsheet):
+        raise click.UsageError("--columns and --spreadsheet need --csv")
+    if null is not None and form in ("json", *_BINARY):
+        raise click.UsageError(f"--null does not apply to {form}")
+    if form in _BINARY and sys.stdout.isatty():
+        raise click.UsageError(f"{form} is binary: redirect the output to a file")
+    decoders = Decoders(schemas, name) if schemas.is_used else None
+    formatter: Formatter
+    if form == "json":
+        formatter = json_formatter(name, decoders)
+    elif form == "csv":
+        formatter = CsvFormatter(columns, null or "", decoders, for_spreadsheet=for_spreadsheet)
+    elif form in _BINARY:
+        formatter = BinaryFormatter(_BINARY[form], decoders)
+    else:
+        if form is None:
+            key = "" if key_separator is None else f"%k{key_separator.replace('%', '%%')}"
+            form = f"{key}%s" + ("\n" if delimiter is None else delimiter.replace("%", "%%"))
+        formatter = template_formatter(form, name, os.fsencode(null or ""), decoders)
+    write = _write_to_terminal if sys.stdout.isatty() else sys.stdout.buffer.write
+
+    def show(partition: int, record: Record) -> None:
+        try:
+            write(formatter(partition, record))
+        except (OutputError, SchemaError) as error:
+            reading.checkpoint()
+            raise click.ClickException(f"offset {record.offset} of partition {partition}: {error}") from None
 
     partitions = cluster.partitions_of(name, chosen)
-    required = {
-        "group.id": group or "corral-topic-consume",
-        "auto.offset.reset": "earliest",
-        "enable.auto.commit": False,
-        "enable.partition.eof": True,
-    }
     with explain_errors(cluster):
-        consumer = make_consumer(cluster.properties, required=required)
-    show: Callable[[Message], None] = (
-        (lambda message: print_json(record_object(message)))
-        if as_json
-        else (lambda message: print_record(form, message))
-    )
-    with explain_errors(cluster), progress("records", count) as advance:
-        try:
-            if group:
-                consumer.subscribe([name])
-                expected = None
-            else:
-                expected = {partition.partition for partition in partitions}
-                offsets = find_offsets(cluster, partitions, position)
-                consumer.assign([TopicPartition(*partition, offset) for partition, offset in offsets.items()])
-            _read(consumer, show, advance, expected=expected, count=count, follow=follow)
-        except KeyboardInterrupt:
-            pass
-        finally:
-            sys.stdout.flush()
-            consumer.close()
+        reading = Reading(cluster, partitions, group, follow=follow)
+    try:
+        with explain_errors(cluster), progress("records", count, is_hidden=quiet) as advance:
+            reading.start(position)
+            reading.read(show, advance, count, wait_s or (None if follow else WAIT_S))
+    except KeyboardInterrupt:
+        pass
+    except click.ClickException as error:
+        raise click.ClickException(f"{error.message}; {counted(reading.count)} printed") from None
+    finally:
+        reading.close()
 
 
-def _read(
-    consumer: Consumer,
-    show: Callable[[Message], None],
-    advance: Callable[[int], None],
-    *,
-    expected: set[int] | None,
-    count: int | None,
-    follow: bool,
-) -> None:
-    """Print records until ``count`` of them or the ends of the ``expected`` partitions; None: of those assigned."""
-    from confluent_kafka import KafkaError, KafkaException
-
-    printed = 0
-    finished: set[int] = set()
-    while count is None or printed < count:
-        messages = consumer.consume(min(_FETCHED, count - printed) if count else _FETCHED, _WAIT_S)
-        last: dict[int, Message] = {}
-        for message in messages:
-            error = message.error()
-            number = message.partition() or 0
-            if error is None:
-                finished.discard(number)
-                show(message)
-                printed += 1
-                last[number] = message
-            elif error.code() == KafkaError._PARTITION_EOF:
-                finished.add(number)
-            elif error.code() == KafkaError.GROUP_AUTHORIZATION_FAILED and expected is not None:
-                # The library wants a group even if it needs none, and the user may not have the right to it.
-                continue
-            else:
-                raise KafkaException(error)
-        advance(len(last) and len(messages))
-        if follow:
-            sys.stdout.flush()
-        if last and expected is None:
-            sys.stdout.flush()
-            for message in last.values():
-                consumer.commit(message=message, asynchronous=False)
-        if not follow:
-            wanted = expected if expected is not None else {each.partition for each in consumer.assignment()}
-            if wanted and finished >= wanted:
-                return
+def _write_to_terminal(data: bytes) -> int:
+    """Characters that would control the terminal are shown as escapes."""
+    lines = data.decode(errors="backslashreplace").split("\n")
+    return sys.stdout.write("\n".join("\t".join(map(printable, line.split("\t"))) for line in lines))

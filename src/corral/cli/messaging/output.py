@@ -49,17 +49,32 @@ def printable(text: str) -> str:
     return text if text.isprintable() else "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
 
 
+def counted(records: int) -> str:
+    """A number of records, with the noun."""
+    return f"{records} record{'' if records == 1 else 's'}"
+
+
+def split_names(context: click.Context, option: click.Parameter, text: str | None) -> tuple[str, ...]:
+    """The callback of an option that takes different names with commas between them."""
+    names = () if text is None else tuple(name.strip() for name in text.split(","))
+    if len(set(names)) < len(names):
+        raise click.BadParameter(f"{text!r} has a name twice")
+    return names
+
+
 def _ignore(done: int) -> None:
     return
 
 
 @contextmanager
-def progress(doing: str, total: int | None = None, *, is_alone: bool = False) -> Iterator[Callable[[int], None]]:
+def progress(
+    doing: str, total: int | None = None, *, is_alone: bool = False, is_hidden: bool = False
+) -> Iterator[Callable[[int], None]]:
     """A bar on standard error while the block runs, if that is a terminal and the results go elsewhere.
 
     The block gets a function that takes how many records more are done. ``is_alone`` means that it prints nothing.
     """
-    if not sys.stderr.isatty() or (sys.stdout.isatty() and not is_alone):
+    if is_hidden or not sys.stderr.isatty() or (sys.stdout.isatty() and not is_alone):
         yield _ignore
         return
     from rich.console import Console

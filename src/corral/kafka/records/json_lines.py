@@ -19,14 +19,12 @@ if TYPE_CHECKING:
 
 Headers = Sequence[tuple[str, bytes | None]]
 """Bytes of a name that are not UTF-8 are surrogate escapes, as in :func:`corral.kafka.records.batch.build_batch`."""
-Encode = Callable[[str, str, int | None], bytes | None]
-"""Gets "key" or "value", its JSON text, and its schema id if the line has one. Returns None if there is no schema."""
 
 _IGNORED: Final = frozenset({"topic", "offset", "tstype", "broker"})
 _KCAT_NAMES: Final = {"payload": "value", "ts": "timestamp"}
 _FIELDS: Final = _IGNORED | {
     *("partition", "timestamp", "headers"),
-    *(f"{part}{suffix}" for part in ("key", "value") for suffix in ("", "_base64", "_schema_id")),
+    *(f"{part}{suffix}" for part in ("key", "value") for suffix in ("", "_base64", "_schema_id", "_message")),
 }
 _HEADER_FIELDS: Final = frozenset({"name", "name_base64", "key", "value", "value_base64"})
 _dumps: Final = json.JSONEncoder(ensure_ascii=False).encode
@@ -46,23 +44,40 @@ class NewRecord(NamedTuple):
     partition: int | None = None
 
 
-def format_record(topic: str, partition: int, record: Record, decoded: Mapping[str, Any] | None = None) -> bytes:
-    """One line, with its line end. ``decoded`` replaces "key" or "value", and may add their ``_schema_id``."""
+class JsonPart(NamedTuple):
+    """A key or value as JSON, which a schema has decoded or is to encode."""
+
+    name: str
+    text: str
+    schema_id: int | None = None
+    message: str = ""
+    """The name of a Protobuf message, unless it is the first of its schema."""
+    headers: Headers = ()
+    """Those of its record, which may name the schema instead."""
+
+
+def format_record(topic: str, partition: int, record: Record, decoded: Sequence[JsonPart] = ()) -> bytes:
+    """One line, with its line end. ``decoded`` parts replace those of the record."""
+    texts = {part.name: part.text for part in decoded}
     line: dict[str, Any] = {
         "topic": topic,
         "partition": partition,
         "offset": record.offset,
         "timestamp": record.timestamp,
     }
-    for part, data in (("key", record.key), ("value", record.value)):
-        line |= {part: None} if decoded and part in decoded else _format_bytes(part, data)
-    if decoded:
-        line |= decoded
+    for name, data in (("key", record.key), ("value", record.value)):
+        if name not in texts:
+            line |= _format_bytes(name, data)
     if record.headers:
         line["headers"] = format_headers(record.headers)
+    for part in decoded:
+        if part.schema_id is not None:
+            line[f"{part.name}_schema_id"] = part.schema_id
+        if part.message:
+            line[f"{part.name}_message"] = part.message
+    text = _dumps(line)[:-1] + "".join(f', "{name}": {value}' for name, value in texts.items()) + "}\n"
     # These end a line for some readers, among them str.splitlines.
-    text = _dumps(line).replace("\u2028", "\\u2028").replace("\u2029", "\\u2029").replace("\x85", "\\u0085")
-    return text.encode(errors="backslashreplace") + b"\n"
+    return text.replace("\u2028", "\\u2028").replace("\u2029", "\\u2029").replace("\x85", "\\u0085").encode()
 
 
 def format_headers(headers: Headers) -> dict[Any, Any] | list[dict[str, str | None]]:
@@ -82,11 +97,12 @@ def _format_bytes(name: str, data: bytes | None) -> dict[str, str | None]:
         return {f"{name}_base64": base64.b64encode(data or b"").decode()}
 
 
-def parse_record(text: str, encode: Encode | None = None) -> NewRecord:
+def parse_record(text: str, encode: Callable[[JsonPart], bytes | None] | None = None) -> NewRecord:
     """The record that a JSON object describes. Raises RecordFormatError, and what ``encode`` raises.
 
-    A key or value that is not a string is stored as its JSON text, character for character. kcat prints bytes that
-    are not UTF-8 as they are: decode its output with "surrogateescape".
+    ``encode`` returns None for a part without a schema. Such a key or value, if it is not a string, is stored as its
+    JSON text, character for character. kcat prints bytes that are not UTF-8 as they are: decode its output with
+    "surrogateescape".
     """
     try:
         is_object = isinstance(json.loads(text, parse_int=len), dict)
@@ -103,11 +119,13 @@ def parse_record(text: str, encode: Encode | None = None) -> NewRecord:
     if not any(name in ("value", "value_base64") for name, _ in pairs):
         raise RecordFormatError('it has no "value"')
     fields = _check_fields(pairs, _FIELDS)
+    headers = _parse_headers(fields.get("headers", "null"), errors)
 
     def read(part: str) -> bytes | None:
         schema_id = _parse_integer(fields, f"{part}_schema_id", 0, 31)
         if fields.get(part, "null") != "null":
-            if encode is not None and (data := encode(part, fields[part], schema_id)) is not None:
+            message = fields.get(f"{part}_message", "").strip('"')
+            if encode and (data := encode(JsonPart(part, fields[part], schema_id, message, headers))) is not None:
                 return data
             if schema_id is not None:
                 raise RecordFormatError(f"its {part} was decoded with schema {schema_id}, so it needs the registry")
@@ -116,7 +134,7 @@ def parse_record(text: str, encode: Encode | None = None) -> NewRecord:
     return NewRecord(
         read("key"),
         read("value"),
-        _parse_headers(fields.get("headers", "null"), errors),
+        headers,
         _parse_integer(fields, "timestamp", -1, 63),
         _parse_integer(fields, "partition", 0, 31),
     )

@@ -1,0 +1,260 @@
+"""Splits the input of ``corral topic produce`` into records."""
+
+from __future__ import annotations
+
+import csv
+import itertools
+import json
+import re
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.cli.messaging.input_file import InputError
+from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_record
+from corral.schemas.files import AvroReader
+from corral.schemas.json_values import Cell, to_json, to_plain
+from corral.schemas.protobuf_fields import read_fields
+from corral.system.json_text import elements, members, on_one_line, skip_space, value_end
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.cli.messaging.input_file import InputFile
+    from corral.cli.messaging.schema_options import Encoders
+
+FORMATS: Final = ("lines", "json", "csv", "avro", "protobuf", "file")
+_CSV_SEPARATORS: Final = ",;\t|"
+_RECORD_BYTES_MAX: Final = (1 << 31) - 1
+_JSON_STRING: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"')
+_NOT_UTF8: Final = re.compile("[\udc80-\udcff]")
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The options that say where keys and values are."""
+
+    delimiter: str | None = None
+    key_separator: str | None = None
+    key_field: str | None = None
+    null: str | None = None
+    has_null_keys: bool = False
+    csv_separator: str | None = None
+    columns: tuple[str, ...] = ()
+
+
+class RecordReader:
+    """Has a method for each format. They raise InputError and SchemaError about :attr:`place`."""
+
+    def __init__(self, source: InputFile, layout: Layout, encoders: Encoders) -> None:
+        self._source = source
+        self._layout = layout
+        self._encoders = encoders
+        self.place = "the input"
+        """Where the current record begins, for messages."""
+
+    def read_lines(self) -> Iterator[NewRecord]:
+        """Each line is a value, or a key and a value."""
+        layout, encode = self._layout, self._encoders.encode_text
+        separator, unit = layout.key_separator, "line" if layout.delimiter is None else "record"
+        for number, line in enumerate(self._split(), 1):
+            self.place = f"{unit} {number}"
+            key = None
+            if separator and separator in line:
+                key, _, line = line.partition(separator)
+            elif not line.strip() and line != layout.null and (layout.key_field or self._encoders.value):
+                continue
+            elif separator and line.strip():
+                raise InputError(f"it has no {separator!r} after its key")
+            elif separator:
+                continue
+            elif layout.key_field:
+                key = self._key_of_json(line)
+            if layout.has_null_keys and not key:
+                key = None
+            yield NewRecord(encode("key", key), encode("value", None if line == layout.null else line))
+
+    def _split(self) -> Iterator[str]:
+        delimiter = self._layout.delimiter
+        if delimiter is None:
+            yield from (line.removesuffix("\n").removesuffix("\r") for line in self._source.lines())
+            return
+        rest = ""
+        for line in self._source.lines("\n"):
+            *complete, rest = (rest + line).split(delimiter)
+            yield from complete
+        if rest:
+            yield rest
+
+    def read_json(self) -> Iterator[NewRecord]:
+        """Each JSON document is a value, and so is each element of an array."""
+        for text in self._documents():
+            _check_utf8(text)
+            yield NewRecord(
+                self._encoders.encode_text("key", self._key_of_json(text)), self._encoders.encode_json(text)
+            )
+
+    def read_envelopes(self) -> Iterator[NewRecord]:
+        """Each JSON object describes a whole record."""
+        for text in self._documents():
+            try:
+                yield parse_record(text, self._encoders.encode_part)
+            except RecordFormatError as error:
+                hint = " (if the JSON is the value itself, use --input-format json)" if '"value"' not in text else ""
+                raise InputError(f"{error}{hint}") from None
+
+    def _documents(self) -> Iterator[str]:
+        pending: list[str] = []
+        depth = number = 0
+        for number, line in enumerate(self._source.lines(""), 1):
+            pending.append(line)
+            bare = _JSON_STRING.sub("", line)
+            depth += bare.count("{") + bare.count("[") - bare.count("}") - bare.count("]")
+            # A string never goes on in the next line.
+            if depth <= 0 or '"' in bare:
+                yield from self._documents_in(pending, number)
+                pending, depth = [], 0
+        yield from self._documents_in(pending, number)
+
+    def _documents_in(self, lines: list[str], last_number: int) -> Iterator[str]:
+        text = "".join(lines).replace("\r\n", "\n").replace("\r", "\n").rstrip("\n")
+        first = last_number - len(lines) + 1
+        end = 0
+        while (start := skip_space(text, end)) < len(text):
+            self.place = place = f"line {first + text.count(chr(10), 0, start)}"
+            try:
+                end = value_end(text, start)
+            except json.JSONDecodeError as error:
+                self.place = f"line {first + error.lineno - 1}"
+                begun = f" of the document from {place}" if place != self.place else ""
+                raise InputError(f"it is not JSON: {error.msg}, column {error.colno}{begun}") from None
+            if text[start] != "[":
+                yield on_one_line(text[start:end])
+                continue
+            for index, element in enumerate(elements(text[start:end]), 1):
+                self.place = f"element {index} of the array in {place}"
+                yield on_one_line(element)
+
+    def _key_of_json(self, text: str) -> str | None:
+        if self._layout.key_field is None:
+            return None
+        try:
+            value_end(text, skip_space(text, 0))
+        except json.JSONDecodeError as error:
+            raise InputError(f"--key-field needs JSON: {error.msg}, column {error.colno}") from None
+        key = self._find_key(dict(members(text)) if text.lstrip().startswith("{") else {})
+        return None if key == "null" else str(json.loads(key) if key.startswith('"') else key)
+
+    def _find_key(self, fields: dict[str, str]) -> str:
+        name = self._layout.key_field or ""
+        if name not in fields:
+            raise InputError(f"it has no field {name!r} for --key-field, only {', '.join(fields) or 'a plain value'}")
+        return fields[name]
+
+    def read_csv(self) -> Iterator[NewRecord]:
+        """Each row is a JSON object of strings, or a value of the schema."""
+        names = list(self._layout.columns)
+        for row in self._rows():
+            _check_utf8("".join(row))
+            if not names:
+                names = [name.strip() for name in row]
+                if repeated := [name for name in names if name and names.count(name) > 1]:
+                    raise InputError(f"the header has {repeated[0]!r} twice; without a header, use --columns")
+                continue
+            if len(row) != len(names):
+                raise InputError(
+                    f"it has {len(row)} cells, but the columns are {names}; see --csv-separator and --columns"
+                )
+            if unnamed := [cell for name, cell in zip(names, row, strict=True) if cell and not name]:
+                raise InputError(f"{unnamed[0][:40]!r} is in a column without a name")
+            cells = {name: cell for name, cell in zip(names, row, strict=True) if name}
+            key = self._find_key(cells) if self._layout.key_field else None
+            value = {name: None if cell == self._layout.null else Cell(cell) for name, cell in cells.items()}
+            yield NewRecord(self._encoders.encode_text("key", key), self._encoders.encode_value(value))
+
+    def _rows(self) -> Iterator[list[str]]:
+        lines = self._source.lines("")
+        head: list[str] = []
+        while sum(bool(line.strip()) for line in head) < 2 and (line := next(lines, "")):
+            head.append(line)
+        separator = self._layout.csv_separator
+        # Excel's way to name the separator.
+        if head and (declared := re.fullmatch(r'"?sep=(.)"?[\r\n]*', head[0])):
+            head[0], separator = "\n", separator or declared[1]
+        csv.field_size_limit(_RECORD_BYTES_MAX)
+        reader = csv.reader(itertools.chain(head, lines), delimiter=separator or _guess_separator(head), strict=True)
+        while True:
+            self.place = f"line {reader.line_num + 1}"
+            try:
+                row = next(reader, None)
+            except csv.Error as error:
+                raise InputError(f"it is not CSV: {error}") from None
+            if row is None:
+                return
+            if any(cell.strip() for cell in row):
+                yield row
+
+    def read_avro(self) -> Iterator[NewRecord]:
+        """Each record of a container file keeps its bytes, unless another schema is given."""
+        container = AvroReader(self._source.binary)
+        own = None if self._encoders.is_value_schema_given else self._encoders.adopt(container.schema_file)
+        for number, (data, value) in enumerate(container, 1):
+            self.place = f"record {number}"
+            key = self._key_of_json(to_json(value)) if self._layout.key_field else None
+            encoded = self._encoders.encode_value(to_plain(value)) if own is None else own.prefix + data
+            yield NewRecord(self._encoders.encode_text("key", key), encoded)
+            self.place = f"record {number + 1}"
+
+    def read_protobuf(self) -> Iterator[NewRecord]:
+        """Each message follows its length as a varint, as Java's ``writeDelimitedTo`` writes it."""
+        stream, encoder = self._source.binary, self._encoders.value
+        if encoder is not None and encoder.schema.kind != "Protobuf":
+            raise InputError(f"the schema is {encoder.schema.kind}, not Protobuf")
+        for number in itertools.count(1):
+            self.place = f"message {number}"
+            if not stream.peek(1):
+                return
+            size = _read_size(stream)
+            if size is None or len(data := stream.read(size)) < size:
+                raise InputError("it is truncated; each message must follow its length, or use --input-format file")
+            if encoder is None:
+                read_fields(data)
+            else:
+                encoder.schema.decode(data, encoder.message_path)
+            yield NewRecord(None, data if encoder is None else encoder.prefix + data)
+
+    def read_file(self) -> Iterator[NewRecord]:
+        """All of the input is one value. With a schema it is JSON."""
+        if self._encoders.value is None:
+            yield NewRecord(None, self._source.binary.read())
+        else:
+            yield NewRecord(None, self._encoders.encode_json("".join(self._source.lines())))
+
+
+def _read_size(stream: Any) -> int | None:
+    size = 0
+    for shift in range(0, 35, 7):
+        byte = stream.read(1)
+        if not byte:
+            break
+        size |= (byte[0] & 0x7F) << shift
+        if byte[0] < 0x80:
+            return size if size <= _RECORD_BYTES_MAX else None
+    return None
+
+
+def _guess_separator(lines: list[str]) -> str:
+    """The most frequent one outside quotes, in the first line that has any."""
+    for line in lines:
+        bare = re.sub(r'"[^"]*(?:"|$)', "", line)
+        most = max(map(bare.count, _CSV_SEPARATORS))
+        candidates = [separator for separator in _CSV_SEPARATORS if most and bare.count(separator) == most]
+        if len(candidates) > 1:
+            raise InputError(f"its cells may end at {' or '.join(map(repr, candidates))}: use --csv-separator")
+        if candidates:
+            return candidates[0]
+    return ","
+
+
+def _check_utf8(text: str) -> None:
+    if not text.isascii() and (wrong := _NOT_UTF8.search(text)):
+        raise InputError(f"byte 0x{ord(wrong[0]) & 0xFF:02x} is not UTF-8; name the encoding, as in --encoding cp1252")

@@ -1,0 +1,90 @@
+"""Schemas in files, and Avro's container files."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple
+
+from corral.schemas.framing import write_varint
+from corral.schemas.kinds import (
+    Schema,
+    SchemaError,
+    import_fastavro,
+    make_avro,
+    make_protobuf,
+    make_protobuf_of_descriptors,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+AVRO_MAGIC: Final = b"Obj\x01"
+_SYNC_BYTES: Final = 16
+
+
+class SchemaFile(NamedTuple):
+    """A schema, and its text for a registry. A compiled Protobuf schema has none."""
+
+    schema: Schema
+    text: str | None
+
+
+def read_schema_file(path: Path) -> SchemaFile:
+    """Avro's JSON or container file, or Protobuf's source or descriptor set. Raises SchemaError."""
+    try:
+        with path.open("rb") as file:
+            if file.peek().startswith(AVRO_MAGIC):
+                return AvroReader(file).schema_file
+            data = file.read()
+        if path.suffix in (".desc", ".pb", ".binpb", ".protoset"):
+            return SchemaFile(make_protobuf_of_descriptors(data, ""), None)
+        text = data.decode(json.detect_encoding(data))
+        schema = make_protobuf({path.name: text}, "", path.parent) if path.suffix == ".proto" else make_avro(text)
+    except (OSError, UnicodeDecodeError, SchemaError) as error:
+        raise SchemaError(f"{path}: {getattr(error, 'strerror', error)}") from None
+    return SchemaFile(schema, text)
+
+
+class AvroReader:
+    """Reads a container file. Raises SchemaError."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._fastavro = import_fastavro()
+        try:
+            self._blocks = self._fastavro.block_reader(file)
+            text = self._blocks.metadata["avro.schema"]
+        except Exception as error:
+            raise SchemaError(f"this is not an Avro container file: {error}") from None
+        self.schema_file = SchemaFile(make_avro(text), text)
+
+    def __iter__(self) -> Iterator[tuple[bytes, Any]]:
+        """The bytes and the value of each record."""
+        try:
+            for block in self._blocks:
+                stream = block.bytes_
+                data = stream.getvalue()
+                for _ in range(block.num_records):
+                    start = stream.tell()
+                    value = self._fastavro.schemaless_reader(stream, self.schema_file.schema.avro, None)
+                    yield data[start : stream.tell()], value
+        except Exception as error:
+            raise SchemaError(
+                f"the Avro file is truncated or cannot be read: {error or type(error).__name__}"
+            ) from None
+
+
+class AvroWriter:
+    """Makes a container file of records that are encoded already."""
+
+    def __init__(self, schema: Schema) -> None:
+        self._sync = os.urandom(_SYNC_BYTES)
+        stream = io.BytesIO()
+        import_fastavro().writer(stream, schema.avro, [], sync_marker=self._sync)
+        self.header = stream.getvalue()
+
+    def block(self, data: bytes) -> bytes:
+        """A block of one record. Count and size are zigzag varints."""
+        return write_varint(1 << 1) + write_varint(len(data) << 1) + data + self._sync

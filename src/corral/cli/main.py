@@ -64,6 +64,7 @@ SECTIONS: Final = {
         "doctor": Subcommand("corral.cli.doctor.command", "Say what is wrong or will go wrong, and how to fix it."),
         "backup": Subcommand("corral.cli.backup.command", "Save znodes, topics and groups while clients work."),
         "restore": Subcommand("corral.cli.backup.command", "Write a backup into an empty or another cluster."),
+        "takeover": Subcommand("corral.cli.takeover", "Take over the data of a stopped KRaft cluster in place."),
         "recover": Subcommand("corral.cli.recover", "Make topics of logs that the coordination service has lost."),
         "tiers": Subcommand("corral.cli.tiers", "Old segments of topics in a folder or an object store."),
         "certs": Subcommand("corral.cli.certs", "Make certificates for tests."),

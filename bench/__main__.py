@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from bench import tls
+from bench import publish, tls
 from bench.harness import brokers, machine
 from bench.harness.bench import PLACEMENTS, Bench, say
 from bench.harness.errors import BenchError
@@ -19,7 +19,8 @@ from bench.harness.million import Million
 from bench.harness.processes import lift_file_limit
 from bench.harness.report import Section
 from bench.harness.sides import REPOSITORY, sides_named
-from bench.kafka import compaction, controller, messaging, messaging_size, moving, stalls
+from bench.kafka import churn, compaction, controller, messaging, messaging_size, moving, recovery, stalls
+from bench.kafka import failover as broker_failover
 from bench.zookeeper import (
     children,
     clients,
@@ -55,6 +56,9 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "failover": lambda bench, _: failover.measure(bench),
     "resync": lambda bench, _: resync.measure(bench),
     "messaging": lambda bench, _: messaging.measure(bench),
+    "recovery": lambda bench, _: recovery.measure(bench),
+    "broker-failover": lambda bench, _: broker_failover.measure(bench),
+    "churn": lambda bench, _: churn.measure(bench),
     "messaging-size": lambda bench, _: messaging_size.measure(bench),
     "compaction": lambda bench, _: compaction.measure(bench),
     "moving": lambda bench, _: moving.measure(bench),
@@ -62,9 +66,8 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "controller": lambda bench, _: controller.measure(bench),
     "failures": lambda bench, _: failures.measure(bench),
 }
-_ROUNDS = 3
-_OTHER_ROUNDS = {
-    "messaging": 5,
+_ROUNDS = 5
+_FEWER_ROUNDS = {
     "messaging-size": 1,
     "compaction": 1,
     "moving": 1,
@@ -83,12 +86,12 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "--rounds",
         type=_positive,
-        help="how often each side has its turn; else 3, 5 for messaging, 1 where a turn takes long",
+        help="how often each side has its turn; else 5, or 1 where a turn takes long",
     )
-    add("-t", "--seconds", type=_positive, default=5, help="measured seconds of each load")
-    add("--warm-up", type=_positive, default=5, help="seconds of the same load before")
+    add("-t", "--seconds", type=_positive, default=10, help="measured seconds of each load")
+    add("--warm-up", type=_positive, default=10, help="seconds of the same load before")
     add("--works", default="", help="only these loads, with commas: see bench/README.md")
-    add("--brokers", default=",".join(brokers.SIDES), help="for messaging, recovery, broker-failover: which to run")
+    add("--brokers", default=",".join(brokers.SIDES), help="which of Kafka's brokers to run")
     add("--jvm-warm-up", type=int, default=60, help="for messaging: seconds of load for a new JVM broker")
     add("--churn-seconds", type=_positive, default=1200, help="for churn")
     add("--save", action="store_true", help="merge the figures into bench/results.json and update the pages")
@@ -103,7 +106,7 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "--plot", type=Path, default=REPOSITORY / "bench" / "failures.svg", help="for failures: data goes to a .csv too"
     )
-    add("--heap", type=_positive, default=2048, help="Apache's heap in MiB")
+    add("--heap", type=_positive, default=2048, help="heap of Apache ZooKeeper in MiB")
     add("--million-heap", type=_positive, help="the same for memory and restart; else fitted to what is alive in it")
     add("--sides", default="corral,apache", help="the pair to compare; a pair of equals shows the machine's noise")
     add("--placement", choices=PLACEMENTS, default="free", help="server and load on one core, on two, or anywhere")
@@ -206,7 +209,7 @@ def _measure(bench: Bench, wanted: list[str], arguments: argparse.Namespace) -> 
     for name in wanted:
         say(f"== {name}")
         try:
-            rounds = arguments.rounds or _OTHER_ROUNDS.get(name, _ROUNDS)
+            rounds = arguments.rounds or _FEWER_ROUNDS.get(name, _ROUNDS)
             sections = _MEASUREMENTS[name](replace(bench, rounds=rounds), million)
         except BenchError as error:
             failed = True
@@ -216,6 +219,8 @@ def _measure(bench: Bench, wanted: list[str], arguments: argparse.Namespace) -> 
             section.command = f'make bench ARGS="{name} {options}"'.replace(' "', '"')
             print(section.markdown(), flush=True)
             text += f"\n{section.markdown()}"
+        if bench.saves:
+            publish.publish()
         if markdown:
             markdown.write_text(text)
     return 1 if failed else 0

@@ -36,5 +36,4 @@ def measure(bench: Bench) -> list[Section]:
         with bench.server(side, settings) as server:
             return load(bench, f"127.0.0.1:{port}", work, [server.pid], "zkload-tls")
 
-    servers = "over TLS 1.3, each on a newly started server and an empty directory"
-    return [compare(bench, "Throughput with TLS", servers, WORKS, measure_one)]
+    return [compare(bench, "tls", WORKS, measure_one)]

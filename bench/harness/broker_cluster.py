@@ -1,5 +1,6 @@
 """Running brokers as one cluster: its topics, its CPU time and memory, and the loss of a leader."""
 
+import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -66,21 +67,30 @@ class BrokerCluster:
         """The sum of the topic's end offsets."""
         return sum(self._end_offsets(topic))
 
-    def kill_leader(self, topic: str, partition: int) -> tuple[Broker, float]:
-        """Return the killed broker, and the seconds until another one has acknowledged a record for the partition."""
+    def fail_over(self, topic: str, fault: signal.Signals) -> float:
+        """Signal the leader of a topic's only partition, and restart it once another broker has acknowledged a record.
+
+        Returns the seconds until then.
+        """
 
         def is_acknowledged() -> bool:
-            leader = self.brokers.get(self._partitions(topic)[partition].leader_id)
-            return leader is not None and leader.accepts(topic, partition)
+            leader = self.brokers.get(self._partitions(topic)[0].leader_id)
+            return leader is not None and leader.accepts(topic, 0)
 
-        until(lambda: len(self._partitions(topic)[partition].isr_nodes) == len(self.brokers) and is_acknowledged())
-        leader_id = self._partitions(topic)[partition].leader_id
-        killed = self.brokers.pop(leader_id)
+        until(lambda: len(self._partitions(topic)[0].isr_nodes) == len(self.brokers) and is_acknowledged())
+        leader_id = self._partitions(topic)[0].leader_id
+        leader = self.brokers.pop(leader_id)
         begun_s = time.monotonic()
-        killed.kill()
-        until(is_acknowledged)
-        self.brokers[leader_id] = killed
-        return killed, time.monotonic() - begun_s
+        leader.process.send_signal(fault)
+        try:
+            until(is_acknowledged)
+            outage_s = time.monotonic() - begun_s
+        finally:
+            leader.kill()
+        leader.start()
+        leader.wait_until_answering()
+        self.brokers[leader_id] = leader
+        return outage_s
 
     def _end_offsets(self, topic: str) -> list[int]:
         """Of the partitions that have a working leader."""

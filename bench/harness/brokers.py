@@ -60,6 +60,10 @@ class BrokerSide(ABC):
     def command(self, properties: Path) -> list[str]:
         """The command line that runs the broker in the foreground."""
 
+    def session_timeout(self, seconds: int) -> str:
+        """The property that says when a silent broker is given up."""
+        return f"{'broker' if self.is_kraft else 'zookeeper'}.session.timeout.ms={seconds * 1000}\n"
+
     @abstractmethod
     def prepare(self, properties: Path) -> None:
         """Do what the broker needs before its first start."""

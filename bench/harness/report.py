@@ -15,8 +15,8 @@ class Table:
     header: Sequence[str]
     rows: list[Sequence[str]] = field(default_factory=list)
 
-    def markdown(self) -> str:
-        widths = [max(map(len, column)) for column in zip(self.header, *self.rows, strict=True)]
+    def markdown(self, *, is_aligned: bool = True) -> str:
+        widths = [max(map(len, column)) * is_aligned for column in zip(self.header, *self.rows, strict=True)]
         rule = ["-" * max(width, 3) for width in widths]
         return "\n".join(_line(row, widths) for row in (self.header, rule, *self.rows))
 
@@ -78,8 +78,3 @@ def spread(values: Iterable[float]) -> str:
     if len(ordered) == 1:
         return number(ordered[0])
     return f"{number(median(ordered))} ({number(ordered[0])} to {number(ordered[-1])})"
-
-
-def compare_sides(title: str, ours: list[float], theirs: list[float]) -> tuple[str, ...]:
-    """A row of a table with both sides and their ratio."""
-    return (title, spread(ours), spread(theirs), to_one(ratio(median(ours), median(theirs))))

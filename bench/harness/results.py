@@ -29,6 +29,7 @@ METRICS = {
     "p99_ms": Metric("end-to-end p99, ms"),
     "p999_ms": Metric("p99.9, ms"),
     "memory_mib": Metric("resident memory, MiB"),
+    "growth_mib": Metric("growth from the second to the last quarter, MiB"),
     "batch_us": Metric("CPU per batch, µs"),
     "outage_ms": Metric("until the next write, ms"),
 }

@@ -8,11 +8,9 @@ from pathlib import Path
 from bench.harness import report
 from bench.harness.bench import Bench, say
 from bench.harness.brokers import (
-    ApacheBroker,
     Broker,
-    BrokerSide,
-    CorralBroker,
     ask,
+    chosen_sides,
     running_broker,
     until,
 )
@@ -44,8 +42,8 @@ def measure(bench: Bench) -> list[Section]:
     chance = random.Random(1)
     batches = [_batch(chance) for _ in range(_BATCHES)]
     size = sum(map(len, batches))
-    sides: tuple[BrokerSide, BrokerSide] = (CorralBroker(), ApacheBroker())
-    found: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
+    sides = chosen_sides(bench)
+    found: dict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in sides])
     for round_number in range(1, bench.rounds + 1):
         for index, side in enumerate(sides):
             with running_broker(bench, side, _SETTINGS) as broker:
@@ -55,13 +53,12 @@ def measure(bench: Bench) -> list[Section]:
                 found["time"][index].append(size / 1e6 / took_s)
                 found["cpu"][index].append(cpu_s * 1e9 / _BATCHES / _RECORDS)
                 found["left"][index].append(left / 1e6)
-    table = Table(("", "Corral", "Apache", "ratio"))
+    table = Table(("", *(side.name for side in sides)))
     for name, title in (("time", "MB/s"), ("cpu", "CPU for a record, ns"), ("left", "MB left")):
-        table.rows.append(report.compare_sides(title, *found[name]))
+        table.rows.append((title, *map(report.spread, found[name])))
     how = (
         f"{_BATCHES * _RECORDS:,} records of {len(_VALUE)} bytes with {_KEYS:,} keys, {size / 1e6:.0f} MB, "
-        f"{report.turns(bench.rounds)}. Each broker has compacted {_TURNS - 1} such logs before. Apache is "
-        f"{sides[1].name}."
+        f"{report.turns(bench.rounds)}. Each broker has compacted {_TURNS - 1} such logs before."
     )
     return [Section("Compaction", how, [table])]
 

@@ -110,11 +110,9 @@ class _Runner:
         arrived = run["received"] / workload.groups if workload.groups else cluster.count_offsets(topic)
         if run["duplicates"] or not run["records"] or run["acknowledged"] != sent or arrived != sent:
             raise BenchError(f"{cluster.side.name}, {workload.title}: not every record arrived exactly once: {run}")
-        figures = {
-            "records_s": run["records"] / run["seconds"],
-            "cpu_us": run["cpu_s"] * 1e6 / run["records"],
-            "memory_mib": cluster.resident_mib(),
-        }
+        figures = {"cpu_us": run["cpu_s"] * 1e6 / run["records"], "memory_mib": cluster.resident_mib()}
+        if not workload.rate:
+            figures["records_s"] = run["records"] / run["seconds"]
         # Flat out, the latency is only the length of the producers' queues.
         if workload.rate or workload.transaction:
             figures["p99_ms"] = run["p99_ms"]

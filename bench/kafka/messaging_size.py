@@ -9,10 +9,8 @@ from contextlib import contextmanager
 from bench.harness import report
 from bench.harness.bench import Bench, say
 from bench.harness.brokers import (
-    ApacheBroker,
     Broker,
-    BrokerSide,
-    CorralBroker,
+    chosen_sides,
     running_broker,
     until,
 )
@@ -44,22 +42,21 @@ _FIGURES = {
 
 
 def measure(bench: Bench) -> list[Section]:
-    """The figures of both sides, one after the other."""
-    sides: tuple[BrokerSide, BrokerSide] = (CorralBroker(), ApacheBroker())
-    found: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
+    """The figures of all sides, one after the other."""
+    sides = chosen_sides(bench)
+    found: dict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in sides])
     for round_number in range(1, bench.rounds + 1):
         for index, side in enumerate(sides):
             with running_broker(bench, side, _SETTINGS) as broker:
                 for name, figure in _measure_one(bench, broker):
                     found[name][index].append(figure)
                     say(f"round {round_number}, {side.name}, {_FIGURES[name]}: {report.number(figure)}")
-    table = Table(("", "Corral", "Apache", "ratio"))
+    table = Table(("", *(side.name for side in sides)))
     for name, title in _FIGURES.items():
-        table.rows.append(report.compare_sides(title, *found[name]))
+        table.rows.append((title, *map(report.spread, found[name])))
     how = (
         f"One broker with {_TOPICS * _PARTITIONS:,} partitions and {bench.log_gb} GB of log, "
-        f"{report.turns(bench.rounds)}. Both sides have the same properties and a Corral server for coordination. "
-        f"Apache is {sides[1].name}."
+        f"{report.turns(bench.rounds)}."
     )
     return [Section("Ten times the usual size", how, [table])]
 
@@ -83,7 +80,7 @@ def _measure_one(bench: Bench, broker: Broker) -> Iterator[tuple[str, float]]:
     written = 0.0
     while written < bench.log_gb * 1000:
         load = ("-r", 1024, "-b", 262144, "-p", 5, "-w", 0, "-t", _FILLING_S)
-        written += run("kafkaload", broker.address, "produce", "filled", *load)[-1]["mb_s"] * _FILLING_S
+        written += run("kafkaload", broker.address, "filled", *load)[-1]["mb_s"] * _FILLING_S
     yield "filled", resident_mib(broker.process.pid)
     begun_s = time.monotonic()
     broker.stop()
@@ -96,13 +93,13 @@ def _measure_one(bench: Bench, broker: Broker) -> Iterator[tuple[str, float]]:
 def _slowest_ms(bench: Bench, broker: Broker) -> float:
     """p99.9 of one record in flight."""
     options = ("-r", 100, "-b", 1, "-w", bench.warm_up_s, "-t", bench.measure_s)
-    return run("kafkaload", broker.address, "produce", "one", *options)[-1]["p999_us"] / 1000
+    return run("kafkaload", broker.address, "one", *options)[-1]["p999_us"] / 1000
 
 
 @contextmanager
 def _load(broker: Broker, topic: str, *options: str | int) -> Iterator[None]:
     """Another load beside the measured one."""
-    command = [str(program("kafkaload")), broker.address, "produce", topic, *map(str, options)]
+    command = [str(program("kafkaload")), broker.address, topic, *map(str, options)]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
             yield

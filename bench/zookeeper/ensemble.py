@@ -16,11 +16,7 @@ WORKS = (
 
 
 def measure(bench: Bench) -> list[Section]:
-    servers = (
-        f"each on {MEMBERS} newly started servers as one ensemble and empty directories, the connections spread over "
-        "them; CPU is that of all servers together"
-    )
-    return [compare(bench, "Throughput of an ensemble", servers, WORKS, lambda side, work: _one(bench, side, work))]
+    return [compare(bench, "ensemble", WORKS, lambda side, work: _one(bench, side, work))]
 
 
 def _one(bench: Bench, side: Side, work: Work) -> Figures:

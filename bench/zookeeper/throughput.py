@@ -1,15 +1,14 @@
 """Operations a second, CPU per operation and latency under the loads of zkload."""
 
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from statistics import median
 
-from bench.harness import report
+from bench.harness import results
 from bench.harness.bench import Bench, say
 from bench.harness.errors import BenchError
 from bench.harness.programs import Figures, run
-from bench.harness.report import Section, Table
+from bench.harness.report import Section
+from bench.harness.results import Result
 from bench.harness.sides import Side
 
 
@@ -34,40 +33,30 @@ WORKS = (
 )
 
 _SET = ("-n", 1000, "-b", 1024)
-Results = dict[tuple[str, int], list[Figures]]
-"""What zkload printed in each round, by name of the work and number of the side."""
 
 
 def measure(bench: Bench) -> list[Section]:
-    servers = "each on a newly started server and an empty directory"
-    return [compare(bench, "Throughput", servers, WORKS, lambda side, work: _measure_one(bench, side, work))]
+    return [compare(bench, "throughput", WORKS, lambda side, work: _measure_one(bench, side, work))]
 
 
 def compare(
-    bench: Bench, title: str, servers: str, works: Sequence[Work], measure_one: Callable[[Side, Work], Figures]
+    bench: Bench, measurement: str, works: Sequence[Work], measure_one: Callable[[Side, Work], Figures]
 ) -> Section:
-    """The section on those of the works that are wanted; `servers` says what each turn is made on."""
-    wanted = _wanted(bench.works, works)
-    results: Results = defaultdict(list)
-    for round_number in range(1, bench.rounds + 1):
-        for work in wanted:
-            for index, side in enumerate(bench.sides):
-                figures = measure_one(side, work)
-                if not figures["ops"]:
-                    raise BenchError(f"{side.name} answered nothing under the load {work.name}")
-                results[work.name, index].append(figures)
-                say(
-                    f"round {round_number}, {work.title}, {side.name}: {figures['ops_s']:,.0f} ops/s, "
-                    f"{figures['cpu_us_per_op']:.1f} us CPU/op, p99.9 {figures['p999_us'] / 1000:.1f} ms"
+    """The section on those of the works that are wanted."""
+    measured = []
+    for work in _wanted(bench.works, works):
+        result = Result(measurement, work.name, work.title, bench.measure_s)
+        for round_number, _, side in bench.turns():
+            figures = measure_one(side, work)
+            if figures["errors"] or not figures["ops"]:
+                raise BenchError(
+                    f"{side.name}, {work.name}: {figures['errors']:.0f} errors, {figures['ops']:.0f} responses"
                 )
-    return Section(
-        title,
-        f"`zkload`, 1,000 znodes of 1 KiB, {bench.measure_s} s after {bench.warm_up_s + 2} s of the same load, "
-        f"{bench.rounds} rounds in turn, {servers}; median (smallest to largest). "
-        f"Apache's heap: {bench.heap_mib} MiB at most.",
-        [_rates(bench, wanted, results), _latencies(bench, wanted, results)],
-        _errors(bench, wanted, results),
-    )
+            rate, cpu_us, p999_ms = figures["ops_s"], figures["cpu_us_per_op"], figures["p999_us"] / 1000
+            result.add(side.name, {"ops_s": rate, "cpu_us_per_op": cpu_us, "p999_ms": p999_ms})
+            say(f"round {round_number}, {work.title}, {side.name}: {rate:,.0f} ops/s, {cpu_us:.1f} us CPU/op")
+        measured.append(results.keep(bench, result))
+    return results.section(measurement, measured)
 
 
 def _wanted(names: tuple[str, ...], works: Sequence[Work]) -> list[Work]:
@@ -90,56 +79,3 @@ def load(bench: Bench, addresses: str, work: Work, pids: Sequence[int], program:
     run(program, addresses, *options, *_SET, "-t", bench.warm_up_s)
     counted = ",".join(map(str, pids))
     return run(program, addresses, *options, *_SET, "-k", "-t", bench.measure_s, "-P", counted)[-1]
-
-
-def _medians(results: Results, work: Work, figure: str) -> tuple[float, float]:
-    ours, theirs = (median(figures[figure] for figures in results[work.name, index]) for index in (0, 1))
-    return ours, theirs
-
-
-def _rates(bench: Bench, works: list[Work], results: Results) -> Table:
-    names = [side.name for side in bench.sides]
-    rates, cpus = ([f"{name} {unit}" for name in names] for unit in ("ops/s", "CPU us/op"))
-    table = Table(("work", *rates, "ratio", *cpus, "ratio"))
-    for work in works:
-        row = [work.title]
-        for figure, as_ratio in (("ops_s", _more), ("cpu_us_per_op", _less)):
-            rounds = [[one[figure] for one in results[work.name, index]] for index in (0, 1)]
-            row += [*map(report.spread, rounds), as_ratio(*map(median, rounds))]
-        table.rows.append(row)
-    return table
-
-
-def _more(ours: float, theirs: float) -> str:
-    return report.to_one(report.ratio(ours, theirs))
-
-
-def _less(ours: float, theirs: float) -> str:
-    return report.one_to(report.ratio(theirs, ours))
-
-
-def _latencies(bench: Bench, works: list[Work], results: Results) -> Table:
-    ours, theirs = (side.name for side in bench.sides)
-    header = ["work"]
-    figures = {"p50_us": "p50", "p999_us": "p99.9", "max_us": "max"}
-    for title in figures.values():
-        header += [f"{title} ms {ours}", theirs]
-    table = Table(header)
-    for work in works:
-        row = [work.title]
-        for figure in figures:
-            our_time, their_time = _medians(results, work, figure)
-            row += [report.milliseconds(our_time), report.milliseconds(their_time)]
-        table.rows.append(row)
-    return table
-
-
-def _errors(bench: Bench, works: list[Work], results: Results) -> list[str]:
-    """Remarks on requests that failed: there should be none."""
-    remarks = []
-    for work in works:
-        for index, side in enumerate(bench.sides):
-            errors = sum(figures["errors"] for figures in results[work.name, index])
-            if errors:
-                remarks.append(f"{side.name}, {work.title}: {errors:.0f} requests or connections failed")
-    return remarks

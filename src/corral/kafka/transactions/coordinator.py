@@ -39,7 +39,8 @@ from corral.system.timers import Timers
 log: Final = logging.getLogger(__name__)
 
 EXPIRY_INTERVAL_MS: Final = 3_600_000
-"""How often unused transactional ids are looked for."""
+"""How often unused transactional ids are looked for, unless they expire sooner than that."""
+_SHORTEST_EXPIRY_INTERVAL_MS: Final = 10_000
 _EXPIRY: Final = "expiry"
 """The timer for it."""
 _SHORTEST_TIMEOUT_MS: Final = 1000
@@ -144,7 +145,7 @@ class TransactionCoordinator:
         """Serve the transactional ids of a partition, and complete transactions whose result was decided."""
         self._loading.discard(partition)
         if not self._timers.is_running(_EXPIRY):
-            self._timers.start(_EXPIRY, now_ms + EXPIRY_INTERVAL_MS, self._expire)
+            self._schedule_expiry(now_ms)
         for entry in tuple(self._partitions[partition].values()):
             if entry.current.state.is_ending:
                 self._write_markers(entry, now_ms)
@@ -463,9 +464,15 @@ class TransactionCoordinator:
         )
         self._store(entry, transitions.fence(entry.current, self._wall_ms()), aborted, now_ms)
 
+    def _schedule_expiry(self, now_ms: int) -> None:
+        interval_ms = min(
+            EXPIRY_INTERVAL_MS, max(self._settings.transactional_id_expiration_ms, _SHORTEST_EXPIRY_INTERVAL_MS)
+        )
+        self._timers.start(_EXPIRY, now_ms + interval_ms, self._expire)
+
     def _expire(self, now_ms: int) -> None:
         """Forget transactional ids that were not used for ``transactional.id.expiration.ms``."""
-        self._timers.start(_EXPIRY, now_ms + EXPIRY_INTERVAL_MS, self._expire)
+        self._schedule_expiry(now_ms)
         oldest_ms = self._wall_ms() - self._settings.transactional_id_expiration_ms
         for partition, entries in self._partitions.items():
             expired = [

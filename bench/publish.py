@@ -1,0 +1,68 @@
+"""Writes the tables of README.md and bench/RESULTS.md from the result file: `python -m bench.publish`.
+
+A page marks each generated table with `<!-- results: NAME -->` before it and `<!-- end -->` after it.
+"""
+
+import re
+
+from bench.harness import results
+from bench.harness.report import Table
+from bench.harness.results import METRICS, OURS, Result, with_range
+from bench.harness.sides import REPOSITORY
+from bench.kafka.workloads import HEADLINE
+
+PAGES = (REPOSITORY / "README.md", REPOSITORY / "bench" / "RESULTS.md")
+_BLOCK = re.compile(r"(<!-- results: ([\w-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
+_README_ROWS = (
+    *(("Kafka", "messaging", name, ("records_s", "cpu_us", "p99_ms")) for name in HEADLINE),
+    ("Kafka", "messaging", "p100", ("memory_mib",)),
+    ("Kafka", "broker-failover", "killed", ("outage_ms",)),
+    ("Kafka", "broker-failover", "silent", ("outage_ms",)),
+    ("ZooKeeper", "throughput", "reads-30x32", ("ops_s",)),
+    ("ZooKeeper", "throughput", "writes-30x32", ("ops_s",)),
+    ("ZooKeeper, three servers", "ensemble", "writes-30x32", ("ops_s",)),
+    ("ZooKeeper", "failover", "killed", ("outage_ms",)),
+)
+"""Service, measurement, load and metrics. They are chosen before the run, so that losses show, too."""
+
+
+def render(page: str, measured: list[Result]) -> str:
+    """The page with its tables up to date."""
+    return _BLOCK.sub(lambda block: f"{block[1]}{_block(block[2], measured)}\n{block[3]}", page)
+
+
+def _block(name: str, measured: list[Result]) -> str:
+    if name == "headline":
+        return _headline(measured).markdown(is_aligned=False)
+    chosen = [result for result in measured if result.measurement == name]
+    if not chosen:
+        return "Not measured yet."
+    revisions = ", ".join(dict.fromkeys(result.revision for result in chosen))
+    picture = "\n\n![resident memory over time](churn.svg)" if name == "churn" else ""
+    return f"{results.table(chosen).markdown(is_aligned=False)}{picture}\n\nMeasured at {revisions}."
+
+
+def _headline(measured: list[Result]) -> Table:
+    by_name = {(result.measurement, result.name): result for result in measured}
+    table = Table(("Load", "Figure", "Corral", "Apache", "Ratio"))
+    for service, measurement, name, metrics in _README_ROWS:
+        if (result := by_name.get((measurement, name))) is None:
+            continue
+        load = f"{service}: {result.label}"
+        for metric in metrics:
+            sides = result.figures.get(metric, {})
+            if OURS in sides and (rival := result.best_rival(metric)):
+                cells = with_range(sides[OURS]), with_range(sides[rival]), result.ratio(metric)
+                table.rows.append((load, METRICS[metric].title, *cells))
+                load = ""
+    return table
+
+
+def publish() -> None:
+    """Update both pages."""
+    for page in PAGES:
+        page.write_text(render(page.read_text(), results.load()))
+
+
+if __name__ == "__main__":
+    publish()

@@ -92,7 +92,6 @@ install_jars tools/peers/curator/pom.xml "$peers/curator"
 install_jars tools/peers/kafka/pom.xml "$peers/kafka"
 install_jars tools/peers/kafka-4/pom.xml "$peers/kafka-4"
 install_jars tools/peers/kafka-0.11/pom.xml "$peers/kafka-0.11"
-install_jars tools/peers/mirror-maker/pom.xml "$peers/mirror-maker"
 install_jars tools/peers/debezium/pom.xml "$peers/debezium"
 install_go_modules
 install_program mysql-8.0 mysqld mysql-server=8.0.33

@@ -68,7 +68,7 @@ class Services:
                 log.warning("admin.server.port=%d: %s", self.config.admin.admin_server_port, error.strerror or error)
         try:
             await self._start()
-        except BaseException:
+        except (Exception, asyncio.CancelledError):
             # The process may go on, as a test does: nothing may keep a port or a directory.
             if self._client is not None:
                 await self._client.close()

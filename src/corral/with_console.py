@@ -61,7 +61,9 @@ class WithConsole(Generic[P]):
         """The console must not use the identity of its service: that may do everything, and anybody may open a page."""
         service: Any = self.service
         if isinstance(service, Services):
-            needs_file = service.coordination is None and service.config.zookeeper_client.enable
+            node = service.config.node
+            is_secured = node is not None and bool(node.listeners[0].tls or node.login)
+            needs_file = service.coordination is None and (service.config.zookeeper_client.enable or is_secured)
             if _endpoint(service).security_protocol != _PLAINTEXT and self._settings.command_config is None:
                 log.warning(
                     "the console cannot show topics: no listener is PLAINTEXT, and console.commandConfig does not name"
@@ -71,7 +73,7 @@ class WithConsole(Generic[P]):
             needs_file = service.config.secure.is_only_port
         if needs_file and self._settings.client_configuration is None:
             log.warning(
-                "the console cannot show znodes: the coordination service takes only TLS, and"
+                "the console cannot show znodes: the coordination service needs TLS or SASL, and"
                 " console.clientConfiguration does not name a file with the settings of a client"
             )
 

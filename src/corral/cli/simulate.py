@@ -50,6 +50,7 @@ def _print_invariants(context: click.Context, _option: click.Parameter, is_asked
     help="Decides everything that happens. The same seed repeats a run.",
 )
 @click.option("--kafka", is_flag=True, help="Simulate brokers with Kafka clients, and their coordination service.")
+@click.option("--kraft", is_flag=True, help="With --kafka: nodes of Kafka 4, whose controllers replace the service.")
 @click.option("--brokers", type=click.IntRange(1, 9), help="Brokers, with --kafka.  [default: random, 1 to 5]")
 @click.option("--runs", type=click.IntRange(min=1), help="How many seeds to run, one after another.  [default: 1]")
 @click.option(
@@ -83,6 +84,7 @@ def _print_invariants(context: click.Context, _option: click.Parameter, is_asked
 def simulate(
     seed: int,
     kafka: bool,
+    kraft: bool,
     brokers: int | None,
     runs: int | None,
     real_minutes: float | None,
@@ -115,6 +117,8 @@ def simulate(
         raise click.UsageError("--servers, --observers and --clients do not go with --kafka")
     if brokers is not None and not kafka:
         raise click.UsageError("--brokers needs --kafka")
+    if kraft and not kafka:
+        raise click.UsageError("--kraft needs --kafka")
     given: Given = {"seconds": minutes * 60, "faults": faults}
     if servers is not None:
         given["servers"] = servers
@@ -126,7 +130,7 @@ def simulate(
     seeds = progress.limit(seed, runs)
     show = None if quiet or real_minutes else click.echo
 
-    run_broker = partial(simulate_drawn, seconds=minutes * 60, faults=faults, brokers=brokers)
+    run_broker = partial(simulate_drawn, seconds=minutes * 60, faults=faults, brokers=brokers, kraft=kraft)
 
     def one_by_one() -> Iterator[Verdict | BrokerVerdict]:
         for each in seeds:
@@ -167,7 +171,7 @@ def _options(verdict: Verdict | BrokerVerdict) -> str:
     from corral.simulation.zookeeper.run import Verdict
 
     if not isinstance(verdict, Verdict):
-        return f"--kafka --brokers {verdict.scenario.brokers}"
+        return f"--kafka{' --kraft' if verdict.scenario.kraft else ''} --brokers {verdict.scenario.brokers}"
     scenario = verdict.scenario
     return f"--servers {scenario.servers} --observers {scenario.observers} --clients {scenario.clients}"
 

@@ -624,6 +624,7 @@ def connect(
     elif ssl is not None:
         given = ssl
         context = lambda: given  # noqa: E731
+    introduce = getattr(login, "introduce", None)
     settings = Settings(
         addresses,
         chroot,
@@ -632,12 +633,13 @@ def connect(
         read_only,
         context,
         revocation,
-        login,
+        login if introduce is None else None,
         backoff_first,
         backoff_max,
         max_request_bytes,
         max_reply_bytes,
         heartbeat,
         default_acl,
+        introduce,
     )
     return Client(settings, random if random is not None else Random())

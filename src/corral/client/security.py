@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from corral.system.net.preamble import Channel, Hello, Preamble
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -26,6 +27,9 @@ _ALWAYS_READ: Final = frozenset(
         "server.principal",
         "clientCnxnSocket",
         "fips-mode",
+        "security.protocol",
+        "sasl.mechanism",
+        "sasl.jaas.config",
     }
 )
 """Settings that are understood, or whose every value leads to the same."""
@@ -73,6 +77,20 @@ class Login:
 
 
 @dataclass(frozen=True, slots=True)
+class ControllerLogin(Login):
+    """A login with SASL PLAIN or SCRAM at the controller listener of a Kafka 4 node."""
+
+    mechanism: str = "PLAIN"
+
+    async def introduce(self, preamble: Preamble, host: str) -> None:
+        """Authenticate before the session begins. Raises OSError, AuthenticationError."""
+        from corral.sasl.credentials import Credentials
+
+        exchange = Credentials(self.mechanism, self.user, self.password).begin(secrets.token_hex(20))
+        await preamble.introduce(Hello(Channel.CLIENT, mechanism=self.mechanism), exchange)
+
+
+@dataclass(frozen=True, slots=True)
 class KerberosLogin:
     """A login with Kerberos, which needs the extra ``corral[kerberos]``.
 
@@ -106,6 +124,8 @@ class Security:
 def read_security(properties: Mapping[str, str] | Path | str) -> Security:
     """Read the settings of a Java client, from a file or a mapping. The prefix ``zookeeper.`` may be left out.
 
+    For a controller listener they are those of a Kafka client, with ``security.protocol``.
+
     Raises:
         ConfigError: the file, or one that it names, cannot be used.
     """
@@ -122,9 +142,15 @@ def read_security(properties: Mapping[str, str] | Path | str) -> Security:
         if key not in guarded and (meant := closest_key(key, guarded, CLEARLY_MEANT)):
             raise ConfigError(f"unknown key {key} is refused; did you mean {_KAFKA_NAMES.get(meant, meant)}?", key)
         refuse_placeholder(key, text, "write the secret itself, or name a file with passwordPath")
-    contexts = _read_tls(settings) if _switch(settings, "client.secure", default=False) else None
+    protocol = settings.get("security.protocol", "PLAINTEXT").upper()
+    if protocol not in ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"):
+        raise ConfigError(f"security.protocol={protocol} is not a protocol of Kafka", "security.protocol")
+    has_tls = _switch(settings, "client.secure", default=False) or protocol.endswith("SSL")
+    contexts = _read_tls(settings) if has_tls else None
     is_to_log_in = settings.get("sasl.client", "true").lower() == "true"
     login = _read_login(settings, properties) if is_to_log_in and _LOGIN_FILE in settings else None
+    if protocol.startswith("SASL_"):
+        login = _read_controller_login(settings)
     used = _ALWAYS_READ if contexts is None else _ALWAYS_READ | _TLS_KEYS
     return Security(contexts, login, tuple(key for key in settings if key not in used))
 
@@ -181,6 +207,24 @@ def _store(settings: Mapping[str, str], name: str) -> StoreFile | None:
         password=settings.get(f"ssl.{name}.password", ""),
         password_file=Path(password_file) if password_file else None,
     )
+
+
+def _read_controller_login(settings: Mapping[str, str]) -> ControllerLogin:
+    from corral.sasl.jaas import JaasError, parse_jaas_setting
+    from corral.sasl.scram import HASHES
+
+    mechanism, supported = settings.get("sasl.mechanism", "GSSAPI").upper(), ("PLAIN", *HASHES)
+    if mechanism not in supported:
+        raise ConfigError(
+            f"sasl.mechanism={mechanism} is refused; accepted is {', '.join(supported)}", "sasl.mechanism"
+        )
+    try:
+        options = parse_jaas_setting(settings["sasl.jaas.config"]).options
+        return ControllerLogin(options["username"], options["password"], mechanism)
+    except (JaasError, KeyError):
+        raise ConfigError(
+            "sasl.jaas.config needs a login module with username and password", "sasl.jaas.config"
+        ) from None
 
 
 def _read_login(settings: Mapping[str, str], properties: Mapping[str, str]) -> Login | KerberosLogin | None:

@@ -14,13 +14,12 @@ from corral.system.net.preamble import Channel, Hello, Preamble, RefusedError
 from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from corral.kafka.client.connection import Authenticator
     from corral.kafka.server.config.node import NodeSettings
     from corral.system.host import Machine
     from corral.system.net.address import Address
-    from corral.system.tls.contexts import Contexts
 
 log = logging.getLogger(__name__)
 
@@ -30,17 +29,21 @@ _STATUS_TIMEOUT_S: Final = 2.0
 class Dialer:
     """Opens channels to controllers."""
 
-    def __init__(self, node: NodeSettings | None, cluster_id: str | None, machine: Machine) -> None:
-        """Without ``node`` the listener is PLAINTEXT. Raises ConfigError."""
+    def __init__(
+        self, node: NodeSettings | None, cluster_id: str | None, machine: Machine, node_id: int | None = None
+    ) -> None:
+        """Without ``node`` the listener is PLAINTEXT. A tool has no ``node_id``. Raises ConfigError."""
         self.cluster_id = cluster_id
-        self.contexts: Contexts | None = None
+        self.tls: Callable[[], ssl.SSLContext] | None = None
+        """The context for the next connection."""
+        self._node_id = node_id
         self._authenticator: Authenticator | None = None
         self._limited_log = RateLimitedLog(machine.clock, log)
         # Imported here because a member without TLS or SASL needs less memory without them.
         if node is not None and node.listeners[0].tls is not None:
             from corral.system.tls.contexts import Contexts
 
-            self.contexts = Contexts(node.listeners[0].tls, is_server=False)
+            self.tls = Contexts(node.listeners[0].tls, is_server=False).current
         if node is not None and node.login is not None:
             from corral.kafka.client.authentication import make_authenticator
 
@@ -51,15 +54,15 @@ class Dialer:
         authenticator = self._authenticator
         try:
             if authenticator is None:
-                return await preamble.introduce(Hello(channel, self.cluster_id), None)
-            hello = Hello(channel, self.cluster_id, authenticator.mechanism)
+                return await preamble.introduce(Hello(channel, self.cluster_id, None, self._node_id), None)
+            hello = Hello(channel, self.cluster_id, authenticator.mechanism, self._node_id)
             return await preamble.introduce(hello, await authenticator.begin(host))
         except AuthenticationError as error:
             raise RefusedError(f"authentication has failed: {error}") from None
 
     async def open(self, address: Address, channel: Channel, timeout_s: float) -> tuple[Preamble, bytes]:
         """A connection that is ready for the protocol of a channel, and the response. Raises OSError."""
-        tls = None if self.contexts is None else self.contexts.current()
+        tls = None if self.tls is None else self.tls()
         try:
             _, preamble = await dial(Preamble, *address, timeout_s=timeout_s, tls=tls)
             try:

@@ -54,7 +54,9 @@ class Member:
         """Set once the member knows its quorum."""
         self._settings = settings
         self._machine = machine = machine or Machine()
-        self._dialer = Dialer(settings.secured and settings.secured.node, settings.cluster_id, machine)
+        self._dialer = Dialer(
+            settings.secured and settings.secured.node, settings.cluster_id, machine, settings.node_id
+        )
         self._gate = Gate(self._cluster_id, lambda: self.status().encode(), machine)
         self._discovery = Discovery(settings)
         self._admissions: list[ListenerAdmission] = []
@@ -76,7 +78,7 @@ class Member:
             if has_data:
                 await self._start_peer(votes_without_history=False)
                 self._discovery.knows_history = False
-        except BaseException:
+        except (Exception, asyncio.CancelledError):
             await self.stop()
             raise
         for admission in self._admissions:

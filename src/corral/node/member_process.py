@@ -43,7 +43,7 @@ class MemberProcess:
         with theirs:
             # -P keeps the working directory out of the module path.
             command = [sys.executable, "-P", "-m", "corral.node.member_main"]
-            self._process = subprocess.Popen(command, stdin=theirs)
+            self._process = subprocess.Popen(command, stdin=theirs.fileno())
         reader, self._writer = await asyncio.open_connection(sock=ours)
         started: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._watch = asyncio.create_task(self._follow(reader, started))

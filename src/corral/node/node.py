@@ -36,6 +36,8 @@ class Node(Services):
         self._is_real = machine is None
         self._host = machine or Machine()
         self._tasks: list[asyncio.Task[None]] = []
+        self._runs_broker = self.settings.is_broker
+        self._accepts_loss = False
 
     @property
     def failed(self) -> Exception | None:
@@ -44,7 +46,7 @@ class Node(Services):
 
     async def start(self) -> None:
         """Return once the node serves. Raises StorageError, OSError, ConfigError, AuthFailedError, MembershipError."""
-        self._storage = open_storage(self.config, self.settings, self._host.filesystem)
+        self._storage = open_storage(self.config, self.settings, self._host.filesystem, accepts_loss=self._accepts_loss)
         self.quorum = self._quorum = QuorumClient(self.config, self._storage.cluster_id, self._host)
         if self._storage.member is not None:
             self.member = self._make_member(self._storage.member)
@@ -52,9 +54,15 @@ class Node(Services):
             self._tasks.append(asyncio.create_task(self._end_with(self.member)))
         try:
             await self._start_unless_ended()
-        except BaseException:
+        except (Exception, asyncio.CancelledError):
             await self._stop_controller()
             raise
+
+    async def start_without_broker(self, *, accepts_loss: bool) -> client.Client:
+        """Start for a recovery. With ``accepts_loss``, a controller without metadata may begin a new cluster."""
+        self._runs_broker, self._accepts_loss = False, accepts_loss
+        await self.start()
+        return self._quorum.zookeeper
 
     async def _start_unless_ended(self) -> None:
         """A controller that fails ends the wait for the quorum."""
@@ -71,7 +79,7 @@ class Node(Services):
 
     def _make_member(self, settings: MemberSettings) -> Program:
         # Imported here because each process needs only one of them.
-        if self.settings.is_broker and self._is_real:
+        if self._runs_broker and self._is_real:
             from corral.node.member_process import MemberProcess
 
             return MemberProcess(settings)
@@ -99,7 +107,7 @@ class Node(Services):
         return self._client
 
     async def _start(self) -> None:
-        await (super()._start() if self.settings.is_broker else self.connect())
+        await (super()._start() if self._runs_broker else self.connect())
 
     async def stop(self) -> None:
         """Stop the broker first, because its controlled shutdown needs the quorum."""

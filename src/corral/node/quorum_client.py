@@ -44,7 +44,7 @@ class QuorumClient:
         self._node = node = config.node
         self._session_s = config.zookeeper.zookeeper_session_timeout_ms / 1000
         self._machine = machine
-        self.dialer = Dialer(node, cluster_id, machine)
+        self.dialer = Dialer(node, cluster_id, machine, node.node_id)
         self.listener = node.listeners[0].name
         self.zookeeper: _Client
         """Set by :meth:`connect`."""
@@ -52,8 +52,8 @@ class QuorumClient:
         own = (node.own_address,) if node.is_controller else ()
         self._configured = self._addresses = tuple(dict.fromkeys((*node.controllers, *own)))
 
-    async def connect(self, timeout_s: float, *, heartbeat: bool = True) -> client.Client:
-        """Begin a session. Raises ConnectionLoss, AuthFailedError."""
+    def make_client(self, timeout_s: float, *, heartbeat: bool = True) -> _Client:
+        """A client of the controllers; not started."""
         settings = client.connect(
             map(str, self._addresses),
             session_timeout=self._session_s,
@@ -61,9 +61,11 @@ class QuorumClient:
             backoff_max=_BACKOFF_MAX_S,
             heartbeat=heartbeat,
         ).settings
-        contexts = self.dialer.contexts
-        settings = replace(settings, ssl=None if contexts is None else contexts.current, introduce=self._introduce)
-        self.zookeeper = await _Client(settings, self._machine.chance).start()
+        return _Client(replace(settings, ssl=self.dialer.tls, introduce=self._introduce), self._machine.chance)
+
+    async def connect(self, timeout_s: float, *, heartbeat: bool) -> client.Client:
+        """Begin the node's session. Raises ConnectionLoss, AuthFailedError."""
+        self.zookeeper = await self.make_client(timeout_s, heartbeat=heartbeat).start()
         self._has_connected = True
         return self.zookeeper
 
@@ -123,7 +125,9 @@ class QuorumClient:
     async def _ask(self, address: Address) -> MemberStatus | None:
         """The status of the leader that a controller follows."""
         status = await self.dialer.status(address)
-        if status is not None and status.leader_id != status.node_id and status.leader_id in status.voters:
+        if status is None or status.leader_id is None:
+            return None
+        if status.leader_id != status.node_id and status.leader_id in status.voters:
             status = await self.dialer.status(status.voters[status.leader_id])
         return status if status is not None and status.leader_id == status.node_id else None
 

@@ -40,8 +40,13 @@ def directories_of(config: BrokerConfig, node: NodeSettings) -> tuple[Path, ...]
     return tuple(dict.fromkeys((node.metadata_directory, *(config.storage.directories if node.is_broker else ()))))
 
 
-def open_storage(config: BrokerConfig, node: NodeSettings, filesystem: FileSystem) -> NodeStorage:
-    """Check the directories, and record the voters. Raises StorageError; then nothing has changed."""
+def open_storage(
+    config: BrokerConfig, node: NodeSettings, filesystem: FileSystem, *, accepts_loss: bool = False
+) -> NodeStorage:
+    """Check the directories, and record the voters. Raises StorageError; then nothing has changed.
+
+    With ``accepts_loss``, partitions without metadata do not keep the controller from beginning a new cluster.
+    """
     takeover = check_taken_over(node.node_id, node.metadata_directory, config.storage.directories, node.voters)
     directories = directories_of(config, node)
     cluster_id = stored_cluster_id(node.node_id, directories) or config.cluster_id
@@ -55,14 +60,15 @@ def open_storage(config: BrokerConfig, node: NodeSettings, filesystem: FileSyste
         raise StorageError(
             "quorum.json is missing; restore it, or remove this directory if others have the metadata", directory
         )
-    has_lost_data = not has_data and takeover is None and any(map(_has_partitions, directories))
-    if has_lost_data and {*record.voters.values(), *node.controllers} <= {node.own_address}:
+    has_lost_data = not (has_data or takeover or accepts_loss) and any(map(has_partitions, directories))
+    if has_lost_data and node.is_only_controller and record.voters.keys() <= {node.node_id}:
         raise StorageError(
             "log.dirs has partitions, but the only controller has no metadata. Is metadata.log.dir right, and its disk"
-            " mounted? For the logs of a broker with ZooKeeper, set zookeeper.connect; see also docs/kafka/kraft.md",
+            " mounted? The logs of a broker with ZooKeeper need zookeeper.connect. If the metadata is lost,"
+            " `corral recover --new-cluster` creates the topics again",
             directory,
         )
-    if record != stored:
+    if record != stored and record.voters:
         record.write(directory, filesystem)
     is_secured = config.authorizer.authorizer_class_name or any(each.tls or each.mechanisms for each in node.listeners)
     member = MemberSettings(
@@ -112,7 +118,8 @@ def _choose_record(node: NodeSettings, stored: QuorumRecord | None, takeover: Ta
     return QuorumRecord({node.node_id: node.own_address} if node.names_only_itself else {})
 
 
-def _has_partitions(directory: Path) -> bool:
+def has_partitions(directory: Path) -> bool:
+    """Whether a broker has used a directory."""
     try:
         return any(partition_of(path.name) and path.is_dir() for path in directory.iterdir())
     except OSError:

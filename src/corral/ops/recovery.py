@@ -15,6 +15,7 @@ from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.metadata.registration import create_persistent_znodes, find_cluster_id
 from corral.kafka.metadata.znodes import BROKERS, CLUSTER_ID, encode_cluster_id
 from corral.kafka.server.log_recovery import Recovery, RecoveryError
+from corral.node.node import Node
 from corral.ops.processes.broker_services import make_services
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import replace_file
@@ -50,7 +51,10 @@ async def recover_topics(
         raise RecoveryError(f"there is no log directory {config.storage.directories[0]}")
     async with AsyncExitStack() as stack:
         services = make_services(config, args)
-        zookeeper = await services.connect()
+        if isinstance(services, Node):
+            zookeeper = await services.start_without_broker(accepts_loss=new_cluster)
+        else:
+            zookeeper = await services.connect()
         stack.push_async_callback(services.stop)
         await _wait_until_stopped(zookeeper, config)
         broker_id, cluster_id = await _settle_identity(zookeeper, config, is_new_cluster=new_cluster)

@@ -128,6 +128,8 @@ async def migrate_acls(
     dry_run: bool,
 ) -> bool:
     """Close or open the znodes. Returns whether all were changed. The arguments are the options of the command."""
+    if config.node is not None:
+        raise OpsError("the znodes of Kafka 4 nodes need no ACLs: the controller listener's TLS and SASL protect them")
     servers, chroot = parse_hosts(config.zookeeper.zookeeper_connect)
     own = config.zookeeper_client.properties(config.texts)
     brokers = await _broker_identities(config)

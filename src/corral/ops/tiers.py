@@ -23,6 +23,7 @@ from corral.kafka.metadata.znodes import (
 )
 from corral.kafka.tiers.contents import TOPIC, StoredTopic, read_names
 from corral.kafka.tiers.stores import open_store
+from corral.ops.broker_metadata import metadata_client
 from corral.ops.errors import OpsError
 from corral.system.clock import Clock
 
@@ -70,8 +71,7 @@ async def restore_topics(reporter: Reporter, config: BrokerConfig, wanted: Seque
         (topic_id, index): max(segment.epoch for segment in segments)
         for _, topic_id, index, segments in stored_partitions(objects)
     }
-    properties = config.zookeeper_client.properties(config.texts)
-    async with client.connect(config.zookeeper.zookeeper_connect, properties=properties) as zookeeper:
+    async with metadata_client(config) as zookeeper:
         racks = {}
         for text in await zookeeper.get_children(BROKERS):
             broker_id = int(text)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.server.network.connection import PendingResponse
+    from corral.kafka.server.quorum import Quorum
     from corral.zookeeper.server.config import ServerConfig
 
 _PRODUCE: Final = 0
@@ -51,8 +52,10 @@ class UnsyncedFiles(FileSystem):
 class FailingBroker(Broker):
     """Lets chosen requests of clients fail before the broker acts on them."""
 
-    def __init__(self, config: BrokerConfig, zookeeper: Client, machine: Machine | None) -> None:
-        super().__init__(config, zookeeper, machine)
+    def __init__(
+        self, config: BrokerConfig, zookeeper: Client, machine: Machine | None, quorum: Quorum | None = None
+    ) -> None:
+        super().__init__(config, zookeeper, machine, quorum)
         self.failures: dict[int, deque[Failure]] = {}
         """The next failures of each kind of request, by API key."""
         network = config.network

@@ -43,11 +43,16 @@ _OF_THE_CLUSTER: Final = frozenset(
     {
         "advertised.listeners",
         "broker.id",
+        "controller.listener.names",
+        "controller.quorum.bootstrap.servers",
+        "controller.quorum.voters",
         "inter.broker.listener.name",
         "listener.security.protocol.map",
         "listeners",
         "log.dir",
         "log.dirs",
+        "node.id",
+        "process.roles",
         "zookeeper.connect",
     }
 )
@@ -103,7 +108,10 @@ def build_member_config(
     for entry in given:
         if entry.name in _OF_THE_CLUSTER:
             raise ConfigError(f"{entry.place}: the cluster sets {entry.name} itself", entry.name)
-    return _read({**replication_defaults(brokers), **BROKER_DEFAULTS, **CLUSTER_DEFAULTS}, given, own)
+    defaults = {**replication_defaults(brokers), **BROKER_DEFAULTS, **CLUSTER_DEFAULTS}
+    if "process.roles" in own:
+        defaults["broker.session.timeout.ms"] = defaults.pop("zookeeper.session.timeout.ms")
+    return _read(defaults, given, own)
 
 
 def _entries(properties: Mapping[str, str], settings: Mapping[str, Setting]) -> list[Entry]:

@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
 from corral.kafka.server.config import BrokerConfig
-from corral.testing import broker_control, cluster_control
+from corral.testing import broker_control, cluster_control, node_program
 from corral.testing.broker_program import BrokerProgram
 from corral.testing.broker_settings import build_member_config
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
 from corral.testing.members import HOST, Members
 from corral.testing.ports import hold_free_port
-from corral.testing.relay_ports import Port, broker_caller, only_caller
+from corral.testing.relay_ports import Port, broker_caller, controller_caller, only_caller
 from corral.testing.request_failures import by_name, planned_failure
 from corral.testing.server import Server
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from corral.kafka.protocol.errors import ErrorCode
     from corral.testing.broker_control import GroupInfo, StoredRecord
@@ -35,6 +35,8 @@ _COORDINATION: Final = 0
 _REGISTRATIONS: Final = "/brokers/ids"
 _CREATION_S: Final = 2.0
 """A client may be creating a topic that no broker knows yet."""
+_QUORUM_S: Final = 20.0
+"""How long the start of a node waits for a quorum if a majority runs. A partition may keep it away."""
 
 
 class Cluster(Members[BrokerConfig]):
@@ -47,6 +49,9 @@ class Cluster(Members[BrokerConfig]):
     The brokers have the ids 1 to ``brokers``. Each runs in this process, on its own thread and event loop, or with
     ``in_process=False`` in a child process. They share a coordination service, :attr:`zookeeper`. What brokers say to
     each other and to the service passes through a relay in this process, so that :meth:`partition` can cut it.
+
+    With ``kraft=True`` the brokers are nodes of Kafka 4 instead: the first three are controllers too (the first one, if
+    there are fewer), and there is no :attr:`zookeeper`. A fault of a broker then hits its controller as well.
 
     Topics have three replicas, two of which must have a record before it is acknowledged with ``acks=all``, as far as
     there are enough brokers.
@@ -61,6 +66,7 @@ class Cluster(Members[BrokerConfig]):
         brokers: int = 3,
         *,
         in_process: bool = True,
+        kraft: bool = False,
         properties: Mapping[str, str] | None = None,
         **settings: Setting,
     ) -> None:
@@ -69,6 +75,7 @@ class Cluster(Members[BrokerConfig]):
         Args:
             brokers: the number of brokers.
             in_process: whether they run in this process rather than in child processes.
+            kraft: whether they are nodes of Kafka 4, with controllers instead of a coordination service.
             properties: settings of all brokers as in ``server.properties``. Unknown keys give a warning in the log.
             settings: settings with underscores for dots, as for :class:`~corral.testing.Broker`.
 
@@ -79,6 +86,7 @@ class Cluster(Members[BrokerConfig]):
         if brokers < 1:
             raise ValueError(f"a cluster needs at least one broker, not {brokers}")
         super().__init__()
+        self._voters = range(1, (4 if brokers >= 3 else 2) if kraft else 1)
         try:
             self._prepare(range(1, brokers + 1), in_process, properties or {}, settings)
         except BaseException:
@@ -89,18 +97,20 @@ class Cluster(Members[BrokerConfig]):
         self, ids: range, in_process: bool, properties: Mapping[str, str], settings: Mapping[str, Setting]
     ) -> None:
         hold = self._resources.enter_context
-        self.zookeeper = Server(in_process=in_process)
-        """The coordination service, with its own faults. Clients of it reach it at its ``address``."""
-        self._resources.callback(self.zookeeper.close)
+        self._controller_ports = {sid: hold(hold_free_port(HOST)) for sid in self._voters}
+        if self._voters:
+            services = [Port(sid, port, controller_caller) for sid, port in self._controller_ports.items()]
+        else:
+            self.zookeeper = Server(in_process=in_process)
+            """The coordination service, with its own faults. Clients of it reach it at its ``address``."""
+            self._resources.callback(self.zookeeper.close)
+            services = [Port(_COORDINATION, self.zookeeper.port, only_caller(sid)) for sid in ids]
         clients = [hold(hold_free_port(HOST)) for _ in ids]
         self._ports = dict(zip(ids, clients, strict=True))
         inner = [hold(hold_free_port(HOST)) for _ in ids]
-        seen = self._connect(
-            [Port(sid, port, broker_caller) for sid, port in zip(ids, inner, strict=True)]
-            + [Port(_COORDINATION, self.zookeeper.port, only_caller(sid)) for sid in ids]
-        )
+        seen = self._connect([Port(sid, port, broker_caller) for sid, port in zip(ids, inner, strict=True)] + services)
         relayed, coordination = seen[: len(ids)], seen[len(ids) :]
-        for sid, port, own, others, service in zip(ids, clients, inner, relayed, coordination, strict=True):
+        for sid, port, own, others in zip(ids, clients, inner, relayed, strict=True):
             addresses = {
                 "broker.id": str(sid),
                 "log.dirs": str(self._directory / str(sid)),
@@ -108,11 +118,29 @@ class Cluster(Members[BrokerConfig]):
                 "advertised.listeners": f"CLIENTS://{HOST}:{port},BROKERS://{HOST}:{others}",
                 "listener.security.protocol.map": "CLIENTS:PLAINTEXT,BROKERS:PLAINTEXT",
                 "inter.broker.listener.name": "BROKERS",
-                "zookeeper.connect": f"{HOST}:{service}",
             }
+            if self._voters:
+                addresses = self._as_node(sid, addresses, coordination)
+            else:
+                addresses["zookeeper.connect"] = f"{HOST}:{coordination[sid - 1]}"
             self._add(sid, build_member_config(addresses, len(ids), properties, settings), in_process=in_process)
 
+    def _as_node(self, sid: int, addresses: dict[str, str], voter_ports: Sequence[int]) -> dict[str, str]:
+        listener = f",CONTROLLER://{HOST}:{self._controller_ports[sid]}" if sid in self._voters else ""
+        return addresses | {
+            "process.roles": "broker,controller" if listener else "broker",
+            "listeners": addresses["listeners"] + listener,
+            "listener.security.protocol.map": addresses["listener.security.protocol.map"] + ",CONTROLLER:PLAINTEXT",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": ",".join(f"{n}@{HOST}:{port}" for n, port in enumerate(voter_ports, 1)),
+        }
+
     # Addresses
+
+    @property
+    def metadata_address(self) -> str:
+        """Where a ZooKeeper client reads the cluster's znodes: the controllers, or else the coordination service."""
+        return ",".join(f"{HOST}:{port}" for port in self._controller_ports.values()) or str(self.zookeeper.address)
 
     @property
     def address(self) -> str:
@@ -143,7 +171,7 @@ class Cluster(Members[BrokerConfig]):
             StartError: a broker cannot start.
             ServerError: they do not find each other within half a minute, or the cluster has been started before.
         """
-        if not self._has_started and not self._is_closed:
+        if not (self._has_started or self._is_closed or self._voters):
             self.zookeeper.start()
         self._start_all()
         self.wait_until_in_sync()
@@ -151,7 +179,16 @@ class Cluster(Members[BrokerConfig]):
 
     def _start(self, member: Member[BrokerConfig]) -> None:
         places = ", ".join(f"{each.host}:{each.port}" for each in member.config.network.addresses)
-        member.backend.start(functools.partial(BrokerProgram, member.config), places)
+        if not self._voters:
+            member.backend.start(functools.partial(BrokerProgram, member.config), places)
+            return
+        patience_s = _QUORUM_S if member.state is State.NEW or self._has_majority(member) else 0.0
+        member.backend.start(functools.partial(node_program.NodeProgram, member.config, patience_s), places)
+
+    def _has_majority(self, starting: Member[BrokerConfig] | None = None) -> bool:
+        """Whether more than half of the controllers run."""
+        voters = [self._members[sid] for sid in self._voters]
+        return 2 * sum(voter is starting or voter.state is State.RUNNING for voter in voters) > len(voters)
 
     def _stop_all(self) -> None:
         """The data goes as well, so the brokers need not hand over anything; ``_resources`` ends them."""
@@ -174,7 +211,14 @@ class Cluster(Members[BrokerConfig]):
         self._expire_session(sid)
 
     def _expire_session(self, sid: int) -> None:
-        if self.zookeeper.state is State.RUNNING:
+        if self._voters:
+            give_up_at = time.monotonic() + _QUORUM_S
+            while self._has_majority() and time.monotonic() < give_up_at:
+                running = (self._members[n] for n in self._voters if self._members[n].state is State.RUNNING)
+                if any(voter.backend.call(node_program.expire_registration, sid) for voter in running):
+                    return
+                time.sleep(0.01)
+        elif self.zookeeper.state is State.RUNNING:
             for session in self.zookeeper.sessions():
                 if f"{_REGISTRATIONS}/{sid}" in session.ephemerals:
                     self.zookeeper.expire_session(session.id)
@@ -259,6 +303,20 @@ class Cluster(Members[BrokerConfig]):
         found = self._wait(self._view, controlling, "there is no controller")
         return max(found, key=lambda sid: found[sid].controller_epoch)
 
+    def quorum_leader(self, *among: int) -> int:
+        """With ``kraft=True``, wait for the node that leads the controller quorum, and return its id.
+
+        ``among`` limits the nodes to choose from, as for :meth:`leader`.
+        """
+        if not self._voters:
+            raise ServerError("only a cluster with kraft=True has a controller quorum")
+        epochs = self._wait(
+            lambda sid: self._members[sid].backend.call(node_program.led_epoch),
+            lambda epochs: [sid for sid in among or epochs if epochs.get(sid)],
+            "the controller quorum has no leader",
+        )
+        return max(epochs, key=epochs.__getitem__)
+
     def coordinator(self, group: str) -> int:
         """Wait for the broker that coordinates a group, and return its id."""
         return self._coordinator(OFFSETS, group)
@@ -289,7 +347,10 @@ class Cluster(Members[BrokerConfig]):
 
     def _registered(self) -> set[int]:
         """The brokers that the coordination service knows and is connected to; all of them while it does not run."""
-        if self.zookeeper.state is not State.RUNNING:
+        if self._voters and self._has_majority():
+            running = {sid: each for sid, each in self._members.items() if each.state is State.RUNNING}
+            return {sid for sid, each in running.items() if each.backend.call(node_program.is_registered)}
+        if self._voters or self.zookeeper.state is not State.RUNNING:
             return set(self._members)
         owned = {path for session in self.zookeeper.sessions() if session.connected for path in session.ephemerals}
         return {sid for sid in self._members if f"{_REGISTRATIONS}/{sid}" in owned}

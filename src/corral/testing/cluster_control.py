@@ -31,7 +31,10 @@ class ClusterView:
 
 async def view(program: BrokerProgram) -> ClusterView:
     """What a broker knows of its cluster."""
-    broker = _broker(program)
+    broker = program.broker
+    if broker is None or not broker.is_started:
+        # A node waits for its quorum.
+        return ClusterView(frozenset(), -1, -1, frozenset(), {}, frozenset())
     metadata = broker.metadata
     led = [each for each in broker.replicas if each.is_leader]
     return ClusterView(

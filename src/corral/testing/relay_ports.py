@@ -5,6 +5,8 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.system.net.preamble import FRAME_HEAD, MAGIC, Hello
+
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Awaitable, Callable
@@ -54,6 +56,15 @@ async def broker_caller(reader: asyncio.StreamReader) -> tuple[bytes, int]:
     if not client_id.startswith(_CLIENT_ID) or not number.isdigit():
         raise ConnectionError(f"{client_id!r} is not a broker")
     return head + client_id, int(number)
+
+
+async def controller_caller(reader: asyncio.StreamReader) -> tuple[bytes, int]:
+    """For connections of nodes to a controller listener."""
+    head = await reader.readexactly(len(MAGIC) + FRAME_HEAD.size)
+    if not head.startswith(MAGIC):
+        raise ConnectionError("the caller is not a node")
+    hello = await reader.readexactly(FRAME_HEAD.unpack_from(head, len(MAGIC))[1])
+    return head + hello, Hello.decode(hello).node_id or 0
 
 
 def only_caller(member: int) -> Callable[[asyncio.StreamReader], Awaitable[tuple[bytes, int]]]:

@@ -17,7 +17,7 @@ from corral.cli.messaging.cluster import Cluster, cluster_options, explain_error
 from corral.cli.messaging.output import print_rows
 from corral.cli.reporter import TERMINAL
 from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
-from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster
+from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster, write_nodes
 from corral.ops.cluster.control import ask_all, restart_in_turn, start_all, stop_all
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members
 from corral.ops.cluster.inspection import inspect_cluster
@@ -56,6 +56,11 @@ def cluster() -> None:
     type=click.IntRange(1, 99),
     help="How many servers the coordination service has.  [default: 3, or 1 with fewer than three hosts]",
 )
+@click.option(
+    "--kraft",
+    is_flag=True,
+    help="Write the files of Kafka 4 nodes, which need no other service. --servers of the brokers are controllers too.",
+)
 @listen_options
 @click.option(
     "--on",
@@ -76,6 +81,7 @@ def init(
     directory: Path,
     brokers: int | None,
     servers: int | None,
+    kraft: bool,
     host: str,
     base_port: int | None,
     hosts: str | None,
@@ -84,18 +90,28 @@ def init(
 ) -> None:
     """Write the configurations for a cluster: on this machine to DIRECTORY, or on several machines."""
     if hosts is not None:
-        init_remotely(directory, hosts, remote_directory, brokers, servers, base_port, remote)
+        init_remotely(directory, hosts, remote_directory, brokers, servers, base_port, remote, kraft=kraft)
         return
     brokers = brokers or DEFAULT_SIZE
-    servers = servers or DEFAULT_SIZE
+    servers = _controllers(servers, brokers) if kraft else servers or DEFAULT_SIZE
     host = host.removeprefix("[").removesuffix("]")
     with explain_listen_errors(host):
-        ports = choose_ports(host, brokers + PORTS_PER_MEMBER * servers, base_port)
-        write_cluster(directory, host, ports_of_members(ports[brokers:]), ports[:brokers])
+        ports = choose_ports(host, brokers + (1 if kraft else PORTS_PER_MEMBER) * servers, base_port)
+        if kraft:
+            write_nodes(directory, host, ports[brokers:], ports[:brokers])
+        else:
+            write_cluster(directory, host, ports_of_members(ports[brokers:]), ports[:brokers])
     for name, path in cluster_configurations(directory).items():
         click.echo(f"{name}: see {path}")
     click.echo(f"Start them: corral cluster start {shlex.quote(str(directory))}")
     click.echo(f"Connect:    {','.join(f'{bracketed(host)}:{port}' for port in ports[:brokers])}")
+
+
+def _controllers(given: int | None, nodes: int) -> int:
+    """How many of some Kafka 4 nodes vote."""
+    if given is not None and given > nodes:
+        raise click.BadParameter("with --kraft each controller needs a broker of its own", param_hint="--servers")
+    return given or (DEFAULT_SIZE if nodes >= DEFAULT_SIZE else 1)
 
 
 def init_remotely(
@@ -106,6 +122,8 @@ def init_remotely(
     servers: int | None,
     base_port: int | None,
     remote: Remote,
+    *,
+    kraft: bool = False,
 ) -> None:
     """Write the configurations to several machines, and a file with the list of them here."""
     names = [each.strip() for each in hosts.split(",")]
@@ -116,9 +134,11 @@ def init_remotely(
     if target.exists():
         raise click.ClickException(f"{target} exists already")
     wanted = servers or (DEFAULT_SIZE if len(names) >= DEFAULT_SIZE else 1)
+    if kraft:
+        wanted = _controllers(servers, min(brokers or len(names), len(names)))
     if wanted > len(names):
         raise click.BadParameter("each server needs a machine of its own", param_hint="--servers")
-    files = plan_files(names, directory, brokers or len(names), wanted, base_port)
+    files = plan_files(names, directory, brokers or len(names), wanted, base_port, kraft=kraft)
     write_remotely(files, remote)
     lines = [f"{each.host} {each.path}\n" for each in files if each.is_configuration]
     try:

@@ -19,7 +19,8 @@ from corral.kafka.controller.channel import ControllerChannel
 from corral.kafka.controller.lost_disks import wait_for_other_leaders
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
-from corral.kafka.log.checkpoints import RECOVERY_POINTS, read_identities
+from corral.kafka.log.checkpoints import read_identities
+from corral.kafka.log.dirs.directory import was_opened
 from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.metadata.internal_topics import OFFSETS, fill_in_share_state
 from corral.kafka.metadata.registration import propose_cluster_id
@@ -287,9 +288,7 @@ class Broker:
             await self.tokens.start(lambda: self.metadata.controller_id == self.node_id)
         self.replicas.broker_id = self.node_id
         # A node's directory gets its identity before it has records, also after a lost disk.
-        is_only_formatted = config.node is not None and not all(
-            (directory / RECOVERY_POINTS).exists() for directory in config.storage.directories
-        )
+        is_only_formatted = config.node is not None and not all(map(was_opened, config.storage.directories))
         if None in identities or is_only_formatted:
             configs = self.member.topic_configs
             await wait_for_other_leaders(

@@ -25,29 +25,59 @@ def write_cluster(directory: Path, host: str, servers: list[Ports], brokers: Seq
     Raises OSError, for example FileExistsError if the directory is not empty.
     """
     directory = directory.absolute()
-    if directory.exists() and any(directory.iterdir()):
-        raise FileExistsError(f"{directory} is not empty")
+    _check_empty(directory)
     write_files(directory / COORDINATION, host, servers, observers=0)
-    place = bracketed(host)
-    coordination = ",".join(f"{place}:{each.client}" for each in servers)
-    for number, port in enumerate(brokers, 1):
+    coordination = ",".join(f"{bracketed(host)}:{each.client}" for each in servers)
+    _write_brokers(directory, host, brokers, coordination)
+
+
+def write_nodes(directory: Path, host: str, controllers: Sequence[int], brokers: Sequence[int]) -> None:
+    """Write the files of Kafka 4 nodes. The first ones are controllers too, on the ports in ``controllers``.
+
+    Raises OSError, as :func:`write_cluster` does.
+    """
+    _check_empty(directory)
+    _write_brokers(directory.absolute(), host, brokers, [f"{bracketed(host)}:{port}" for port in controllers])
+
+
+def _check_empty(directory: Path) -> None:
+    if directory.exists() and any(directory.iterdir()):
+        raise FileExistsError(f"{directory.absolute()} is not empty")
+
+
+def _write_brokers(directory: Path, host: str, ports: Sequence[int], coordination: str | list[str]) -> None:
+    for number, port in enumerate(ports, 1):
         home = directory / BROKERS / str(number)
         home.mkdir(parents=True)
-        text = broker_properties(number, f"{place}:{port}", str(home / "data"), coordination, len(brokers))
+        text = broker_properties(number, f"{bracketed(host)}:{port}", str(home / "data"), coordination, len(ports))
         (home / PROPERTIES).write_text(text, "ascii")
 
 
+def _membership(number: int, address: str, coordination: str | list[str]) -> list[str]:
+    if isinstance(coordination, str):
+        return [f"broker.id={number}", f"listeners=PLAINTEXT://{address}", f"zookeeper.connect={coordination}"]
+    votes = number <= len(coordination)
+    return [
+        f"process.roles=broker{',controller' if votes else ''}",
+        f"node.id={number}",
+        f"listeners=PLAINTEXT://{address}{f',CONTROLLER://{coordination[number - 1]}' if votes else ''}",
+        "controller.listener.names=CONTROLLER",
+        f"controller.quorum.voters={','.join(f'{n}@{voter}' for n, voter in enumerate(coordination, 1))}",
+    ]
+
+
 def broker_properties(
-    number: int, address: str, logs: str, coordination: str, brokers: int, rack: str | None = None
+    number: int, address: str, logs: str, coordination: str | list[str], brokers: int, rack: str | None = None
 ) -> str:
-    """The configuration of one of some ``brokers``, with settings that lose nothing when one of three fails."""
+    """The configuration of one of some ``brokers``, with settings that lose nothing when one of three fails.
+
+    ``coordination`` is ``zookeeper.connect``, or for a Kafka 4 node the addresses of the controllers 1, 2 and so on.
+    """
     replicas = min(brokers, 3)
     in_sync = 2 if replicas == 3 else 1
     lines = [
-        f"broker.id={number}",
-        f"listeners=PLAINTEXT://{address}",
+        *_membership(number, address, coordination),
         f"log.dirs={escaped(logs)}",
-        f"zookeeper.connect={coordination}",
         *([] if rack is None else ["# The copies of a partition go to different racks.", f"broker.rack={rack}"]),
         "",
         "# Each record is on this number of brokers, and is acknowledged (acks=all) once the second number has it.",

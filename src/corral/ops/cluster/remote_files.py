@@ -37,10 +37,11 @@ class RemoteFile(NamedTuple):
 
 
 def plan_files(
-    hosts: Sequence[str], directory: str, brokers: int, servers: int, base_port: int | None
+    hosts: Sequence[str], directory: str, brokers: int, servers: int, base_port: int | None, *, kraft: bool = False
 ) -> list[RemoteFile]:
     """The files of a cluster. The first hosts get a server of the coordination service each.
 
+    With ``kraft``, the first broker of those hosts is a controller too, and there are no servers.
     Brokers go to the hosts in turn. Several on one host are in one rack, so that no two copies are on one machine.
     """
     per_host = -(-brokers // len(hosts))
@@ -57,7 +58,7 @@ def plan_files(
     if len(members) == 1:
         members.append("standaloneEnabled=false")
     files = []
-    for number, (host, _) in enumerate(coordinating, 1):
+    for number, (host, _) in enumerate([] if kraft else coordinating, 1):
         home = posixpath.join(directory, "zookeeper")
         data = posixpath.join(home, "data")
         settings = (f"dataDir={escaped(data)}", f"clientPort={ports.client}", "tickTime=2000", "initLimit=10")
@@ -66,6 +67,7 @@ def plan_files(
             RemoteFile(host, posixpath.join(home, CONFIGURATION), "\n".join((*settings, "syncLimit=5", *members, "")))
         )
     coordination = ",".join(f"{place}:{ports.client}" for _, place in coordinating)
+    controllers = [f"{place}:{first_port + per_host}" for _, place in coordinating]
     for index in range(brokers):
         at, position = index % len(hosts), index // len(hosts)
         home = posixpath.join(directory, f"broker-{index + 1}")
@@ -73,7 +75,7 @@ def plan_files(
             index + 1,
             f"{places[at]}:{first_port + position}",
             posixpath.join(home, "data"),
-            coordination,
+            controllers if kraft else coordination,
             brokers,
             names[at] if brokers > len(hosts) else None,
         )

@@ -15,10 +15,12 @@ from corral.kafka.client.properties import ClientProperties
 from corral.kafka.client.tls_properties import ClientTls
 from corral.kafka.log.dirs.directory import LOCK_FILE
 from corral.kafka.metadata.topic_configs import TopicConfigs
+from corral.ops.broker_metadata import metadata_client
 from corral.ops.cluster.inspection import inspect_cluster
 from corral.ops.cluster.report import Condition
 from corral.ops.doctor import machine
 from corral.ops.doctor.certificates import check_certificates
+from corral.ops.doctor.controllers import check_controllers
 from corral.ops.doctor.coordination import TIMEOUT_S, ask_member, try_session
 from corral.ops.doctor.findings import Finding, Level, advice, error, warning
 from corral.ops.doctor.znode_acls import check_znode_acls
@@ -28,7 +30,7 @@ from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator
     from pathlib import Path
 
     from corral.kafka.server.config import BrokerConfig, Reading
@@ -48,6 +50,11 @@ def check_broker(reading: Reading, path: Path) -> Iterator[Finding]:
     config = reading.config
     for text in reading.warnings:
         yield warning(text, "the broker does not do what the file seems to say", f"correct {path}")
+    if config.node is not None and not config.node.is_broker:
+        yield from machine.check_directory(config.node.metadata_directory, "metadata.log.dir")
+        yield from machine.check_clock()
+        yield from asyncio.run(check_controllers(config))
+        return
     yield from _check_settings(config)
     directories = config.storage.directories
     for directory in directories:
@@ -64,7 +71,13 @@ def check_broker(reading: Reading, path: Path) -> Iterator[Finding]:
     process = pid_file_in(directories[0])
     yield from machine.check_limits(process.number() if process.is_held() else None)
     yield from machine.check_clock()
-    yield from _check_coordination(config)
+    if config.node is None:
+        yield from _check_coordination(config)
+    else:
+        findings = asyncio.run(check_controllers(config))
+        yield from findings
+        if all(finding.level is not Level.ERROR for finding in findings):
+            yield from asyncio.run(_check_registrations(config))
     yield from _check_listeners(config, path)
 
 
@@ -126,12 +139,12 @@ def _check_coordination(config: BrokerConfig) -> Iterator[Finding]:
             "brokers depend on the others",
             "start it, or remove it from zookeeper.connect",
         )
-    yield from asyncio.run(_check_registrations(config, properties))
+    yield from asyncio.run(_check_registrations(config))
     if config.authorizer.authorizer_class_name is not None or config.zookeeper_client.sets_acl:
         yield from asyncio.run(check_znode_acls(config))
 
 
-async def _check_registrations(config: BrokerConfig, properties: Mapping[str, str]) -> list[Finding]:
+async def _check_registrations(config: BrokerConfig) -> list[Finding]:
     """What the brokers have written about themselves: ids, and times.
 
     A broker writes the time of its clock when it registers, and the service that of its own.
@@ -141,9 +154,8 @@ async def _check_registrations(config: BrokerConfig, properties: Mapping[str, st
     found = []
     own_id = broker_id_of(config)
     own_places = {(each.host, each.port) for each in config.network.advertised_addresses}
-    address = config.zookeeper.zookeeper_connect
     try:
-        async with client.connect(address, connect_timeout=TIMEOUT_S, properties=properties) as zookeeper:
+        async with metadata_client(config, TIMEOUT_S) as zookeeper:
             names = await zookeeper.get_children("/brokers/ids")
             copies = config.internal_topics.offsets_topic_replication_factor
             brokers = len({*names, str(own_id)})

@@ -6,6 +6,7 @@ import contextlib
 import os
 import socket
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.kafka.server.config import BrokerConfig
+    from corral.kafka.server.config.node import NodeSettings
     from corral.ops.processes.broker_arguments import BrokerArguments
     from corral.system.tls.contexts import TlsSettings
 
@@ -36,12 +38,15 @@ METADATA: Final = bytes.fromhex("0000000e 0003 0001 00000002 ffff 00000000")
 def broker_program(args: BrokerArguments, environment: Mapping[str, str] = os.environ) -> Program:
     """The broker that the arguments describe. Raises OpsError if its configuration is wrong."""
     config = args.read().config
+    node = config.node
     address = config.network.addresses[0]
     data_directory = args.data_directory if args.has_own_zookeeper else config.storage.directories[0]
+    if node is not None and not node.is_broker:
+        data_directory = node.metadata_directory
     log_directory = Path(environment.get("LOG_DIR") or data_directory)
     local = Address(reachable(address.host), address.port)
     needs_login = bool(config.mechanisms(address.listener))
-    return Program(
+    program = Program(
         command=(sys.executable, "-m", "corral", "broker", *args.as_arguments()),
         address=local,
         pid_file=pid_file_in(data_directory),
@@ -52,6 +57,25 @@ def broker_program(args: BrokerArguments, environment: Mapping[str, str] = os.en
             broker_id=broker_id_of(config)
         ),
     )
+    return program if node is None or not node.is_controller else _with_controller(program, node)
+
+
+def _with_controller(broker: Program, node: NodeSettings) -> Program:
+    """A node opens the broker's port only when there is a quorum. Until then its controller shows that it runs."""
+    # Imported here because a broker with zookeeper.connect does not need it.
+    from corral.ops.processes.node_status import ask_controller, controller_address
+
+    program = replace(broker, needs_others=not node.is_only_controller)
+    if not node.is_broker:
+        return replace(
+            program, address=controller_address(node), ask=lambda: ask_controller(node), disks=broker.directories
+        )
+
+    def ask() -> ServerStatus:
+        status = broker.ask()
+        return status if status.is_running else status._replace(is_running=ask_controller(node).is_running)
+
+    return replace(program, ask=ask)
 
 
 def pid_file_in(data_directory: Path) -> PidFile:

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from corral import client
 from corral.kafka.server.broker import Broker
+from corral.node.member import Member
+from corral.node.node import Node
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.world.computer import Computer
 from corral.simulation.zookeeper.member import server_line
@@ -26,9 +28,11 @@ if TYPE_CHECKING:
     from corral.simulation.world.network import Host
     from corral.simulation.world.trace import Trace
     from corral.system.host import Machine
+    from corral.zookeeper.server.database import Database
 
 COORDINATION_PORT: Final = 2181
 BROKER_PORT: Final = 9092
+CONTROLLER_PORT: Final = 9093
 _CONNECT_TIMEOUT_S: Final = 5.0
 
 
@@ -78,6 +82,14 @@ class CoordinationComputer(Computer["Server | Peer"]):
         lines = [server_line(sid, votes=True) for sid in range(1, self._servers + 1)]
         ensemble = parse_ensemble("\n".join(lines))
         return Peer(self._sid, ensemble, config, machine=machine, init_limit=20, sync_limit=5)
+
+    @property
+    def database(self) -> Database | None:
+        """That of the running program."""
+        program = self.program
+        if program is None:
+            return None
+        return program.database if isinstance(program, Server) else program.history.database
 
     def release_locks(self, program: Server | Peer) -> None:
         database = program.database if isinstance(program, Server) else program.history.database
@@ -213,3 +225,64 @@ class BrokerComputer(Computer[BrokerProgram]):
         if program.broker is not None:
             for directory in program.broker.logs.directories:
                 directory.close()
+
+
+class NodeProgram(BrokerProgram):
+    """A node of Kafka 4. Its controller runs on the broker's event loop, so both die and pause together."""
+
+    def __init__(self, config: BrokerConfig, machine: Machine) -> None:
+        super().__init__(config, machine)
+        self.node = _ObservedNode(config, machine, self)
+        self.stopped = self.node.stopped
+        self._is_started = False
+
+    @property
+    def failed(self) -> Exception | None:
+        """Why the node ended by itself."""
+        return self.node.failed
+
+    async def start(self) -> None:
+        """Return once clients can connect. If the quorum is lost meanwhile, the program ends and is started again."""
+        try:
+            await self.node.start()
+            self._is_started = True
+        except (client.ConnectionLoss, client.SessionExpired):
+            self.stopped.set()
+
+    async def stop(self) -> None:
+        """See the base class."""
+        if self._is_started:
+            await self.node.stop()
+        self.stopped.set()
+
+
+class _ObservedNode(Node):
+    def __init__(self, config: BrokerConfig, machine: Machine, program: BrokerProgram) -> None:
+        super().__init__(config, machine)
+        self._program = program
+
+    def make_broker(self, zookeeper: client.Client) -> Broker:
+        broker = self._program.broker = super().make_broker(zookeeper)
+        return broker
+
+
+class NodeComputer(BrokerComputer):
+    """Runs a node of Kafka 4."""
+
+    def make_program(self, machine: Machine) -> NodeProgram:
+        return NodeProgram(self._config, machine)
+
+    @property
+    def database(self) -> Database | None:
+        """That of the running controller."""
+        return _database_of(self.program)
+
+    def release_locks(self, program: BrokerProgram) -> None:
+        super().release_locks(program)
+        if (database := _database_of(program)) is not None:
+            database.unlock()
+
+
+def _database_of(program: BrokerProgram | None) -> Database | None:
+    member = program.node.member if isinstance(program, NodeProgram) else None
+    return member.peer.history.database if isinstance(member, Member) and member.peer is not None else None

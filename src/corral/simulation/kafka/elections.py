@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.metadata.znodes import CONTROLLER_EPOCH, NO_LEADER, PartitionState, state_path
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.testimony import PARTITIONS, TOPIC
-from corral.zookeeper.server.server import Server
 from corral.zookeeper.tree.znode import STAT_SIZE
 
 if TYPE_CHECKING:
-    from corral.simulation.kafka.computers import CoordinationComputer
+    from corral.simulation.kafka.computers import CoordinationComputer, NodeComputer
     from corral.simulation.kafka.invariants import Broke
 
 _PATHS: Final = tuple(state_path(TOPIC, partition).encode() for partition in range(PARTITIONS))
@@ -38,13 +37,10 @@ class Elections:
         self._changes = [b""] * PARTITIONS
         """By partition: the number of the last change."""
 
-    def look(self, computer: CoordinationComputer) -> None:
+    def look(self, computer: CoordinationComputer | NodeComputer) -> None:
         """Note what is new."""
-        program = computer.program
-        if program is None:
-            return
-        database = program.database if isinstance(program, Server) else program.history.database
-        if not hasattr(database, "tree"):
+        database = computer.database
+        if database is None or not hasattr(database, "tree"):
             # It is not open yet.
             return
         nodes = database.tree.nodes

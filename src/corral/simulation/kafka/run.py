@@ -13,7 +13,14 @@ from corral.simulation.kafka.administrator import Administrator
 from corral.simulation.kafka.checkers import check_logs
 from corral.simulation.kafka.client import TopicPlan
 from corral.simulation.kafka.committed import check_committed_offsets
-from corral.simulation.kafka.computers import BROKER_PORT, COORDINATION_PORT, BrokerComputer, CoordinationComputer
+from corral.simulation.kafka.computers import (
+    BROKER_PORT,
+    CONTROLLER_PORT,
+    COORDINATION_PORT,
+    BrokerComputer,
+    CoordinationComputer,
+    NodeComputer,
+)
 from corral.simulation.kafka.consumers import SESSION_TIMEOUT_S, Auditor, Member, Ownership
 from corral.simulation.kafka.elections import Elections
 from corral.simulation.kafka.faults import BrokerNemesis
@@ -78,19 +85,24 @@ class Simulation(World):
                 elections.look,
                 self._program_ended,
             )
-            for sid in servers
+            for sid in (() if scenario.kraft else servers)
         ]
         addresses = ",".join(f"{each.host.address}:{COORDINATION_PORT}" for each in coordination)
         self._ledger = ReplicaLedger(self.broke, elections, compacts=scenario.compacts)
+
+        def look_at_node(computer: NodeComputer) -> None:
+            elections.look(computer)
+            self._ledger.look(computer)
+
         self.brokers = [
-            BrokerComputer(
+            (NodeComputer if scenario.kraft else BrokerComputer)(
                 _configuration(number, directory / f"broker-{number}" / "logs", addresses, scenario),
                 self.network.add(f"broker-{number}", f"10.0.2.{number}"),
                 directory / f"broker-{number}",
                 self.chance(f"broker {number}"),
                 self.trace,
                 self.broke,
-                self._ledger.look,
+                look_at_node if scenario.kraft else self._ledger.look,
                 self._program_ended,
             )
             for number in range(1, scenario.brokers + 1)
@@ -190,8 +202,6 @@ class Simulation(World):
 def _configuration(number: int, logs: Path, coordination: str, scenario: Scenario) -> BrokerConfig:
     settings = {
         "broker.id": str(number),
-        "zookeeper.connect": coordination,
-        "zookeeper.session.timeout.ms": "4000",
         "listeners": f"PLAINTEXT://10.0.2.{number}:{BROKER_PORT}",
         "auto.create.topics.enable": "false",
         "log.dirs": str(logs),
@@ -205,6 +215,17 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
         "transaction.state.log.min.isr": str(scenario.min_isr),
         "transaction.max.timeout.ms": str(TIMEOUT_MS),
     }
+    if scenario.kraft:
+        voters = {n: f"10.0.2.{n}:{CONTROLLER_PORT}" for n in range(1, scenario.coordination_servers + 1)}
+        settings |= {
+            "process.roles": "broker,controller" if number in voters else "broker",
+            "listeners": settings["listeners"] + (f",CONTROLLER://{voters[number]}" if number in voters else ""),
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": ",".join(f"{n}@{address}" for n, address in voters.items()),
+            "broker.session.timeout.ms": "4000",
+        }
+    else:
+        settings |= {"zookeeper.connect": coordination, "zookeeper.session.timeout.ms": "4000"}
     if scenario.flushes:
         settings["log.flush.interval.messages"] = "1"
     if scenario.compacts:
@@ -241,9 +262,10 @@ def simulate_drawn(
     seconds: float,
     faults: bool,
     brokers: int | None = None,
+    kraft: bool = False,
     show: Callable[[str], object] | None = None,
     with_logs: bool = False,
 ) -> Verdict:
     """Run the simulation that belongs to a seed."""
-    scenario = draw_scenario(seed, seconds=seconds, faults=faults, brokers=brokers)
+    scenario = draw_scenario(seed, seconds=seconds, faults=faults, brokers=brokers, kraft=kraft)
     return simulate(seed, scenario, show=show, with_logs=with_logs)

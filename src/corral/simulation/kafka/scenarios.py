@@ -19,6 +19,8 @@ class Scenario:
     """What is simulated. Scenario and seed decide everything."""
 
     coordination_servers: int = 1
+    kraft: bool = False
+    """Whether the brokers are nodes of Kafka 4. The first ``coordination_servers`` of them are controllers too."""
     brokers: int = 3
     replicas: int = 3
     """Of each partition."""
@@ -55,7 +57,9 @@ class Scenario:
     """A client gives a connection up when an answer takes longer. Its requests may still arrive."""
 
 
-def draw_scenario(seed: int, *, seconds: float = SECONDS, faults: bool = True, brokers: int | None = None) -> Scenario:
+def draw_scenario(
+    seed: int, *, seconds: float = SECONDS, faults: bool = True, brokers: int | None = None, kraft: bool = False
+) -> Scenario:
     """The scenario that belongs to a seed. ``brokers`` is drawn, too, if it is not given."""
     chance = random.Random(f"{seed} scenario")
     drawn = chance.choice((1, 3, 3, 3, 3, 4, 5))
@@ -83,6 +87,8 @@ def draw_scenario(seed: int, *, seconds: float = SECONDS, faults: bool = True, b
         seconds=seconds,
         faults=faults,
     )
+    if kraft:
+        scenario = replace(scenario, kraft=True, coordination_servers=3 if brokers >= 3 else 1)
     if replicas > 1 and chance.random() < 0.1:
         return replace(
             scenario, elects_unclean=True, plain_producers=2, producers=0, transactional_producers=0, members=0

@@ -62,7 +62,7 @@ class Member(Computer[Peer]):
         self.ensemble = ensemble
         """The members in its configuration file; what the member has written down since then counts more."""
         self._config = config
-        self._limits = {"init_limit": init_limit, "sync_limit": sync_limit}
+        self._limits: dict[str, Any] = {"init_limit": init_limit, "sync_limit": sync_limit}
         self._violated = broke
         self._durable_zxid = 0
         """The last zxid that was durably on its disk when that was damaged, unless the program ran then."""

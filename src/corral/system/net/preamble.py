@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, Protocol, cast
 
 MAGIC: Final = b"\xc0RL\x01"
 """As a length it is negative, so it begins no request of ZooKeeper or Kafka."""
-_HEAD: Final = struct.Struct(">BI")
+FRAME_HEAD: Final = struct.Struct(">BI")
 _PAYLOAD_MAX_BYTES: Final = 1 << 19
 
 
@@ -52,6 +52,8 @@ class Hello(NamedTuple):
     cluster_id: str | None = None
     """None if the client does not know its cluster yet."""
     mechanism: str | None = None
+    node_id: int | None = None
+    """What the client says of itself, for diagnosis only."""
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict()).encode()
@@ -59,9 +61,9 @@ class Hello(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> Hello:
         """Raises ValueError."""
-        match json.loads(payload):
+        match fields := json.loads(payload):
             case {"channel": str(channel), "cluster_id": str() | None as cluster, "mechanism": str() | None as name}:
-                return cls(Channel(channel), cluster, name)
+                return cls(Channel(channel), cluster, name, fields.get("node_id"))
         raise ValueError("the first frame is not a HELLO")
 
 
@@ -119,14 +121,14 @@ class Preamble(asyncio.Protocol):
 
     async def receive(self) -> tuple[int, bytes]:
         """The kind and the payload of the next frame. Raises OSError."""
-        kind, size = _HEAD.unpack(await self.read(_HEAD.size))
+        kind, size = FRAME_HEAD.unpack(await self.read(FRAME_HEAD.size))
         if size > _PAYLOAD_MAX_BYTES:
             raise ConnectionAbortedError("the other side does not speak the protocol of Corral's controller listener")
         return kind, await self.read(size)
 
     def send(self, kind: Frame, payload: bytes = b"") -> None:
         if not self.transport.is_closing():
-            self.transport.write(_HEAD.pack(kind, len(payload)) + payload)
+            self.transport.write(FRAME_HEAD.pack(kind, len(payload)) + payload)
 
     async def introduce(self, hello: Hello, exchange: Exchange | None) -> bytes:
         """Run the client's side, and return the payload of ACCEPTED.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import re
 import threading
 from collections.abc import Iterable
@@ -63,6 +64,11 @@ def marked_name(partition: PartitionKey, mark: str) -> str:
 
     ending = f"-{partition[1]}.{uuid.uuid4().hex}{mark}"
     return partition[0][: _LONGEST_NAME - len(ending)] + ending
+
+
+def was_opened(path: Path) -> bool:
+    """Whether a broker has ever used a log directory. Apache's removes its lock file when it stops."""
+    return any(os.path.exists(path / name) for name in (LOCK_FILE, RECOVERY_POINTS))  # noqa: PTH110 - a disk may fail
 
 
 class LogDirectory:

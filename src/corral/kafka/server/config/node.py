@@ -109,6 +109,11 @@ class NodeSettings:
         return self.bootstrap_servers[0] if self.names_only_itself else self.advertised._replace(host=socket.getfqdn())
 
     @property
+    def is_only_controller(self) -> bool:
+        """Whether the file names no other controller."""
+        return self.voters.keys() == {self.node_id} or self.names_only_itself
+
+    @property
     def names_only_itself(self) -> bool:
         """Whether the only bootstrap server is this controller, as in Kafka's stock file.
 

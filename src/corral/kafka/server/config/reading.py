@@ -195,7 +195,8 @@ class _Assembly:
         if node is None or node.is_broker:
             # The file of a dedicated controller often repeats the brokers' settings.
             self._check_client_protocol(network)
-            self._check_keys(lambda key, text: check_dependent_key(key, text, config, node and node.network))
+            controllers = None if node is None else node.network
+            self._check_keys(lambda key, text: check_dependent_key(key, text, config, controllers))
         config.console.check_files()
         TopicConfigs(config.broker_id, config.texts)
         read_security(config.zookeeper_client.properties(config.texts))

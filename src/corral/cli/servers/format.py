@@ -1,0 +1,61 @@
+"""``corral format``: prepare the directories of a Kafka 4 node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from corral.node.formatting import format_node
+from corral.ops.processes.broker_arguments import BrokerArguments
+from corral.system.errors import StorageError
+from corral.system.settings.errors import ConfigError
+
+
+@click.command()
+@click.argument("properties", type=click.Path(dir_okay=False, path_type=Path))
+@click.option("--cluster-id", "-t", metavar="ID", help="The same on all nodes.  [default: random, for a single voter]")
+@click.option("--standalone", is_flag=True, help="This controller is the only voter of a new cluster.")
+@click.option("--initial-controllers", metavar="ID@HOST:PORT,…", help="The voters of a new cluster.")
+@click.option("--no-initial-controllers", is_flag=True, help="This controller joins a cluster that others begin.")
+@click.option(
+    "--add-scram",
+    "scram_users",
+    metavar="MECHANISM=[name=USER,password=PASSWORD]",
+    multiple=True,
+    help="A SCRAM user that a new cluster begins with. Give it to all controllers.",
+)
+@click.option("--ignore-formatted", is_flag=True, help="Skip directories that are formatted already.")
+@click.option("--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties.")
+def format(  # noqa: A001 - the name of the command
+    properties: Path,
+    cluster_id: str | None,
+    standalone: bool,
+    initial_controllers: str | None,
+    no_initial_controllers: bool,
+    scram_users: tuple[str, ...],
+    ignore_formatted: bool,
+    overrides: tuple[str, ...],
+) -> None:
+    """Prepare the directories of a Kafka 4 node, as kafka-storage.sh format does.
+
+    PROPERTIES is its server.properties. Only the first voters of a cluster with controller.quorum.bootstrap.servers
+    need this command. Static voters, a single node, brokers, and controllers that join later start without it.
+    """
+    config = BrokerArguments(properties, overrides=overrides).read().config
+    try:
+        cluster_id, directories = format_node(
+            config,
+            cluster_id,
+            standalone=standalone,
+            initial_controllers=initial_controllers,
+            no_initial_controllers=no_initial_controllers,
+            scram_users=scram_users,
+            ignores_formatted=ignore_formatted,
+        )
+    except (ConfigError, StorageError) as error:
+        raise click.ClickException(str(error)) from error
+    for directory in directories:
+        click.echo(f"Formatted {directory} for cluster {cluster_id}.")
+    if not directories:
+        click.echo(f"All directories are formatted already, for cluster {cluster_id}.")

@@ -1,0 +1,40 @@
+"""Whether the controller of a Kafka 4 node runs, and its role in the quorum."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from corral.node.dialing import Dialer
+from corral.ops.processes.server_arguments import reachable
+from corral.ops.processes.server_status import ServerStatus
+from corral.system.host import Machine
+from corral.system.net.address import Address
+from corral.system.tls.contexts import Contexts
+
+if TYPE_CHECKING:
+    from corral.kafka.server.config.node import NodeSettings
+
+
+def controller_address(node: NodeSettings) -> Address:
+    """Where a client on this machine reaches the controller."""
+    address = node.listeners[0].address
+    assert address is not None
+    return Address(reachable(address.host), address.port)
+
+
+def ask_controller(node: NodeSettings) -> ServerStatus:
+    """Ask the controller on this machine, with the node's own credentials."""
+    address, tls = controller_address(node), node.listeners[0].tls
+    dialer = Dialer(node, None, Machine())
+    if tls is not None:
+        # The certificate need not have the local address.
+        dialer.tls = Contexts(replace(tls, checks_host_names=False), is_server=False).current
+    status = asyncio.run(dialer.status(address))
+    if status is None or status.node_id != node.node_id:
+        return ServerStatus(str(address))
+    if status.leader_id is None:
+        return ServerStatus(str(address), is_running=True)
+    mode = "leader" if status.leader_id == node.node_id else "follower" if node.node_id in status.voters else "observer"
+    return ServerStatus(str(address), is_running=True, mode=mode, zxid=f"{status.last_zxid:#x}")

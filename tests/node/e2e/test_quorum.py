@@ -1,0 +1,122 @@
+"""Controllers find each other, change their voters, and survive lost disks."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from corral import client
+from corral.kafka.server.quorum import QuorumError
+from corral.node.dialing import Dialer
+from corral.node.formatting import format_node
+from corral.system.host import Machine
+from corral.system.net.address import parse_address
+from tests.support.nodes import Nodes
+from tests.support.waiting import LIMIT_S, until
+
+
+async def put(nodes: Nodes, node_id: int, path: str) -> None:
+    async with client.connect(nodes.controllers[node_id], connect_timeout=LIMIT_S) as zookeeper:
+        await zookeeper.ensure(path)
+
+
+def has(nodes: Nodes, node_id: int, path: str) -> bool:
+    return path.encode() in nodes.running[node_id].peer.history.tree.nodes
+
+
+def voters(nodes: Nodes, node_id: int) -> set[int]:
+    return set(nodes.running[node_id].member.status().voters)
+
+
+async def rounds_of_discovery(nodes: Nodes, node_id: int) -> None:
+    """Return when a controller has asked the others three more times."""
+    await until(lambda: nodes.running[node_id].member is not None)
+    discovery, rounds = nodes.running[node_id].member._discovery, []
+    consider = discovery.consider
+    discovery.consider = lambda statuses: rounds.append(1) or consider(statuses)
+    await until(lambda: len(rounds) >= 3 or nodes.running[node_id].peer is not None)
+
+
+def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (0, 256, 3000)) as nodes:
+            for node_id in nodes.controllers:
+                nodes.write(node_id, nodes.voters(0, 256, 3000))
+            await nodes.start(0, 256)
+            await nodes.start(3000)
+            await nodes.until_served(3000)
+            await nodes.stop(3000)
+            await put(nodes, 0, "/committed")
+            await nodes.lose_disk(0)
+            await nodes.stop(256)
+            await nodes.start(3000, 0, waits=False)
+            await rounds_of_discovery(nodes, 0)
+            assert nodes.running[0].peer is None
+            await nodes.start(256)
+            await nodes.until_served(0, 256, 3000)
+            assert all(has(nodes, node_id, "/committed") for node_id in nodes.running)
+            with pytest.raises(QuorumError, match="static"):
+                await nodes.running[256].quorum.remove_voter(0)
+
+    asyncio.run(scenario())
+
+
+def test_dynamic_voters_grow_shrink_and_restart(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3, 4)) as nodes:
+            nodes.write(1, nodes.bootstrap(1, 2, 3))
+            nodes.write(2, nodes.bootstrap(1), "controller.quorum.auto.join.enable=true")
+            nodes.write(3, nodes.bootstrap(1, 2, 3))
+            nodes.write(4, nodes.bootstrap(1), roles="broker")
+            await nodes.start(2, 3, waits=False)
+            await rounds_of_discovery(nodes, 3)
+            assert nodes.running[3].peer is None
+            format_node(nodes.config(1), "one", standalone=True)
+            await nodes.start(1, 4)
+            await nodes.until_served(2, 3)
+            await until(lambda: voters(nodes, 1) == {1, 2})
+            broker = nodes.running[4].broker
+            state = await broker.quorum.describe()
+            assert [each.node_id for each in (*state.voters, *state.observers)] == [1, 2, 3]
+            assert (state.leader_id, len(state.observers), broker.member.cluster_id) == (1, 1, "one")
+            with pytest.raises(QuorumError, match="start it first"):
+                await broker.quorum.add_voter(9, parse_address(nodes.controllers[3]))
+            await broker.quorum.add_voter(3, parse_address(nodes.controllers[3]))
+            await until(lambda: voters(nodes, 2) == voters(nodes, 3) == {1, 2, 3})
+
+            # A start script formats the new disk of the first voter again.
+            await nodes.lose_disk(1)
+            format_node(nodes.config(1), "one", standalone=True)
+            await nodes.start(1)
+            await nodes.until_served(1)
+            assert voters(nodes, 1) == {1, 2, 3}
+
+            await broker.quorum.remove_voter(1)
+            await until(lambda: voters(nodes, 2) == voters(nodes, 3) == {2, 3})
+            await nodes.stop(1, 2, 3)
+            await nodes.start(2, 3)
+            # The broker's only bootstrap server is gone.
+            await broker.zookeeper.persist(lambda: broker.zookeeper.ensure("/after"))
+            assert {each.node_id for each in (await broker.quorum.describe()).voters} == {2, 3}
+            await nodes.stop(4)
+
+    asyncio.run(scenario())
+
+
+def test_initial_controllers_and_a_node_of_another_cluster(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+            initial = nodes.voters(1, 2).partition("=")[2]
+            for node_id in (1, 2):
+                nodes.write(node_id, nodes.bootstrap(1, 2))
+                format_node(nodes.config(node_id), "one", initial_controllers=initial)
+            await nodes.start(1, 2)
+            status = await Dialer(None, None, Machine()).status(parse_address(nodes.controllers[1]))
+            assert (status.voters.keys(), status.is_dynamic) == ({1, 2}, True)
+            nodes.write(3, nodes.bootstrap(1, 2), "cluster.id=two", roles="broker")
+            with pytest.raises(client.AuthFailedError, match="belongs to cluster one"):
+                await nodes.start(3)
+
+    asyncio.run(scenario())

@@ -1,0 +1,125 @@
+"""The controller listener's TLS and SASL, and the authorizer, decide who reaches the metadata."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from corral import client
+from corral.kafka.security.acls import CLUSTER_NAME, Entry, Operation, Pattern, Permission, ResourceType
+from corral.node.dialing import Dialer
+from corral.node.formatting import format_node
+from corral.ops.broker_metadata import metadata_client
+from corral.system.host import Machine
+from corral.system.net.address import parse_address
+from corral.system.net.preamble import Channel, RefusedError
+from tests.support.certificates import stranger, write_pem, write_trust
+from tests.support.nodes import Nodes
+from tests.support.waiting import LIMIT_S
+
+AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+MODULES = {"PLAIN": "plain.PlainLoginModule", "SCRAM-SHA-512": "scram.ScramLoginModule"}
+
+
+def jaas(mechanism: str, user: str, password: str, more: str = "") -> str:
+    module = f"org.apache.kafka.common.security.{MODULES[mechanism]}"
+    return f'{module} required username="{user}" password="{password}" {more};'
+
+
+async def read_id(address: str, properties: dict[str, str]) -> bytes:
+    async with client.connect(address, properties=properties, connect_timeout=LIMIT_S) as zookeeper:
+        return (await zookeeper.get("/cluster/id")).data
+
+
+async def is_turned_away(address: str, ssl: object = None) -> bool:
+    """Whether the listener closes the connection of a plain ZooKeeper client without a response."""
+    reader, writer = await asyncio.open_connection(*parse_address(address), ssl=ssl)
+    writer.write(b"ruok")
+    try:
+        return await reader.read() == b""
+    except OSError:
+        return True
+    finally:
+        writer.transport.abort()
+
+
+@pytest.mark.parametrize("mechanism", MODULES)
+def test_sasl_and_cluster_action(tmp_path: Path, mechanism: str) -> None:
+    users = 'user_node="secret" user_alice="wonder"' if mechanism == "PLAIN" else ""
+    lines = (
+        "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        f"sasl.mechanism.controller.protocol={mechanism}",
+        f"listener.name.controller.sasl.enabled.mechanisms={mechanism}",
+        f"listener.name.controller.{mechanism.lower()}.sasl.jaas.config={jaas(mechanism, 'node', 'secret', users)}",
+        AUTHORIZER,
+        "super.users=User:node;User:ANONYMOUS",
+    )
+
+    def login(user: str, password: str) -> dict[str, str]:
+        config = jaas(mechanism, user, password)
+        return {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism, "sasl.jaas.config": config}
+
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+            for node_id in (1, 2):
+                nodes.write(node_id, nodes.voters(1, 2), *lines)
+                format_node(nodes.config(node_id), "one", scram_users=["SCRAM-SHA-512=[name=alice,password=wonder]"])
+            nodes.write(3, nodes.voters(1, 2), *lines, roles="broker")
+            await nodes.start(1, 2, 3)
+            address = nodes.controllers[1]
+            assert b"one" in await read_id(address, login("node", "secret"))
+            assert await is_turned_away(address)
+            with pytest.raises(client.AuthFailedError, match="has failed"):
+                await read_id(address, login("node", "guess"))
+            with pytest.raises(client.AuthFailedError, match="User:alice lacks ClusterAction"):
+                await read_id(address, login("alice", "wonder"))
+            for channel in (Channel.ELECTION, Channel.STATUS):
+                with pytest.raises(RefusedError, match="needs SASL"):
+                    await Dialer(None, None, Machine()).open(parse_address(address), channel, LIMIT_S)
+            allowed = Entry("User:alice", "*", Operation.CLUSTER_ACTION, Permission.ALLOW)
+            await nodes.running[3].broker.acls.add(Pattern(ResourceType.CLUSTER, CLUSTER_NAME), [allowed])
+            async with client.connect(address, properties=login("node", "secret")) as zookeeper:
+                await zookeeper.sync("/")
+            assert b"one" in await read_id(address, login("alice", "wonder"))
+            await nodes.stop(3)
+
+    asyncio.run(scenario())
+
+
+def test_tls_with_certificates(tmp_path: Path) -> None:
+    trust = write_trust(tmp_path / "trust.pem")
+    lines = (
+        "listener.security.protocol.map=CONTROLLER:SSL",
+        f"ssl.keystore.location={write_pem(tmp_path / 'node.pem', 'CN=node')}",
+        f"ssl.truststore.location={trust}",
+        "listener.name.controller.ssl.client.auth=required",
+        "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/",
+        AUTHORIZER,
+        "super.users=User:node",
+    )
+
+    def tls(key: Path) -> dict[str, str]:
+        return {"security.protocol": "SSL", "ssl.truststore.location": str(trust), "ssl.keystore.location": str(key)}
+
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2)) as nodes:
+            for node_id in (1, 2):
+                nodes.write(node_id, nodes.voters(1, 2), *lines)
+            await nodes.start(1, 2)
+            address = nodes.controllers[2]
+            async with metadata_client(nodes.config(1)) as zookeeper:
+                stored = (await zookeeper.get("/cluster/id")).data
+            assert await read_id(address, tls(tmp_path / "node.pem")) == stored
+            assert await is_turned_away(address)
+            keys = {
+                tmp_path / "node.pem": False,
+                write_pem(tmp_path / "alice.pem", "CN=alice"): True,
+                write_pem(tmp_path / "forged.pem", "CN=node", stranger()): True,
+            }
+            for key, is_refused in keys.items():
+                context = client.connect(properties=tls(key)).settings.ssl()
+                assert await is_turned_away(address, context) is is_refused
+
+    asyncio.run(scenario())

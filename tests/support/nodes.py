@@ -1,0 +1,95 @@
+"""Files of Kafka 4 nodes on free ports, and nodes that run on the test's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+from typing import TYPE_CHECKING, Self
+
+from corral.kafka.server.config import read
+from corral.testing.node_program import NodeProgram
+from corral.testing.ports import hold_free_port
+from tests.support.waiting import LIMIT_S, until
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+    from corral.kafka.server.config import BrokerConfig
+
+HOST = "127.0.0.1"
+
+
+class Nodes:
+    """A context manager. With ``async with`` it also stops the nodes that it has started."""
+
+    def __init__(self, directory: Path, ids: Iterable[int]) -> None:
+        self.directory = directory
+        self._held = contextlib.ExitStack()
+        self.controllers = {n: f"{HOST}:{self._held.enter_context(hold_free_port(HOST))}" for n in ids}
+        self.brokers = {n: f"{HOST}:{self._held.enter_context(hold_free_port(HOST))}" for n in self.controllers}
+        self.running: dict[int, NodeProgram] = {}
+
+    def voters(self, *ids: int) -> str:
+        return "controller.quorum.voters=" + ",".join(f"{n}@{self.controllers[n]}" for n in ids)
+
+    def bootstrap(self, *ids: int) -> str:
+        return "controller.quorum.bootstrap.servers=" + ",".join(self.controllers[n] for n in ids)
+
+    def path(self, node_id: int) -> Path:
+        return self.directory / f"{node_id}.properties"
+
+    def data(self, node_id: int) -> Path:
+        return self.directory / f"data-{node_id}"
+
+    def write(self, node_id: int, *lines: str, roles: str = "controller") -> Path:
+        listeners = {
+            "broker": f"PLAINTEXT://{self.brokers[node_id]}",
+            "controller": f"CONTROLLER://{self.controllers[node_id]}",
+        }
+        own = (
+            f"process.roles={roles}",
+            f"node.id={node_id}",
+            f"listeners={','.join(listeners[role] for role in roles.split(','))}",
+            "controller.listener.names=CONTROLLER",
+            f"log.dirs={self.data(node_id)}",
+            # A busy machine must not cause elections.
+            "controller.quorum.fetch.timeout.ms=20000",
+        )
+        self.path(node_id).write_text("\n".join((*own, *lines, "")))
+        return self.path(node_id)
+
+    def config(self, node_id: int) -> BrokerConfig:
+        return read(self.path(node_id)).config
+
+    async def start(self, *ids: int, waits: bool = True) -> None:
+        """Raises what a start raises."""
+        programs = {n: NodeProgram(self.config(n), LIMIT_S if waits else 0) for n in ids}
+        self.running |= programs
+        await asyncio.gather(*(program.start() for program in programs.values()))
+
+    async def stop(self, *ids: int) -> None:
+        for node_id in ids:
+            await self.running.pop(node_id).stop()
+
+    async def lose_disk(self, node_id: int) -> None:
+        await self.stop(node_id)
+        shutil.rmtree(self.data(node_id))
+
+    async def until_served(self, *ids: int) -> None:
+        """Wait until these controllers lead or follow."""
+        await until(lambda: all((peer := self.running[n].peer) and peer.leader is not None for n in ids))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._held.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        with self:
+            await self.stop(*self.running)

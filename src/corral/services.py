@@ -8,6 +8,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from corral import client
+from corral.kafka.kraft.guard import check_taken_over
 from corral.kafka.log.checkpoints import read_identities
 from corral.kafka.metadata.registration import remove_registration
 from corral.kafka.security.znode_acls import broker_acl, warn_while_exposed
@@ -59,6 +60,9 @@ class Services:
 
     async def start(self) -> None:
         """Return once clients can connect. Raises StorageError, OSError, ConnectionLoss."""
+        if self.config.node is None:
+            directories = self.config.storage.directories
+            check_taken_over(self.config.broker_id, directories[0], directories, {})
         if self.config.admin.admin_server_port is not None:
             self.admin_port = self._make_admin_port()
             try:

@@ -54,9 +54,8 @@ class Member:
         """Set once the member knows its quorum."""
         self._settings = settings
         self._machine = machine = machine or Machine()
-        self._dialer = Dialer(
-            settings.secured and settings.secured.node, settings.cluster_id, machine, settings.node_id
-        )
+        node = None if settings.secured is None else settings.secured.node
+        self._dialer = Dialer(node, settings.cluster_id, machine, settings.node_id)
         self._gate = Gate(self._cluster_id, lambda: self.status().encode(), machine)
         self._discovery = Discovery(settings)
         self._admissions: list[ListenerAdmission] = []

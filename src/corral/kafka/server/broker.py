@@ -60,6 +60,7 @@ from corral.kafka.server.handlers.log_dirs import LogDirHandlers
 from corral.kafka.server.handlers.log_offsets import LogOffsetHandlers
 from corral.kafka.server.handlers.metadata import MetadataHandlers
 from corral.kafka.server.handlers.offsets import OffsetHandlers
+from corral.kafka.server.handlers.quorum import QuorumHandlers
 from corral.kafka.server.handlers.quotas import QuotaHandlers
 from corral.kafka.server.handlers.sasl import SaslHandlers
 from corral.kafka.server.handlers.security import ScramHandlers
@@ -473,6 +474,7 @@ class Broker:
             LogDirHandlers(self.logs),
             MetadataHandlers(authorizer, member.cluster_id, self.limited_log, metadata, topics),
             OffsetHandlers(clock, groups, metadata),
+            QuorumHandlers(clock, member.cluster_id, metadata, self.quorum, self.zookeeper),
             QuotaHandlers(entity_configs),
             SaslHandlers(),
             ScramHandlers(entity_configs),

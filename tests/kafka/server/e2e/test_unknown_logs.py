@@ -23,6 +23,7 @@ from corral.kafka.protocol.messages.transactions import InitProducerIdRequest
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
+from corral.system.errors import StorageError
 from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.running_broker import (
     KafkaConnection,
@@ -155,7 +156,8 @@ def test_a_kraft_directory_is_refused_and_can_be_taken_over(tmp_path: Path) -> N
     (metadata / f"{0:020d}.log").write_bytes(b"not for Corral")
 
     async def test() -> None:
-        await start_is_refused(tmp_path, "KRaft")
+        with pytest.raises(StorageError, match="corral takeover"):
+            await running_broker(tmp_path).__aenter__()
         assert "aborting the open transaction at offset 1" in await run_recover("--data-dir", tmp_path, "--new-cluster")
         async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
             await until(lambda: services.broker.metadata.leader("t", 0) == 0)

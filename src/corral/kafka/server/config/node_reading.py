@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.config.model import BrokerConfig
 
 _PROTOCOL_MAP: Final = "listener.security.protocol.map"
-_DEFAULTS: Final = {"log.message.timestamp.after.max.ms": "3600000"}
+NODE_DEFAULTS: Final = {"log.message.timestamp.after.max.ms": "3600000"}
 """The defaults of Kafka 4 (KIP-1030) that differ from those of a broker with ``zookeeper.connect``."""
 _BROKER_NETWORK: Final = (
     "listeners",
@@ -115,7 +115,7 @@ class NodeFile:
         texts = without_controller_listeners(self._texts, self._names)
         dropped = () if self.is_broker else (*_BROKER_NETWORK, *_BROKER_PORTS)
         kept = {key: text for key, text in texts.items() if not key.startswith("zookeeper.") and key not in dropped}
-        return _DEFAULTS | kept
+        return NODE_DEFAULTS | kept
 
     def warning_about(self, key: str, text: str) -> str | None:
         """The warning about a key that has no effect on this node."""

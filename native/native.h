@@ -72,19 +72,27 @@ PyObject *take_tuple(PyObject **items, Py_ssize_t count);
 /* Add the functions of the files to the module. */
 int add_answers(PyObject *module);
 int add_append(PyObject *module);
+int add_broker_objects(PyObject *module);
 int add_clients(PyObject *module);
 int add_disk(PyObject *module);
+int add_fetch_reader(PyObject *module);
+int add_fetch_request(PyObject *module);
+int add_fetch_response(PyObject *module);
+int add_fetch_sessions(PyObject *module);
+int add_fetcher(PyObject *module);
 int add_flush(PyObject *module);
 int add_forwarding(PyObject *module);
 int add_key_offsets(PyObject *module);
 int add_packets(PyObject *module);
 int add_prepare(PyObject *module);
 int add_produce(PyObject *module);
+int add_quotas(PyObject *module);
 int add_records(PyObject *module);
 int add_replay(PyObject *module);
 int add_requests(PyObject *module);
 int add_scan(PyObject *module);
 int add_serving(PyObject *module);
+int add_traffic(PyObject *module);
 int add_tree(PyObject *module);
 
 #endif

@@ -1,210 +1,297 @@
-/* Answers Produce requests that are like earlier ones of their connection, as `produce_again` does.
+/* Handles the Produce requests that one read of a connection has brought; see `corral/kafka/server/produce/`.
  *
- * It goes on as long as each request can be answered at once: with one replica, or `acks=1`. At the first other one it
- * stops, and Python handles that.
+ * It stops after a request whose response has to wait, and at the first partition that is refused or needs a
+ * transaction coordinator. Python continues from there (`native.py`).
  */
-#include <string.h>
-
-#include "append.h"
+#include "authorization.h"
+#include "batch_validation.h"
+#include "partition.h"
+#include "produce_codec.h"
+#include "producer_state.h"
+#include "quotas.h"
 
 enum {
-    SIZE_BYTES = 4,
-    PATTERN_START = 8, /* after API key, version and correlation id */
-    FLEXIBLE = 9,
-    TOPIC_IDS = 13,
-    MAX_LENGTH_BYTES = 5,
-    NO_TAGS_BYTES = 3,
-    RESPONSES_BYTES = 256,
+    ALL_REPLICAS = -1,
+    REQUEST_BYTES_MAX = 4 << 20, /* Python handles a larger request in several turns of the event loop. */
 };
 
-/* Fields of the named tuple `Pattern`. */
-enum { VERSION, TOPIC, TOPIC_ID, PARTITION, ACKS, TIMEOUT, RESPONSE, RESPONSE_START, RESPONSE_END };
+enum { APPENDED_FIRST_OFFSET = 0, APPENDED_TIME = 2 }; /* in Python's `Appended` */
 
-static struct {
-    Slot leader, broker_id, log, leader_epoch, topic_id, followers, watchers, end_watchers, unreplicated;
-} in_partition = {{"leader"},    {"_broker_id"}, {"log"},           {"leader_epoch"}, {"topic_id"},
-                  {"followers"}, {"_watchers"},  {"_end_watchers"}, {"_unreplicated"}};
-
-static struct {
-    Slot high_watermark, start_offset, producers;
-} in_log = {{"high_watermark"}, {"start_offset"}, {"_producers"}};
-
-static struct {
-    Slot ended;
-} in_producers = {{"_ended"}};
-
+/* What the requests of one call share. */
 typedef struct {
-    uint8_t *data;
-    size_t size, capacity;
-} Responses;
+    PyObject *context, *connection, *data; /* borrowed */
+    uint8_t *data_start;
+    PyObject *replicas, *budget, *throttling, *raw_client_id;
+    bool has_quotas;
+    int64_t now_ms;
+    Span topic_key; /* the last topic that the client may write to, as its request has named it */
+    TopicReplicas topic;
+    WireWriter responses;
+    /* Of the current request: */
+    PyObject *waits;   /* batches that must be replicated or synced before the response; NULL if there are none */
+    PyObject *refusal; /* the partition that has refused a batch, and its exception */
+} Run;
 
-static int add_response(Responses *responses, const uint8_t *correlation_id, PyObject *pattern, int64_t first_offset,
-                        int64_t log_start) {
-    PyObject *start = PyTuple_GET_ITEM(pattern, RESPONSE_START), *end = PyTuple_GET_ITEM(pattern, RESPONSE_END);
-    size_t start_bytes = (size_t)PyBytes_GET_SIZE(start), end_bytes = (size_t)PyBytes_GET_SIZE(end);
-    size_t size = SIZE_BYTES + 4 + start_bytes + 24 + end_bytes;
-    if (responses->size + size > responses->capacity) {
-        size_t capacity = 2 * responses->capacity + size;
-        uint8_t *data = PyMem_Realloc(responses->data, capacity);
-        if (!data) {
-            PyErr_NoMemory();
-            return -1;
+/* `object.first.second` */
+static PyObject *get_path(PyObject *object, PyObject *first, PyObject *second) {
+    PyObject *between = PyObject_GetAttr(object, first);
+    PyObject *value = between ? PyObject_GetAttr(between, second) : NULL;
+    Py_XDECREF(between);
+    return value;
+}
+
+static int begin_run(Run *run) {
+    if (!(run->replicas = PyObject_GetAttr(run->context, names.replicas))) return -1;
+    if (!(run->throttling = PyObject_GetAttr(run->context, names.throttling))) return -1;
+    if (!(run->budget = get_path(run->context, names.batch_work, names.budget))) return -1;
+    if (!(run->raw_client_id = PyObject_GetAttr(run->connection, names.raw_client_id))) return -1;
+    PyObject *is_active = PyObject_GetAttr(run->throttling, names.is_active);
+    run->has_quotas = is_active == Py_True;
+    return drop_result(is_active) < 0 ? -1 : read_wall_ms(run->context, &run->now_ms);
+}
+
+static void end_run(Run *run) {
+    PyObject *owned[] = {run->replicas, run->budget, run->throttling, run->raw_client_id, run->waits, run->refusal};
+    for (size_t i = 0; i < sizeof owned / sizeof *owned; i++) Py_XDECREF(owned[i]);
+    release_topic(&run->topic);
+    drop_output(&run->responses.output);
+}
+
+/* Makes a topic that the client may write to the current one. */
+static Outcome enter_topic(Run *run, Span key, bool is_id) {
+    if (run->topic.name && spans_equal(key, run->topic_key)) return HANDLED;
+    release_topic(&run->topic);
+    PyObject *named = is_id ? span_to_bytes(key) : span_to_str(key);
+    Outcome outcome = named ? find_topic(run->replicas, is_id ? NULL : named, named, &run->topic) : RAISED;
+    Py_XDECREF(named);
+    if (outcome != HANDLED) return outcome;
+    int is_internal = PySequence_Contains(broker.internal_topics, run->topic.name);
+    if (is_internal)
+        outcome = is_internal < 0 ? RAISED : DECLINED;
+    else
+        outcome = authorize(run->context, run->connection, WRITE_TOPIC, run->topic.name);
+    if (outcome != HANDLED) release_topic(&run->topic);
+    run->topic_key = key;
+    return outcome;
+}
+
+/* Finds the replica for a partition of a request. `*partition` is borrowed. */
+static Outcome find_replica(Run *run, const ProduceRequest *request, int index, PyObject **partition) {
+    const ProducePartition *entry = &request->partitions[index];
+    Outcome outcome = enter_topic(run, entry->topic, request->version >= PRODUCE_TOPIC_IDS_SINCE);
+    if (outcome != HANDLED) return outcome;
+    *partition = look_up(run->topic.partitions, INT(entry->index));
+    return *partition ? HANDLED : PyErr_Occurred() ? RAISED : DECLINED;
+}
+
+static Outcome authorize_transactional_id(Run *run, Span transactional_id) {
+    PyObject *id = span_to_str(transactional_id);
+    if (!id) {
+        if (!PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) return RAISED;
+        PyErr_Clear();
+        return DECLINED;
+    }
+    Outcome outcome = authorize(run->context, run->connection, WRITE_TRANSACTIONAL_ID, id);
+    Py_DECREF(id);
+    return outcome;
+}
+
+/* Whether all transactional batches continue an open transaction of one producer. Otherwise the coordinator has to
+ * confirm that their partitions are part of it (KIP-890). */
+static Outcome check_transaction(Run *run, const ProduceRequest *request) {
+    bool has_id = request->transactional_id.size > 0;
+    RecordBatch first = {NULL}, batch;
+    for (int i = 0; i < request->partition_count; i++) {
+        Span records = request->partitions[i].records;
+        if (!read_batch(records.data, records.size, &batch)) return DECLINED;
+        if (!(batch.attributes & BATCH_TRANSACTIONAL)) continue;
+        if (!first.data) first = batch;
+        if (!has_id || batch.producer_id != first.producer_id || batch.producer_epoch != first.producer_epoch)
+            return DECLINED;
+        PyObject *partition;
+        Outcome outcome = find_replica(run, request, i, &partition);
+        if (outcome != HANDLED) return outcome;
+        PyObject *producer = find_producer(SLOT(partition, in_partition.log), &batch);
+        if (!producer || !has_open_transaction(producer)) return PyErr_Occurred() ? RAISED : DECLINED;
+    }
+    return has_id ? authorize_transactional_id(run, request->transactional_id) : HANDLED;
+}
+
+/* `Produce._find_partition`: whether a replica may take a batch. */
+static Outcome check_partition(PyObject *partition, const ProduceRequest *request, const RecordBatch *batch) {
+    PyObject *log = SLOT(partition, in_partition.log);
+    if (request->version < PRODUCE_ZSTD_SINCE && (batch->attributes & BATCH_CODEC_MASK) == CODEC_ZSTD) return DECLINED;
+    if (!is_leader(partition) || (request->acks == ALL_REPLICAS && !has_enough_replicas(partition))) return DECLINED;
+    return is_copied_topic(SLOT(log, in_log.rules)) ? DECLINED : HANDLED;
+}
+
+/* Lets Python append a batch that needs more than C does, such as a new segment. */
+static Outcome append_in_python(Run *run, PyObject *partition, const ProduceRequest *request, ProducePartition *entry) {
+    Py_ssize_t start = entry->records.data - run->data_start;
+    PyObject *args = TUPLE(Py_NewRef(partition), PySequence_GetSlice(run->data, start, start + entry->records.size),
+                           INT(run->now_ms), INT(request->version), PyBool_FromLong(request->transactional_id.size > 0),
+                           Py_NewRef(run->budget));
+    PyObject *result = args ? PyObject_Call(broker.append_in_python, args, NULL) : NULL;
+    Py_XDECREF(args);
+    if (!result) return RAISED;
+    Outcome outcome = DECLINED;
+    if (PyTuple_Check(result)) {
+        entry->appended = (Appended){int_field(result, APPENDED_FIRST_OFFSET), int_field(result, APPENDED_TIME)};
+        outcome = HANDLED;
+    } else if (result != Py_None && !(run->refusal = PyTuple_Pack(2, partition, result))) {
+        outcome = RAISED;
+    }
+    Py_DECREF(result);
+    return outcome;
+}
+
+/* Notes that the response has to wait, unless the log is as safe as `acks` demands. Returns -1 with an exception. */
+static int wait_for_safety(Run *run, PyObject *partition, int acks, int index) {
+    PyObject *log = SLOT(partition, in_partition.log);
+    int64_t safe_end = int_in(log, in_log.high_watermark);
+    if (acks != ALL_REPLICAS) {
+        if (!acks || !is_set(log, in_log.waits_for_disk)) return 0;
+        PyObject *acknowledged_end = PyObject_GetAttr(log, names.acknowledged_end);
+        if (!acknowledged_end) return -1;
+        safe_end = int_of(acknowledged_end);
+        Py_DECREF(acknowledged_end);
+    }
+    if (safe_end >= int_in(log, in_log.end_offset)) return 0;
+    if (!run->waits && !(run->waits = PyList_New(0))) return -1;
+    return append_taken(run->waits, TUPLE(INT(index), Py_NewRef(partition), Py_NewRef(SLOT(log, in_log.end_offset)),
+                                          Py_NewRef(SLOT(partition, in_partition.leader_epoch))));
+}
+
+static Outcome append_to_partition(Run *run, PyObject *partition, ProduceRequest *request, int index) {
+    ProducePartition *entry = &request->partitions[index];
+    PyObject *log = SLOT(partition, in_partition.log);
+    RecordBatch batch;
+    if (!read_batch(entry->records.data, entry->records.size, &batch) || batch.size != entry->records.size)
+        return DECLINED;
+    Outcome outcome = check_partition(partition, request, &batch);
+    if (outcome != HANDLED) return outcome;
+    int64_t leader_epoch = int_in(partition, in_partition.leader_epoch);
+    outcome = append_as_leader(log, batch, leader_epoch, run->now_ms, run->budget, &entry->appended);
+    if (outcome == HANDLED && note_appended(partition) < 0) return RAISED;
+    if (outcome == DECLINED) outcome = append_in_python(run, partition, request, entry);
+    if (outcome != HANDLED) return outcome;
+    entry->log_start_offset = int_in(log, in_log.start_offset);
+    return wait_for_safety(run, partition, request->acks, index) < 0 ? RAISED : HANDLED;
+}
+
+/* Appends batches up to the first that Python has to handle. Returns their number; -1 with an exception. */
+static int append_batches(Run *run, ProduceRequest *request) {
+    for (int i = 0; i < request->partition_count; i++) {
+        PyObject *partition;
+        Outcome outcome = find_replica(run, request, i, &partition);
+        if (outcome == HANDLED) {
+            Py_INCREF(partition);
+            outcome = append_to_partition(run, partition, request, i);
+            Py_DECREF(partition);
         }
-        responses->data = data;
-        responses->capacity = capacity;
+        if (outcome != HANDLED) return outcome == RAISED ? -1 : i;
     }
-    uint8_t *p = responses->data + responses->size;
-    put32(p, (uint32_t)(size - SIZE_BYTES));
-    memcpy(p + 4, correlation_id, 4);
-    memcpy(p + 8, PyBytes_AS_STRING(start), start_bytes);
-    p += 8 + start_bytes;
-    put64(p, (uint64_t)first_offset);
-    put64(p + 8, UINT64_MAX); /* The records keep the times of their producer. */
-    put64(p + 16, (uint64_t)log_start);
-    memcpy(p + 24, PyBytes_AS_STRING(end), end_bytes);
-    responses->size += size;
-    return 0;
+    return request->partition_count;
 }
 
-/* The pattern of the request that begins at `request`, and the position after it. NULL if it has none, or an error. */
-static PyObject *find_pattern(PyObject *patterns, PyObject *ends, const uint8_t *request, Py_ssize_t size,
-                              Py_ssize_t *position) {
-    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(ends); i++) {
-        *position = PyLong_AsSsize_t(PyList_GET_ITEM(ends, i));
-        if (*position > size) continue;
-        PyObject *key = PyBytes_FromStringAndSize((const char *)request + PATTERN_START, *position - PATTERN_START);
-        if (!key) return NULL;
-        PyObject *pattern = PyDict_GetItemWithError(patterns, key);
-        Py_DECREF(key);
-        if (pattern || PyErr_Occurred()) return pattern;
+static PyObject *waits_of(Run *run) { return run->waits ? Py_NewRef(run->waits) : PyList_New(0); }
+
+static PyObject *make_unfinished(Run *run, const ProduceRequest *request, int appended_count) {
+    PyObject *appended = PyList_New(0);
+    for (int i = 0; appended && i < appended_count; i++) {
+        const ProducePartition *entry = &request->partitions[i];
+        PyObject *result =
+            TUPLE(INT(entry->appended.base_offset), INT(entry->appended.append_time_ms), INT(entry->log_start_offset));
+        if (append_taken(appended, result) < 0) Py_CLEAR(appended);
     }
-    return NULL;
+    return NAMED_TUPLE(broker.unfinished, INT(request->body_position), appended, waits_of(run),
+                       Py_NewRef(run->refusal ? run->refusal : Py_None));
 }
 
-/* The batch of a request, if the request has nothing else; see `Pattern.find_batch`. */
-static uint8_t *find_batch(uint8_t *p, uint8_t *end, bool is_flexible, Py_ssize_t *size) {
-    if (!is_flexible) {
-        if (end - p < 4) return NULL;
-        *size = end - p - 4;
-        return (Py_ssize_t)get32(p) == *size ? p + 4 : NULL;
-    }
-    uint64_t length = 0;
-    for (int shift = 0; p < end && shift < 7 * MAX_LENGTH_BYTES; shift += 7) {
-        uint8_t byte = *p++;
-        length |= (uint64_t)(byte & 0x7F) << shift;
-        if (byte >= 0x80) continue;
-        *size = (Py_ssize_t)length - 1;
-        bool is_alone = *size >= 0 && end - p == *size + NO_TAGS_BYTES && !end[-1] && !end[-2] && !end[-3];
-        return is_alone ? p : NULL;
-    }
-    return NULL;
+static PyObject *make_unacknowledged(Run *run, ProduceRequest *request, int64_t throttle_ms) {
+    WireWriter writer = {{NULL}};
+    if (request->acks) write_produce_response(&writer, request, throttle_ms);
+    PyObject *positions = PyList_New(0);
+    for (int i = 0; positions && run->waits && i < request->partition_count; i++)
+        if (append_taken(positions, INT(request->partitions[i].result_position)) < 0) Py_CLEAR(positions);
+    return NAMED_TUPLE(broker.unacknowledged, take_written(&writer), positions, waits_of(run), INT(request->acks),
+                       INT(request->timeout_ms), INT(throttle_ms));
 }
 
-/* Moves the high watermark, and tells those who wait for records. */
-static int note_end(PyObject *partition, int64_t end_offset) {
-    PyObject *log = SLOT(partition, in_partition.log);
-    if (SLOT(partition, in_partition.followers) == Py_None &&
-        !PyDict_GET_SIZE(SLOT(partition, in_partition.watchers)) &&
-        !PyDict_GET_SIZE(SLOT(partition, in_partition.end_watchers)) &&
-        !PyObject_Size(SLOT(partition, in_partition.unreplicated)) &&
-        !PyList_GET_SIZE(SLOT(SLOT(log, in_log.producers), in_producers.ended)))
-        return set_number(log, in_log.high_watermark, end_offset);
-    PyObject *done = PyObject_CallMethod(partition, "appended", NULL);
-    Py_XDECREF(done);
-    return done ? 0 : -1;
+static int64_t charge_bytes(Run *run, Py_ssize_t size) {
+    if (!run->has_quotas) return 0;
+    PyObject *client =
+        TUPLE(PyObject_GetAttr(run->connection, names.principal), PyObject_GetAttr(run->connection, names.client_id));
+    if (!client) return -1;
+    int64_t throttle_ms =
+        charge_quota(run->throttling, broker.produced_bytes, FIELD(client, 0), FIELD(client, 1), (double)size);
+    Py_DECREF(client);
+    return throttle_ms;
 }
 
-/* Returns 1 if the request is answered, 0 if Python has to handle it, -1 with an exception. */
-static int handle(PyObject *topics, PyObject *patterns, PyObject *ends, PyObject *budget, uint8_t *request,
-                  Py_ssize_t size, Responses *responses) {
-    Py_ssize_t position, batch_size;
-    PyObject *pattern = find_pattern(patterns, ends, request, size, &position);
-    if (!pattern) return PyErr_Occurred() ? -1 : 0;
-    long version = PyLong_AsLong(PyTuple_GET_ITEM(pattern, VERSION));
-    if (get16(request + 2) != version) return 0;
-    uint8_t *batch = find_batch(request + position, request + size, version >= FLEXIBLE, &batch_size);
-    if (!batch) return 0;
-
-    PyObject *partitions = PyDict_GetItemWithError(topics, PyTuple_GET_ITEM(pattern, TOPIC));
-    if (!partitions) return PyErr_Occurred() ? -1 : 0;
-    PyObject *partition = PyDict_GetItemWithError(partitions, PyTuple_GET_ITEM(pattern, PARTITION));
-    if (!partition) return PyErr_Occurred() ? -1 : 0;
-    if (number_in(partition, in_partition.leader, -1) != number_in(partition, in_partition.broker_id, -2)) return 0;
-    if (SLOT(partition, in_partition.followers) != Py_None && PyLong_AsLong(PyTuple_GET_ITEM(pattern, ACKS)) != 1)
-        return 0;
-    if (version >= TOPIC_IDS) {
-        /* There may be a new topic with the old name. */
-        PyObject *ids[] = {SLOT(partition, in_partition.topic_id), PyTuple_GET_ITEM(pattern, TOPIC_ID)};
-        int is_same = PyObject_RichCompareBool(ids[0], ids[1], Py_EQ);
-        if (is_same <= 0) return is_same;
+/* Handles a request. `*rest` is set to what Python has to do for it, if it has no response yet. */
+static Outcome handle_request(Run *run, ProduceRequest *request, Py_ssize_t size, PyObject **rest) {
+    if (!spans_equal(request->client_id, span_of_bytes(run->raw_client_id))) return DECLINED;
+    if (request->acks < ALL_REPLICAS || request->acks > 1) return DECLINED;
+    Outcome outcome = check_transaction(run, request);
+    if (outcome != HANDLED) return outcome;
+    int count = append_batches(run, request);
+    if (count < 0) return RAISED;
+    if (count < request->partition_count) {
+        if (!count && !run->refusal) return DECLINED;
+        return (*rest = make_unfinished(run, request, count)) ? HANDLED : RAISED;
     }
+    int64_t throttle_ms = charge_bytes(run, size);
+    if (throttle_ms < 0) return RAISED;
+    if (run->waits || throttle_ms) return (*rest = make_unacknowledged(run, request, throttle_ms)) ? HANDLED : RAISED;
+    if (request->acks) write_produce_response(&run->responses, request, 0);
+    return run->responses.has_failed ? RAISED : HANDLED;
+}
 
-    Py_INCREF(partition);
-    PyObject *log = SLOT(partition, in_partition.log);
-    uint32_t count = batch_size >= 61 ? get32(batch + 57) : 0;
-    int64_t first;
-    int result =
-        append_batch(log, batch, batch_size, number_in(partition, in_partition.leader_epoch, -1), budget, &first);
-    if (result > 0 &&
-        (note_end(partition, first + count) < 0 ||
-         add_response(responses, request + 4, pattern, first, number_in(log, in_log.start_offset, 0)) < 0))
-        result = -1;
-    Py_DECREF(partition);
-    return result;
+static PyObject *handle_frames(Run *run, Py_ssize_t position, Py_ssize_t end, int64_t size_max) {
+    ProduceRequest request;
+    PyObject *rest = NULL;
+    int64_t completed = 0;
+    int version = -1;
+    while (!rest && end - position >= FRAME_SIZE_BYTES) {
+        int64_t size = get32(run->data_start + position);
+        if (size > end - position - FRAME_SIZE_BYTES || size > Py_MIN(size_max, REQUEST_BYTES_MAX)) break;
+        Span frame = {run->data_start + position + FRAME_SIZE_BYTES, (Py_ssize_t)size};
+        if (!read_produce_request(frame, &request) || (completed && request.version != version)) break;
+        Outcome outcome = handle_request(run, &request, frame.size, &rest);
+        if (outcome == RAISED) return NULL;
+        if (outcome == DECLINED) break;
+        version = request.version;
+        if (!rest) completed++;
+        if (!rest || !Py_IS_TYPE(rest, broker.unfinished)) position += FRAME_SIZE_BYTES + frame.size;
+    }
+    return TUPLE(INT(position), take_written(&run->responses), INT(completed), INT(version),
+                 rest ? rest : Py_NewRef(Py_None));
 }
 
 static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (count != 7) {
-        PyErr_SetString(PyExc_TypeError,
-                        "produce needs topics, patterns, their ends, data, position, end and a budget");
-        return NULL;
-    }
+    if (!has_arguments("produce", count, 6)) return NULL;
+    Py_ssize_t position = PyLong_AsSsize_t(args[3]), end = PyLong_AsSsize_t(args[4]);
+    int64_t size_max = PyLong_AsLongLong(args[5]);
     Py_buffer data;
-    if (PyObject_GetBuffer(args[3], &data, PyBUF_WRITABLE) < 0) return NULL;
-    Py_ssize_t position = PyLong_AsSsize_t(args[4]), end = PyLong_AsSsize_t(args[5]);
-    if (position < 0 || end > data.len) {
-        if (!PyErr_Occurred()) PyErr_SetString(PyExc_ValueError, "position and end must be within the data");
-        PyBuffer_Release(&data);
-        return NULL;
-    }
-    Responses responses = {PyMem_Malloc(RESPONSES_BYTES), 0, RESPONSES_BYTES};
+    if (PyErr_Occurred() || PyObject_GetBuffer(args[2], &data, PyBUF_WRITABLE) < 0) return NULL;
+    Run run = {.context = args[0], .connection = args[1], .data = args[2], .data_start = data.buf};
     PyObject *result = NULL;
-    int is_answered = 1;
-    Py_ssize_t answered = 0;
-    while (responses.data && end - position > SIZE_BYTES + PATTERN_START) {
-        uint8_t *frame = (uint8_t *)data.buf + position;
-        Py_ssize_t size = (Py_ssize_t)get32(frame);
-        if (size > end - position - SIZE_BYTES || size <= PATTERN_START || frame[4] || frame[5]) break;
-        is_answered = handle(args[0], args[1], args[2], args[6], frame + SIZE_BYTES, size, &responses);
-        if (is_answered <= 0) break;
-        position += SIZE_BYTES + size;
-        answered++;
-    }
-    if (!responses.data)
-        PyErr_NoMemory();
-    else if (is_answered >= 0)
-        result = Py_BuildValue("ny#n", position, (const char *)responses.data, (Py_ssize_t)responses.size, answered);
-    PyMem_Free(responses.data);
+    if (position < 0 || position > end || end > data.len)
+        PyErr_SetString(PyExc_ValueError, "position and end must be within the data");
+    else if (begin_run(&run) == 0)
+        result = handle_frames(&run, position, end, size_max);
+    end_run(&run);
     PyBuffer_Release(&data);
     return result;
 }
 
-/* The classes of the objects above, in the order of `corral/kafka/server/produce/handler.py`. */
-static PyObject *use_partition_classes(PyObject *module, PyObject *args) {
-    (void)module;
-    PyObject *partition, *log, *producers;
-    if (!PyArg_ParseTuple(args, "OOO", &partition, &log, &producers)) return NULL;
-    if (FIND_SLOTS(partition, in_partition) || FIND_SLOTS(log, in_log) || FIND_SLOTS(producers, in_producers))
-        return NULL;
-    Py_RETURN_NONE;
-}
-
 static PyMethodDef methods[] = {
-    {"produce", (PyCFunction)(void (*)(void))produce, METH_FASTCALL,
-     "Answer Produce requests as long as that is plain work. Returns the position of the first other one, the "
-     "responses and their number."},
-    {"use_partition_classes", use_partition_classes, METH_VARARGS, "Tell the module the classes of partitions."},
+    {"produce", FASTCALL(produce),
+     "produce(context, connection, data, position, end, request_bytes_max): handle Produce requests. Returns the "
+     "position "
+     "after them, the responses, the number and the version of the completed requests, and what is left of the last."},
     {NULL},
 };
 

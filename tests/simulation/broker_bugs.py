@@ -30,6 +30,7 @@ from corral.kafka.transactions.markers import MarkerSender
 from corral.simulation.kafka.faults import DEAF_TO_A_CLIENT, POWER_OF_ONE
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.scenarios import Scenario
+from tests.support.kafka.data_path import use_python
 
 Patch = pytest.MonkeyPatch
 
@@ -104,6 +105,7 @@ def no_truncation(patch: Patch) -> None:
 
 def high_watermark_of_the_leader_alone(patch: Patch) -> None:
     """Jepsen 2013: records count as replicated when the leader has them."""
+    use_python(patch)
     patch.setattr(Followers, "replicated_end", lambda self, offset, high_watermark: offset)
 
 

@@ -9,10 +9,12 @@ import importlib
 import logging
 import os
 import sys
-from types import ModuleType
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-INTERFACE: Final = 11
+if TYPE_CHECKING:
+    from types import ModuleType
+
+INTERFACE: Final = 12
 """The same number stands in ``native/module.c``; see there."""
 
 

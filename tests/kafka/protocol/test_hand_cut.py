@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import struct
 import tempfile
 from pathlib import Path
 
@@ -12,10 +11,13 @@ from hypothesis import strategies as st
 
 from corral.kafka.log.errors import RecordError
 from corral.kafka.log.files import OpenFile
+from corral.kafka.log.leader_epochs import LeaderEpochs
+from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.results import NOTHING, Slice
 from corral.kafka.protocol.messages import data
-from corral.kafka.protocol.primitives import NO_UUID, ProtocolError, Reader
+from corral.kafka.protocol.primitives import NO_UUID, ProtocolError
 from corral.kafka.replication import fetch_messages
+from corral.kafka.replication.partition import Partition
 from corral.kafka.server.fetch import codec as fetch_codec
 from corral.kafka.server.fetch.codec import FetchedPartition
 from corral.kafka.server.produce import codec as produce_codec
@@ -102,28 +104,6 @@ def test_a_produce_response_is_written_as_declared(
     ]
     assert response.throttle_time_ms == (throttle_ms if version >= 1 else 0)
     assert bytes(response.encode(version)) == bytes(out)
-
-
-@given(produce_requests(), st.binary(min_size=4, max_size=4), int64s, int64s, int64s)
-def test_a_request_with_a_known_pattern_is_answered_like_any_other(
-    case: tuple[int, data.ProduceRequest], correlation_id: bytes, first: int, append_time_ms: int, start: int
-) -> None:
-    version, request = case
-    whole = memoryview(struct.pack(">hh", 0, version) + correlation_id + b"\0\1c" + request.encode(version))
-    decoded = produce_codec.read_request(whole, 11, version)
-    found = produce_codec.find_pattern(whole, decoded, version)
-    if found is None:
-        is_simple = len(decoded.partitions) == 1 and decoded.partitions[0].batch and decoded.acks in (-1, 1)
-        assert not is_simple or version < 7 or request.transactional_id or len(request.topic_data) > 1
-        return
-    position, pattern = found
-    (only,) = decoded.partitions
-    assert pattern.find_batch(whole, position, len(whole)) == only.batch
-    out = bytearray()
-    result = PartitionResult(only.topic, only.topic_id, only.partition, 0, first, append_time_ms, start)
-    produce_codec.write_response(out, [result], 0, version)
-    answer = pattern.build_response(correlation_id, first, append_time_ms, start)
-    assert answer == struct.pack(">i", len(answer) - 4) + pattern.response_head(correlation_id) + out
 
 
 class RecordsFile:
@@ -255,7 +235,18 @@ follower_versions = st.sampled_from(
     [each for each in data.FetchRequest.VERSIONS if each >= fetch_messages.FIRST_VERSION]
 )
 topic_keys = st.tuples(names, uuids)
-positions = st.builds(fetch_messages.Position, int32s, int32s, int64s, int32s, int64s)
+
+
+def replica_at(index: int, leader_epoch: int, end_offset: int, last_epoch: int, start_offset: int) -> Partition:
+    log = PartitionLog.__new__(PartitionLog)
+    log.end_offset, log.start_offset = end_offset, start_offset
+    log.leader_epochs = LeaderEpochs(Path(), entries=[(last_epoch, 0)])
+    replica = Partition("", index, NO_UUID, log, 1)
+    replica.leader_epoch = leader_epoch
+    return replica
+
+
+positions = st.builds(replica_at, int32s, int32s, int64s, int32s, int64s)
 
 
 @given(
@@ -271,7 +262,7 @@ def test_the_request_of_a_follower_is_written_as_declared(
     limits: fetch_messages.Limits,
     replica: tuple[int, int],
     session: tuple[int, int],
-    wanted: dict[tuple[str, bytes], list[fetch_messages.Position]],
+    wanted: dict[tuple[str, bytes], list[Partition]],
     forgotten: dict[tuple[str, bytes], list[int]],
 ) -> None:
     out = bytearray()
@@ -289,11 +280,11 @@ def test_the_request_of_a_follower_is_written_as_declared(
                 topic_id=topic_id if by_id else NO_UUID,
                 partitions=[
                     data.FetchPartition(
-                        partition=each.partition,
+                        partition=each.index,
                         current_leader_epoch=each.leader_epoch,
-                        fetch_offset=each.end_offset,
-                        last_fetched_epoch=each.last_epoch,
-                        log_start_offset=each.start_offset,
+                        fetch_offset=each.log.end_offset,
+                        last_fetched_epoch=each.log.leader_epochs.latest,
+                        log_start_offset=each.log.start_offset,
                         partition_max_bytes=limits.partition_bytes_max,
                     )
                     for each in of_topic
@@ -348,28 +339,3 @@ def test_garbage_is_refused_as_such(version: int, garbage: bytes) -> None:
             read(memoryview(garbage), 0, version)
         except ProtocolError:
             continue
-
-
-@given(st.sampled_from([15, 16, 17]), uuids, st.lists(int32s, min_size=7, max_size=7), int64s, int64s, st.booleans())
-def test_the_usual_fetch_request_is_read_at_once(
-    version: int, topic_id: bytes, numbers: list[int], offset: int, start: int, is_follower: bool
-) -> None:
-    wait, least, most, session, epoch, partition, leader_epoch = numbers
-    position = data.FetchPartition(
-        partition=partition, current_leader_epoch=leader_epoch, fetch_offset=offset, log_start_offset=start
-    )
-    request = data.FetchRequest(
-        replica_state=data.FetchReplicaState(replica_id=3, replica_epoch=offset)
-        if is_follower
-        else data.FetchReplicaState(),
-        max_wait_ms=wait,
-        min_bytes=least,
-        max_bytes=most,
-        session_id=session,
-        session_epoch=epoch,
-        topics=[data.FetchTopic(topic_id=topic_id, partitions=[position])],
-    )
-    body = memoryview(bytes(request.encode(version)))
-    found = fetch_codec._read_single(body, 0)
-    assert found == fetch_codec._read_request(Reader(body, 0), version)
-    assert found.replica_id == (3 if is_follower else -1)

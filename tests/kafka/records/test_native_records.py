@@ -16,10 +16,9 @@ from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import HEADER_BYTES, Record, build_batch, checksum
 from corral.kafka.records.compression import Codec, compress
-from corral.kafka.server.produce import handler as produce
 from corral.system.native import NATIVE
 from tests.support.kafka import compaction as compacted
-from tests.support.kafka.native_appends import Producer, append_all, make_request, state_of
+from tests.support.kafka.native_appends import append_all
 from tests.support.kafka.record_batches import batch, from_producer, marker
 
 if TYPE_CHECKING:
@@ -97,39 +96,6 @@ def test_the_same_batches_make_the_same_log(tmp_path: Path, monkeypatch: pytest.
     in_python = append_all(tmp_path / "python-0", config, batches)
     for index, (one, other) in enumerate(zip(compiled, in_python, strict=True)):
         assert one == other, index
-
-
-@pytest.mark.parametrize("seed", range(6))
-def test_the_same_requests_get_the_same_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    chance = random.Random(seed)
-    source = Batches(chance)
-    version = (8, 9, 12)[seed % 3]
-    chunks = []
-    for step in range(80):
-        chunk = b"".join(
-            make_request(version, chance.randrange(3), source.draw(), step) for _ in range(chance.choice((1, 2, 20)))
-        )
-        if chance.random() < 0.2:
-            damaged = bytearray(chunk)
-            damaged[chance.randrange(len(damaged))] = chance.randrange(256)
-            chunk = bytes(damaged[: chance.randrange(len(damaged)) + 1])
-        chunks.append(chunk)
-
-    def run(directory: Path) -> list[Any]:
-        producer = Producer(directory, partitions=2)
-        for partition in range(3):
-            producer.learn(make_request(version, partition, batch(b"x"), 0), version)
-        for partition in producer.partitions:
-            partition.append(batch(b"x"), 0)
-        return [producer.produce(chunk) for chunk in chunks] + [state_of(each.log) for each in producer.partitions]
-
-    compiled = run(tmp_path / "compiled")
-    monkeypatch.setattr(partition_log, "_append", None)
-    monkeypatch.setattr(produce, "_produce", None)
-    in_python = run(tmp_path / "python")
-    for index, (one, other) in enumerate(zip(compiled, in_python, strict=True)):
-        assert one == other, index
-    assert sum(position for position, _ in compiled[: len(chunks)])
 
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4, Codec.GZIP])

@@ -219,9 +219,9 @@ def test_below_the_minimum_of_replicas_nothing_becomes_visible(tmp_path: Path) -
     cluster.start(1, 2)
     cluster.lead(1, 0, (1, 2), replicas=(1, 2))
     partition = cluster.brokers[1].partition()
-    assert partition.accepts(-1)
+    assert partition.has_enough_replicas
     cluster.lead(1, 0, (1,), partition_epoch=1, replicas=(1, 2))
-    assert (partition.accepts(-1), partition.accepts(1)) == (False, True)
+    assert (partition.has_enough_replicas, partition.is_leader) == (False, True)
     cluster.cut = {frozenset((1, 2))}
     write(cluster, 1, b"a")
     cluster.loop.run(1000)
@@ -231,10 +231,10 @@ def test_below_the_minimum_of_replicas_nothing_becomes_visible(tmp_path: Path) -
     assert cluster.wishes[-1][1].followers.wanted == (1, 2)
     assert partition.high_watermark == 0
     partition.settle_isr((1, 2), 2)
-    assert (partition.high_watermark, partition.accepts(-1)) == (1, True)
+    assert (partition.high_watermark, partition.has_enough_replicas) == (1, True)
     # With fewer replicas than the minimum, all of them are enough.
     cluster.brokers[1].lead(1, 1, (1,), 3, (1,))
-    assert partition.accepts(-1)
+    assert partition.has_enough_replicas
     cluster.close()
 
 

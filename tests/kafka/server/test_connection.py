@@ -59,8 +59,8 @@ class Service:
         self.requests.append(request)
         self.handler(answer, request)
 
-    def produce_again(self, connection: Connection, data: memoryview, start: int, end: int) -> bytes | None:
-        return None
+    def produce_run(self, connection: Connection, data: memoryview, position: int, end: int) -> int:
+        return position
 
 
 class Client:

@@ -9,8 +9,9 @@ import pytest
 from corral.kafka.log.results import NOTHING, Slice
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import NO_UUID
+from corral.kafka.replication.partition import Partition
 from corral.kafka.server.fetch.codec import FetchData, FetchedPartition, Wanted
-from corral.kafka.server.fetch.sessions import FetchSession, FetchSessions, Position
+from corral.kafka.server.fetch.sessions import FetchSession, FetchSessions
 from tests.support.zookeeper.in_process import ManualClock
 
 RECORDS = Slice(None, 0, 10)
@@ -44,28 +45,12 @@ def begin(sessions: FetchSessions, *partitions: Wanted):
     return session
 
 
-class Replica:
-    """A partition whose watchers can be called."""
-
-    is_closed = False
-
-    def __init__(self) -> None:
-        self.watchers: list[Position] = []
-
-    def watch(self, watcher: Position, *, is_follower: bool) -> None:
-        self.watchers.append(watcher)
-
-    def unwatch(self, watcher: Position) -> None:
-        if watcher in self.watchers:
-            self.watchers.remove(watcher)
-
-
 def answer(session: FetchSession, *results: FetchedPartition, idle: bool = True) -> list[int]:
     """Look at the partitions, and return those that the client hears of. They are idle if they have no records."""
     pairs = []
     for each in results:
         position = session.positions[each[:3]]
-        position.partition = position.partition or Replica()
+        position.partition = position.partition or Partition("t", each.partition, NO_UUID, None, 1)
         position.is_idle = idle and not each.records.size and not each.error_code
         pairs.append((position, each))
     return [each.partition for each in session.select(pairs)]
@@ -91,7 +76,7 @@ def test_a_session_looks_only_at_partitions_that_are_due(sessions: FetchSessions
     session.positions["t", NO_UUID, 3].partition_changed()
     sessions.open(request(session.session_id, 1, wanted(1, 7), wanted(5), forgotten=(2, 4)))
     assert due(session) == [1, 3, 5]
-    assert session.positions["t", NO_UUID, 3].partition.watchers == []
+    assert session.positions["t", NO_UUID, 3].partition._watchers == {}
 
 
 def test_a_partition_that_had_records_comes_last(sessions: FetchSessions) -> None:

@@ -160,6 +160,7 @@ class Broker:
         replicas: Iterable[int] = (1, 2, 3),
         topic: str = "t",
         index: int = 0,
+        topic_id: bytes = TOPIC_ID,
     ) -> ErrorCode:
         """Say who leads a partition."""
         state = LeaderAndIsrPartitionState(
@@ -170,7 +171,7 @@ class Broker:
             partition_epoch=partition_epoch,
             replicas=list(replicas),
         )
-        topics = [LeaderAndIsrTopicState(topic_name=topic, topic_id=TOPIC_ID, partition_states=[state])]
+        topics = [LeaderAndIsrTopicState(topic_name=topic, topic_id=topic_id, partition_states=[state])]
         response = self.replicas.apply_leader_and_isr(LeaderAndIsrRequest(controller_epoch=1, topic_states=topics))
         return ErrorCode(response.topics[0].partition_errors[0].error_code)
 
@@ -216,7 +217,7 @@ class Answer:
     """Puts the parts of a Fetch response together."""
 
     on_lost = None
-    connection = None
+    connection = SimpleNamespace(principal="User:broker", client_host="", client_id="")
 
     def __init__(self, done: Callable[[bytes], None]) -> None:
         self._done = done

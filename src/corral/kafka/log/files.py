@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import os
 from collections import OrderedDict
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.system.disk.filesystem import FileSystem
-from corral.system.disk.open_files import descriptor_limit, is_reserved
+from corral.system.disk.open_files import descriptor_limit, is_reserved, reserve_size
 from corral.system.errors import DiskError, StorageError
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from corral.kafka.log.segment import Segment
+    from corral.system.disk.filesystem import FileSystem
 
 LOG: Final = ".log"
 OFFSET_INDEX: Final = ".index"
@@ -36,12 +37,18 @@ def file_name(offset: int, ending: str) -> str:
 
 
 def may_keep_open(descriptor: int) -> bool:
-    """Whether a response that holds this log file open may hold another one, too.
+    """Whether a response that holds this log file open may hold another one, too."""
+    return descriptor < keepable_descriptors()
+
+
+def keepable_descriptors() -> int:
+    """A response may open further log files while their descriptors are below this number.
 
     Pools take a quarter of the process's descriptors, and responses at most another eighth. If connections have
     taken everything else, responses can use half of the reserve.
     """
-    return len(_descriptors) < descriptor_limit() * 3 // 8 and not is_reserved(descriptor, share=0.5)
+    limit = descriptor_limit()
+    return limit - reserve_size(limit) // 2 if len(_descriptors) < limit * 3 // 8 else 0
 
 
 class OpenFile:

@@ -4,37 +4,38 @@ from __future__ import annotations
 
 import logging
 import struct
-from collections.abc import Callable
-from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log import checked_times
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
-from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, OpenFile, OpenFiles, file_name
+from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
 from corral.kafka.log.flushing import Flush, SyncState
-from corral.kafka.log.indexes import IndexFile
-from corral.kafka.log.leader_epochs import LeaderEpochs
 from corral.kafka.log.loading import LastStop, LoadedLog, load
+from corral.kafka.log.native import bind_log
 from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
-from corral.kafka.log.producer_state.producers import Marker, Producer, Producers, WrittenBatch, read_marker
+from corral.kafka.log.producer_state.producers import Marker, Producers, WrittenBatch, read_marker
 from corral.kafka.log.producer_state.replay import find_snapshots, find_written, from_offset, load_producers
 from corral.kafka.log.results import NOTHING, Appended, Origin, Slice, TimestampAndOffset
 from corral.kafka.log.rolling import draw_roll_age, is_roll_due
-from corral.kafka.log.segment import UNCHECKED, CheckedTimes, LargestTimestamp, Segment
+from corral.kafka.log.segment import UNCHECKED, CheckedTimes, Segment
 from corral.kafka.log.segments import Segments
-from corral.kafka.log.time_search import TimeSearch
-from corral.kafka.log.validation import Admitted, BatchRules, decompress_records, next_batch
+from corral.kafka.log.validation import Admitted, BatchRules, next_batch
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import LOG_APPEND_TIME, BatchHeader
-from corral.kafka.records.budget import Budget, OverBudgetError
-from corral.kafka.records.summary import PARSE_NS, has_right_timestamp
+from corral.kafka.records.budget import Budget
+from corral.kafka.records.summary import has_right_timestamp
 from corral.system.disk.filesystem import Data, FileSystem, replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.system.native import NATIVE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from corral.kafka.log.time_search import TimeSearch
 
 __all__ = [
     "NOTHING",
@@ -250,9 +251,9 @@ class PartitionLog:
         """
         budget = budget or Budget()
         if _append is not None and origin is _CLIENT:
-            first = _append(self, batch, leader_epoch, budget)
-            if first is not None:
-                return Appended(first, self.end_offset - 1, -1, False)
+            written = _append(self, batch, leader_epoch, now_ms, budget)
+            if written is not None:
+                return Appended(written[0], self.end_offset - 1, written[1], False)
         admitted = self._rules.admit(batch, origin, now_ms, budget)
         return self.append_admitted(admitted, leader_epoch, now_ms, origin, transaction_version)
 
@@ -764,33 +765,4 @@ def _read_marker(batch: Data) -> Marker | None:
         raise AppendError(ErrorCode.INVALID_RECORD, str(error)) from None
 
 
-def _decompress_for_native(codec: int, body: Data, budget: Budget) -> Data | None:
-    """For the C extension: the records of a batch; None if Python has to refuse or postpone it."""
-    try:
-        data = decompress_records(codec, body, budget)
-        budget.spend(len(data) * PARSE_NS)
-    except (ProtocolError, OverBudgetError):
-        return None
-    return data
-
-
-if NATIVE is not None:
-    NATIVE.use_log_classes(
-        PartitionLog,
-        Segments,
-        Segment,
-        IndexFile,
-        BatchRules,
-        LeaderEpochs,
-        Producers,
-        Producer,
-        LogConfig,
-        OpenFile,
-        OpenFiles,
-        FileSystem,
-        LargestTimestamp,
-        WrittenBatch,
-        _decompress_for_native,
-    )
-_append: Final[Callable[..., int | None] | None] = None if NATIVE is None else NATIVE.append
-"""Writes a batch where that is plain work, and returns its first offset; see ``native/append.c``."""
+_append: Final = bind_log(PartitionLog)

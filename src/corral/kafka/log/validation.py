@@ -9,7 +9,7 @@ Nothing here changes a log or the producer's bytes, so it can run in a thread.
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.errors import AppendError, RecordError
@@ -34,10 +34,12 @@ from corral.kafka.records.batch import (
     scan_records,
     with_deltas,
 )
-from corral.kafka.records.budget import Budget
 from corral.kafka.records.compression import Codec, check_lz4_frame, compress, compression_cost_ns, decompress_view
 from corral.kafka.records.summary import summarize
 from corral.system.disk.filesystem import Data
+
+if TYPE_CHECKING:
+    from corral.kafka.records.budget import Budget
 
 Admitted: TypeAlias = tuple[Data, BatchHeader]
 """A batch as the topic stores it, and its header."""
@@ -83,7 +85,6 @@ class BatchRules:
         "_newest_ms",
         "_oldest_ms",
         "_segment_bytes",
-        "is_plain",
         "uses_append_time",
     )
 
@@ -100,14 +101,6 @@ class BatchRules:
         self._codec = _CODECS.get(config.compression_type)
         """None: batches keep the codec of their producer."""
         self._level = _level(self._codec, config)
-        self.is_plain = not (
-            self.uses_append_time
-            or self._is_compacted
-            or self._limits_timestamps
-            or self._codec is not None
-            or self._copied_by
-        )
-        """Whether batches are stored as they come, and no rule of the topic is for single records."""
 
     def admit(self, batch: Data, origin: Origin, now_ms: int, budget: Budget) -> Admitted:
         """Check a batch, and make it what the topic stores. Raises AppendError if it is refused, OverBudgetError."""

@@ -7,15 +7,16 @@ the rate back to the quota.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.quotas.entities import CLIENT, USER, parse_entity, read_quotas
 from corral.kafka.quotas.token_bucket import TokenBucket
+from corral.system.clock import Clock
 from corral.system.metrics.rates import Rate
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
-    from corral.system.clock import Clock
+    from collections.abc import Mapping
 
 PRODUCED_BYTES: Final = "producer_byte_rate"
 FETCHED_BYTES: Final = "consumer_byte_rate"
@@ -33,13 +34,13 @@ class Throttling:
     def __init__(self, clock: Clock, windows: int, window_s: int) -> None:
         self.is_active = False
         """Whether there is any quota. Without one, requests need not be counted."""
-        self._clock = clock
+        self.clock = clock
         self._windows = windows
         self._window_ms = window_s * 1000
         self._quotas: dict[_Group, dict[str, float]] = {}
         """By user and client id. The empty text stands for the default, None for any."""
         self._rates: dict[tuple[str, str, str], tuple[float, Rate | TokenBucket] | None] = {}
-        """Limit and rate by key, user and client id; None if the client has no quota. Clients of one group share it."""
+        """Limit and rate by key, principal and client id; None without a quota. Clients of one group share it."""
         self._shared: dict[tuple[str, _Group], Rate | TokenBucket] = {}
 
     def configure(self, entity: str, config: Mapping[str, str]) -> None:
@@ -58,15 +59,16 @@ class Throttling:
 
     def charge(self, key: str, principal: str, client_id: str, amount: float) -> int:
         """Count what a client has used. Returns for how many milliseconds it has to wait."""
-        user = principal.partition(":")[2]
-        place = key, user, client_id
-        if place not in self._rates:
-            self._rates[place] = self._find(key, user, client_id)
-        found = self._rates[place]
+        if _native is not None and _native.charge_below_limit(self, key, principal, client_id, amount):
+            return 0
+        client = key, principal, client_id
+        if client not in self._rates:
+            self._rates[client] = self._find(key, principal.partition(":")[2], client_id)
+        found = self._rates[client]
         if found is None:
             return 0
         limit, rate = found
-        wait_ms = rate.add(amount, limit, self._clock.monotonic_ms())
+        wait_ms = rate.add(amount, limit, self.clock.monotonic_ms())
         # One request can take a long time for reasons that are not the client's.
         return min(wait_ms, self._window_ms) if key == HANDLING_TIME else wait_ms
 
@@ -92,3 +94,9 @@ class Throttling:
         if key == MUTATIONS:
             return TokenBucket(self._windows * self._window_ms / 1000)
         return Rate(self._windows, self._window_ms)
+
+
+_native: Final = NATIVE
+"""See ``native/quotas.c``."""
+if _native is not None:
+    _native.use_broker_objects(Clock=Clock, PRODUCED_BYTES=PRODUCED_BYTES, Rate=Rate)

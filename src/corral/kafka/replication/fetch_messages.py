@@ -8,8 +8,7 @@ its log parts from the leader's.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from corral.kafka.protocol.primitives import (
     NO_UUID,
@@ -19,6 +18,11 @@ from corral.kafka.protocol.primitives import (
     write_compact_string,
     write_varint,
 )
+from corral.kafka.replication.partition import NO_EPOCH, Partition
+from corral.system.native import NATIVE
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
 
 API_KEY: Final = 1
 FIRST_VERSION: Final = 12
@@ -47,17 +51,6 @@ class Limits(NamedTuple):
     partition_bytes_max: int
 
 
-class Position(NamedTuple):
-    """What a follower says of one partition."""
-
-    partition: int
-    leader_epoch: int
-    end_offset: int
-    last_epoch: int
-    """The leader epoch of its last record; -1 if it has none."""
-    start_offset: int
-
-
 class FetchedRecords(NamedTuple):
     """What a leader answers for one partition. ``topic`` or ``topic_id`` is empty, depending on the version."""
 
@@ -84,7 +77,7 @@ def write_request(
     limits: Limits,
     replica: tuple[int, int],
     session: tuple[int, int],
-    positions: Mapping[tuple[str, bytes], Iterable[Position]],
+    replicas: Mapping[tuple[str, bytes], list[Partition]],
     forgotten: Mapping[tuple[str, bytes], Sequence[int]],
 ) -> None:
     """Append the body of a request.
@@ -95,14 +88,11 @@ def write_request(
     if version < _STATE_SINCE:
         out += _REPLICA.pack(replica[0])
     out += _LIMITS.pack(limits.max_wait_ms, limits.bytes_min, limits.bytes_max, 0, *session)
-    write_varint(out, len(positions) + 1)
-    for topic, of_topic in positions.items():
+    write_varint(out, len(replicas) + 1)
+    for topic, of_topic in replicas.items():
         _write_topic(out, topic, version)
-        of_topic = tuple(of_topic)
         write_varint(out, len(of_topic) + 1)
-        for each in of_topic:
-            out += _POSITION.pack(*each, limits.partition_bytes_max)
-            out.append(0)
+        out += _write_positions(of_topic, limits.partition_bytes_max)
         out.append(0)
     write_varint(out, len(forgotten) + 1)
     for topic, indexes in forgotten.items():
@@ -117,6 +107,21 @@ def write_request(
     out.append(0)
 
 
+def _write_positions(replicas: list[Partition], bytes_max: int) -> bytes:
+    """Where each replica's log ends, with the leader epoch of its last record, and where it begins."""
+    if _native is not None:
+        return cast("bytes", _native.write_positions(replicas, bytes_max))
+    out = bytearray()
+    for replica in replicas:
+        log = replica.log
+        last_epoch = NO_EPOCH if log.leader_epochs.latest is None else log.leader_epochs.latest
+        out += _POSITION.pack(
+            replica.index, replica.leader_epoch, log.end_offset, last_epoch, log.start_offset, bytes_max
+        )
+        out.append(0)
+    return bytes(out)
+
+
 def _write_topic(out: bytearray, topic: tuple[str, bytes], version: int) -> None:
     if version >= _TOPIC_IDS:
         out += topic[1]
@@ -126,11 +131,12 @@ def _write_topic(out: bytearray, topic: tuple[str, bytes], version: int) -> None
 
 def read_response(data: bytes | memoryview, position: int, version: int) -> FetchAnswer:
     """Read the body of a response. The records are slices of ``data``. Raises ProtocolError."""
-    reader = Reader(data, position)
+    reader = Reader(data, position + _HEAD.size)
     partitions: list[FetchedRecords] = []
     try:
         _, error_code, session_id = _HEAD.unpack_from(data, position)
-        reader.position += _HEAD.size
+        if _native is not None and (read := _native.read_fetched_topics(data, reader.position, version)) is not None:
+            return FetchAnswer(error_code, session_id, read)
         for _ in range(reader.read_compact_count()):
             topic, topic_id = "", NO_UUID
             if version >= _TOPIC_IDS:
@@ -160,3 +166,9 @@ def _read_partition(reader: Reader, topic: str, topic_id: bytes) -> FetchedRecor
     return FetchedRecords(
         topic, topic_id, partition, error_code, high_watermark, start_offset, records or b"", diverging
     )
+
+
+_native: Final = NATIVE
+"""See ``native/fetcher.c``."""
+if _native is not None:
+    _native.use_broker_objects(FetchedRecords=FetchedRecords, NO_UUID=NO_UUID)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.errors import AppendError
@@ -16,13 +15,14 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsTopic,
 )
 from corral.kafka.replication import fetch_messages
-from corral.kafka.replication.fetch_messages import Limits, Position
-from corral.kafka.replication.partition import NO_EPOCH
+from corral.kafka.replication.fetch_messages import Limits
 from corral.system.errors import StorageError
+from corral.system.native import NATIVE
 from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     import asyncio
+    from collections.abc import Callable
 
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.links import Link, Links
@@ -54,6 +54,34 @@ class Fetcher:
 
     A fetch session tells the leader the partitions once; a request names only those whose position has changed.
     """
+
+    __slots__ = (
+        "_changed",
+        "_clock",
+        "_forgotten",
+        "_identity",
+        "_interrupted_s",
+        "_interruption",
+        "_is_closed",
+        "_is_fetching",
+        "_leader",
+        "_limited_log",
+        "_limits",
+        "_link",
+        "_links",
+        "_loop",
+        "_names",
+        "_partitions",
+        "_pause_ms",
+        "_paused",
+        "_pauses_ms",
+        "_quota",
+        "_session_epoch",
+        "_session_id",
+        "_settings",
+        "_unwritten",
+        "lags",
+    )
 
     def __init__(
         self,
@@ -198,27 +226,17 @@ class Fetcher:
 
     def _write_request(self, out: bytearray, version: int) -> None:
         is_full = self._session_epoch == 0
-        positions: dict[tuple[str, bytes], list[Position]] = {}
+        replicas: dict[tuple[str, bytes], list[Partition]] = {}
         for key in self._partitions if is_full else self._changed:
             partition = self._partitions[key]
-            partition_log = partition.log
-            latest = partition_log.leader_epochs.latest
-            positions.setdefault((partition.topic, partition.topic_id), []).append(
-                Position(
-                    partition.index,
-                    partition.leader_epoch,
-                    partition_log.end_offset,
-                    NO_EPOCH if latest is None else latest,
-                    partition_log.start_offset,
-                )
-            )
+            replicas.setdefault((partition.topic, partition.topic_id), []).append(partition)
         forgotten: dict[tuple[str, bytes], list[int]] = {}
         if not is_full:
             for (topic, index), topic_id in self._forgotten.items():
                 if (topic, index) not in self._partitions:
                     forgotten.setdefault((topic, topic_id), []).append(index)
         session = self._session_id, self._session_epoch
-        fetch_messages.write_request(out, version, self._limits, self._identity(), session, positions, forgotten)
+        fetch_messages.write_request(out, version, self._limits, self._identity(), session, replicas, forgotten)
         self._changed.clear()
         self._forgotten.clear()
 
@@ -241,12 +259,18 @@ class Fetcher:
         self._pause_ms = 0
         self._session_id = answer.session_id
         self._session_epoch = self._session_epoch + 1 if answer.session_id else 0
-        for result in answer.partitions:
+        self._replicate(answer.partitions)
+        self._fetch()
+
+    def _replicate(self, results: list[FetchedRecords]) -> None:
+        if _native is not None and not self._quota.is_limited:
+            _native.replicate_fetched(self, results)
+            return
+        for result in results:
             topic = result.topic or self._names.get(result.topic_id, "")
             partition = self._partitions.get((topic, result.partition))
             if partition is not None:
                 self._handle(partition, result)
-        self._fetch()
 
     def _forget_session(self) -> None:
         # The old id with epoch 0 makes the leader close that session (KIP-227). Its cache is limited.
@@ -448,3 +472,9 @@ class Fetchers:
             fetcher.close()
         self._fetchers.clear()
         self._of.clear()
+
+
+_native: Final = NATIVE
+"""See ``native/fetcher.c``."""
+if _native is not None:
+    _native.use_broker_objects(Fetcher=Fetcher)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable
 
 _REFUSAL_MS: Final = 1_000
 """How long no other attempt is made after the controller has refused to let a replica join."""
@@ -57,6 +59,8 @@ class Followers:
     The ISR changes in two steps, because the controller decides: while a wish is pending, a replica counts if it is in
     the old or in the new ISR.
     """
+
+    __slots__ = ("_counted", "_epoch_start", "_followers", "_joining", "_own_id", "isr", "wanted")
 
     def __init__(
         self, own_id: int, replicas: Iterable[int], isr: Collection[int], epoch_start: int, now_ms: int

@@ -16,7 +16,8 @@ from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import Origin
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import BatchHeader, Record, build_batch, read_records
+from corral.kafka.records.batch import BatchHeader, Record, read_records
+from corral.kafka.records.keyed import keyed_batch
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -107,9 +108,7 @@ class TopicJournal:
         self, partition: int, records: Sequence[tuple[bytes, bytes | None]], done: Callable[[ErrorCode], None]
     ) -> None:
         """See :class:`Journal`."""
-        now_ms = self._clock.wall_ms()
-        batch = build_batch(Record(index, now_ms, key, value) for index, (key, value) in enumerate(records))
-        self.append_batch(partition, batch, done)
+        self.append_batch(partition, bytes(keyed_batch(records, self._clock.wall_ms())), done)
 
     def append_batch(self, partition: int, batch: bytes, done: Callable[[ErrorCode], None]) -> None:
         """See :class:`Journal`."""

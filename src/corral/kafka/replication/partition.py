@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.kafka.log.partition_log import Appended, Origin, PartitionLog, Slice
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.replication.followers import Followers
+from corral.kafka.replication.followers import Follower, Followers
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from corral.kafka.log.producer_state.producers import Producers
@@ -97,10 +98,10 @@ class Partition:
         self.leader = -1
         self.leader_epoch = NO_EPOCH
         self.partition_epoch = -1
-        self.replicas: Collection[int] = ()
+        self.replicas: tuple[int, ...] = ()
         self._coming = 0
         """How many of the replicas a reassignment adds."""
-        self.isr: Collection[int] = ()
+        self.isr: tuple[int, ...] = ()
         self.is_closed = False
         """Whether this broker has given the replica up. There may be another object for a later one."""
         self.has_resigned = False
@@ -228,12 +229,6 @@ class Partition:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER if only_leader and self.leader != self._broker_id else ErrorCode.NONE
 
     # Writing
-
-    def accepts(self, acks: int) -> bool:
-        """Whether this replica leads, and has enough others for a producer that asks for ``acks``."""
-        return self.leader == self._broker_id and (
-            acks != ALL_REPLICAS or len(self.replicas) == 1 or self.has_enough_replicas
-        )
 
     @property
     def has_enough_replicas(self) -> bool:
@@ -488,3 +483,7 @@ def _answer(producers: deque[tuple[int, Done]], end_offset: int) -> None:
     """Answer the producers that wait for nothing after ``end_offset``."""
     while producers and producers[0][0] <= end_offset:
         producers.popleft()[1](ErrorCode.NONE)
+
+
+if NATIVE is not None:
+    NATIVE.use_broker_objects(Follower=Follower, Followers=Followers, NO_ERROR=ErrorCode.NONE, Partition=Partition)

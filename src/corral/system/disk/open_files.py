@@ -36,13 +36,18 @@ def descriptor_limit() -> int:
     return sys.maxsize if limit == resource.RLIM_INFINITY else limit
 
 
-def is_reserved(descriptor: int, *, share: float = 1.0) -> bool:
-    """Whether a new descriptor comes from the reserve, or from the last ``share`` of it.
+def reserve_size(limit: int) -> int:
+    """How many of the highest descriptors are reserved."""
+    return min(RESERVED, limit // 4)
+
+
+def is_reserved(descriptor: int) -> bool:
+    """Whether a new descriptor comes from the reserve.
 
     The system always gives the lowest free number, so a high number means that all lower ones are in use.
     """
     limit = descriptor_limit()
-    return descriptor >= limit - share * min(RESERVED, limit // 4)
+    return descriptor >= limit - reserve_size(limit)
 
 
 def admit_client(transport: asyncio.BaseTransport) -> bool:

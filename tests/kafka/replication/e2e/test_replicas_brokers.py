@@ -16,7 +16,7 @@ from corral import client
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.server.broker import Broker
 from corral.kafka.server.config.reading import read
-from corral.kafka.server.fetch import handler as fetch
+from corral.kafka.server.fetch.reader import FetchReader
 from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
@@ -99,14 +99,14 @@ def test_consumers_read_in_their_rack_and_replication_can_be_throttled(
 ) -> None:
     served: set[int] = set()
 
-    def read_and_note(context: Any, *arguments: Any, **options: Any) -> Any:
-        result = read_for_consumer(context, *arguments, **options)
-        if result.records.size and result.topic_id == context.metadata.topics["t"].topic_id:
-            served.add(context.replicas.broker_id)
-        return result
+    def read_and_note(reader: FetchReader, positions: Any) -> None:
+        read(reader, positions)
+        for position, result in reader.results:
+            if result.records.size and position.partition.topic == "t" and not position.session.is_follower:
+                served.add(reader._context.replicas.broker_id)
 
-    read_for_consumer = fetch.read_for_consumer
-    monkeypatch.setattr(fetch, "read_for_consumer", read_and_note)
+    read = FetchReader.read
+    monkeypatch.setattr(FetchReader, "read", read_and_note)
 
     async def test() -> None:
         async with brokers(tmp_path) as running:

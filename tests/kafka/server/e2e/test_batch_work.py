@@ -16,6 +16,7 @@ from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
 from corral.kafka.records.batch import TRANSACTIONAL
 from corral.kafka.records.compression import LARGEST_RECORDS_BYTES, Codec
 from corral.kafka.server.fetch import handler as fetch
+from corral.kafka.server.fetch.reader import FetchReader
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import CORRAL, KafkaBroker
 from tests.support.kafka.batch_requests import look_up, outcomes, request_of
@@ -141,15 +142,15 @@ def test_a_large_fetch_misses_no_record_that_arrives_between_its_turns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wait_ms: int
 ) -> None:
     monkeypatch.setattr(fetch, "_TURN_PARTITIONS", 2)
-    real = fetch.read_for_consumer
+    real = FetchReader.read
     written = []
 
-    def read(broker: Any, request: Any, version: int, position: Any, *others: Any, **named: Any) -> Any:
-        if position.wanted.partition == 4 and not written:
-            written.append(broker.replicas.find("t", 0).append(SMALL, 0))
-        return real(broker, request, version, position, *others, **named)
+    def read(reader: FetchReader, positions: Any) -> None:
+        if not written and any(position.wanted.partition == 4 for position in positions):
+            written.append(reader._context.replicas.find("t", 0).append(SMALL, 0))
+        real(reader, positions)
 
-    monkeypatch.setattr(fetch, "read_for_consumer", read)
+    monkeypatch.setattr(FetchReader, "read", read)
 
     async def test() -> None:
         async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:

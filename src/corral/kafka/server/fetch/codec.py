@@ -6,14 +6,16 @@ It does what the declared messages do, only faster; a property test compares the
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.log.partition_log import NOTHING, Slice
 from corral.kafka.protocol import primitives
 from corral.kafka.protocol.primitives import NO_UUID, ProtocolError, Reader, skip_tags
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from corral.kafka.server.network.output import Part
 
 FLEXIBLE: Final = 12
@@ -37,22 +39,12 @@ _WANTED: Final = (
     (0, struct.Struct(">iqi")),
 )
 """From which version on a partition of a request has which layout."""
-_SINGLE: Final = struct.Struct(">iiibiiB16sBiiqiqiHH")
-"""A request for one partition, without a rack, up to the tagged fields at its end. It has a topic by id."""
-_ONE_ITEM: Final = 2
-_NO_TAGS: Final = 0
-_NOTHING_FORGOTTEN_NO_RACK: Final = 0x0101
-_FOLLOWER: Final = struct.Struct(">3siqB")
-"""The end of a request of a follower: one tagged field, without others in it."""
-_FOLLOWER_TAG: Final = b"\x01\x01\x0d"
 _INT64_PAIR: Final = struct.Struct(">qq")
 _HEAD_V7: Final = struct.Struct(">ihi")
 _PARTITION_V0: Final = struct.Struct(">ihq")
 _PARTITION_V4: Final = struct.Struct(">ihqq")
 _PARTITION_V5: Final = struct.Struct(">ihqqq")
 _DIVERGING: Final = struct.Struct(">iq")
-_ONE_PARTITION: Final = struct.Struct(">ihiB16sBihqqqBi")
-"""A response of version 13 or later with one partition, up to the length of its records."""
 
 
 class Wanted(NamedTuple):
@@ -92,67 +84,14 @@ class FetchData(NamedTuple):
 
 def read_request(data: memoryview, position: int, version: int) -> FetchData:
     """Read the body of a request. Raises ProtocolError."""
-    if version >= _REPLICA_STATE:
-        found = _read_single(data, position)
-        if found is not None:
-            return found
+    if _native is not None:
+        request: FetchData | None = _native.read_fetch_request(data, position, version)
+        if request is not None:
+            return request
     try:
         return _read_request(Reader(data, position, ELEMENTS_MAX), version)
     except (struct.error, IndexError):
         raise ProtocolError("a Fetch request ends too early") from None
-
-
-def _read_single(data: memoryview, position: int) -> FetchData | None:
-    """Read a request for one partition, as followers send it for each new record. None if it is another one."""
-    rest = len(data) - position - _SINGLE.size
-    if rest not in (1, _FOLLOWER.size):
-        return None
-    (
-        max_wait_ms,
-        bytes_min,
-        bytes_max,
-        isolation_level,
-        session_id,
-        session_epoch,
-        topics,
-        topic_id,
-        partitions,
-        partition,
-        epoch,
-        offset,
-        last_epoch,
-        start_offset,
-        partition_bytes_max,
-        tags,
-        forgotten_and_rack,
-    ) = _SINGLE.unpack_from(data, position)
-    if (topics, partitions, tags, forgotten_and_rack) != (
-        _ONE_ITEM,
-        _ONE_ITEM,
-        _NO_TAGS,
-        _NOTHING_FORGOTTEN_NO_RACK,
-    ):
-        return None
-    replica_id = replica_epoch = -1
-    if rest > 1:
-        tag, replica_id, replica_epoch, end = _FOLLOWER.unpack_from(data, position + _SINGLE.size)
-        if tag != _FOLLOWER_TAG or end:
-            return None
-    elif data[-1]:
-        return None
-    wanted = Wanted("", topic_id, partition, offset, partition_bytes_max, epoch, last_epoch, start_offset)
-    return FetchData(
-        max_wait_ms,
-        bytes_min,
-        bytes_max,
-        isolation_level,
-        session_id,
-        session_epoch,
-        [wanted],
-        [],
-        replica_id,
-        replica_epoch,
-    )
 
 
 def _read_request(reader: Reader, version: int) -> FetchData:
@@ -269,10 +208,9 @@ def build_response(
     session_id: int = 0,
 ) -> list[Part]:
     """A whole response. ``head`` is the header of the response. Partitions of one topic follow each other."""
-    if len(partitions) == 1 and version >= TOPIC_IDS:
-        partition = partitions[0]
-        if partition.aborted is None and partition.diverging_epoch is None:
-            return _build_single(head, partition, throttle_ms, error_code, session_id)
+    if _native is not None:
+        built: list[Part] = _native.build_fetch_response(head, partitions, version, throttle_ms, error_code, session_id)
+        return built
     is_flexible = version >= FLEXIBLE
     parts: list[Part] = []
     out = bytearray(4)
@@ -319,26 +257,6 @@ def build_response(
     return parts
 
 
-def _build_single(
-    head: bytes, partition: FetchedPartition, throttle_ms: int, error_code: int, session_id: int
-) -> list[Part]:
-    """A response with one partition, as followers get it for each new record."""
-    _, topic_id, index, code, high_watermark, stable, start, _, _, records, preferred = partition
-    out = bytearray(4)
-    out += head
-    out += _ONE_PARTITION.pack(
-        throttle_ms, error_code, session_id, 2, topic_id, 2, index, code, high_watermark, stable, start, 0, preferred
-    )
-    size = records.size
-    primitives.write_varint(out, size + 1)
-    if not size:
-        out += b"\0\0\0"
-        _SIZE.pack_into(out, 0, len(out) - 4)
-        return [out]
-    _SIZE.pack_into(out, 0, len(out) + size + 3 - 4)
-    return [out, records, b"\0\0\0"]
-
-
 def _write_count(out: bytearray, count: int, is_flexible: bool) -> None:
     if is_flexible:
         primitives.write_varint(out, count + 1)
@@ -381,3 +299,9 @@ def _write_tags(out: bytearray, partition: FetchedPartition) -> None:
         out += b"\x01\x00\x0d"  # one field with tag 0 of 13 bytes
         out += _DIVERGING.pack(*partition.diverging_epoch)
         out.append(0)
+
+
+_native: Final = NATIVE
+"""See ``native/fetch_request.c`` and ``native/fetch_response.c``."""
+if _native is not None:
+    _native.use_broker_objects(FetchData=FetchData, FetchedPartition=FetchedPartition, NO_UUID=NO_UUID, Wanted=Wanted)

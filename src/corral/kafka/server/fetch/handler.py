@@ -4,22 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.log.files import may_keep_open
-from corral.kafka.log.results import NOTHING
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.quotas.throttling import FETCHED_BYTES
-from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.fetch import codec as fetch_codec
-from corral.kafka.server.fetch.consumers import read_for_consumer, refuse
-from corral.kafka.server.fetch.followers import charge_quota, read_for_follower
+from corral.kafka.server.fetch.consumers import refuse
+from corral.kafka.server.fetch.followers import charge_quota
+from corral.kafka.server.fetch.reader import FetchReader, may_follow
 from corral.kafka.server.metrics.requests import CONSUMER, FOLLOWER
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
-    from corral.kafka.security.authorizer import Authorizer
-    from corral.kafka.server.fetch.codec import FetchData, FetchedPartition
+    from corral.kafka.server.fetch.codec import FetchData
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import FetchSession, Position
     from corral.kafka.server.network.connection import PendingResponse
@@ -34,7 +31,9 @@ def fetch(
     """Handle one request, whose body begins at ``position``. ``head`` is the header of its response."""
     request = fetch_codec.read_request(data, position, version)
     is_follower = request.replica_id >= 0
-    is_refused = is_follower and context.authorizer is not None and not _may_follow(context.authorizer, answer)
+    is_refused = (
+        is_follower and context.authorizer is not None and not may_follow(context.authorizer, answer.connection)
+    )
     answer.times = times = context.request_times[FOLLOWER if is_follower and not is_refused else CONSUMER]
     times.count(version)
     if is_refused:
@@ -52,10 +51,6 @@ def fetch(
     _Fetch(context, answer, version, head, request, session).start()
 
 
-def _may_follow(authorizer: Authorizer, answer: PendingResponse) -> bool:
-    return authorizer.demand(answer.connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, api="Fetch")
-
-
 class _Fetch:
     """One request, until it is answered."""
 
@@ -63,14 +58,10 @@ class _Fetch:
         "_answer",
         "_context",
         "_head",
-        "_is_complete",
         "_is_reading",
-        "_is_woken",
-        "_left",
+        "_reader",
         "_request",
-        "_results",
         "_session",
-        "_size",
         "_timer",
         "_version",
     )
@@ -91,7 +82,7 @@ class _Fetch:
         self._request = request
         self._session = session
         self._timer: asyncio.TimerHandle | None = None
-        self._is_woken = False
+        session.is_woken = False
         self._is_reading = False
         """Whether the request is between two turns of :meth:`_read_in_turns`."""
 
@@ -101,32 +92,28 @@ class _Fetch:
 
     def _send_or_wait(self) -> None:
         session = self._session
-        if self._is_complete or self._size >= self._request.bytes_min or self._request.max_wait_ms <= 0:
+        if self._has_enough() or self._request.max_wait_ms <= 0:
             self._send()
             return
         session.request = self
         wait_ms = self._request.max_wait_ms
-        if self._context.tiers is not None and any(position.reads_store for position, _ in self._results):
+        if self._context.tiers is not None and any(position.reads_store for position, _ in self._reader.results):
             wait_ms = max(wait_ms, self._context.tiers.settings.remote_fetch_max_wait_ms)
         self._timer = self._context.loop.call_later(wait_ms / 1000, self._finish)
         self._answer.on_lost = self._lose
-        for position, _ in self._results:
-            position.watch()
-            if session.is_follower and position.is_behind:
-                # What a follower has got may let a coordinator write to partitions that were read before.
-                session.wake(position)
+        session.watch(self._reader.results)
         if session.woken:
             self.wake()
 
     def wake(self) -> None:
         """Look again, after everything that arrived with the new records is handled."""
-        if not self._is_woken:
-            self._is_woken = True
+        if not self._session.is_woken:
+            self._session.is_woken = True
             self._context.loop.call_soon(self._look_again)
 
     def _look_again(self) -> None:
         """Look at what has changed, and at everything else only if that is enough for an answer."""
-        self._is_woken = False
+        self._session.is_woken = False
         if self._timer is None or self._is_reading:
             return
         session = self._session
@@ -134,15 +121,14 @@ class _Fetch:
             self._finish()
             return
         woken = session.woken.copy()
-        self._begin()
-        self._read(woken)
-        if self._is_complete or self._size >= self._request.bytes_min:
+        self._begin().read(woken)
+        if self._has_enough():
             if len(session.due) > _TURN_PARTITIONS:
                 self._finish()
                 return
             self._stop()
-            if len(session.due) > len(self._results):
-                self._read([each for each in session.due if each not in woken])
+            if len(session.due) > len(self._reader.results):
+                self._reader.read([each for each in session.due if each not in woken])
             self._send()
             return
         for position in woken:
@@ -188,18 +174,20 @@ class _Fetch:
         session = self._session
         session.woken.clear()
         if session.session_id:
-            results = session.select(self._results)
+            results = session.select(self._reader.results)
         else:
-            results = [result for _, result in self._results]
-        self._context.traffic.fetched(self._results, is_follower=session.is_follower)
+            results = [result for _, result in self._reader.results]
+        self._context.traffic.fetched(self._reader.results, is_follower=session.is_follower)
         throttle_ms = 0
         quota = self._context.replication_quotas.leader
         if quota.is_limited and session.is_follower:
-            charge_quota(quota, self._results)
+            charge_quota(quota, self._reader.results)
         throttling = self._context.throttling
         if throttling.is_active and self._request.replica_id < 0:
             connection = self._answer.connection
-            throttle_ms = throttling.charge(FETCHED_BYTES, connection.principal, connection.client_id, self._size)
+            throttle_ms = throttling.charge(
+                FETCHED_BYTES, connection.principal, connection.client_id, self._reader.size
+            )
         response = fetch_codec.build_response(
             self._head, results, self._version, throttle_ms=throttle_ms, session_id=session.session_id
         )
@@ -210,12 +198,13 @@ class _Fetch:
         else:
             self._answer.send(response, throttle_ms)
 
-    def _begin(self) -> None:
-        self._results: list[tuple[Position, FetchedPartition]] = []
-        self._left = min(self._request.bytes_max, self._context.fetch_max_bytes)
-        self._size = 0
-        self._is_complete = not self._session.positions
-        """Whether the client should get the results without more waiting."""
+    def _begin(self) -> FetchReader:
+        self._reader = FetchReader(self._context, self._answer.connection, self._request, self._version)
+        return self._reader
+
+    def _has_enough(self) -> bool:
+        reader = self._reader
+        return reader.is_complete or reader.size >= self._request.bytes_min or not self._session.positions
 
     def _read_due(self, then: Callable[[], None]) -> None:
         """Read everything that is due. What a follower has got may end a transaction, whose markers make more due."""
@@ -234,16 +223,16 @@ class _Fetch:
         while looked < len(due):
             positions = tuple(due)[looked:]
             looked += len(positions)
-            self._read(positions)
+            self._reader.read(positions)
         then()
 
     def _read_in_turns(self, positions: list[Position], then: Callable[[], None]) -> None:
         """Read the next positions. They are watched at once, because they may change before the response."""
-        done = len(self._results)
+        done = len(self._reader.results)
         if done < len(positions):
             self._timer = self._context.loop.call_later(0, self._read_in_turns, positions, then)
             for position in positions[done : done + _TURN_PARTITIONS]:
-                self._read((position,))
+                self._reader.read((position,))
                 position.watch()
             return
         self._is_reading = False
@@ -251,54 +240,3 @@ class _Fetch:
             position.is_idle = False
         self._stop()
         then()
-
-    def _read(self, positions: Iterable[Position]) -> None:
-        """Add the results for some partitions."""
-        request = self._request
-        is_follower = request.replica_id >= 0
-        for position in positions:
-            is_first = not self._size
-            if self._context.authorizer is not None and not self._may_read(self._context.authorizer, position):
-                position.is_idle = False
-                result = refuse(position.wanted, ErrorCode.TOPIC_AUTHORIZATION_FAILED, aborted=())
-            elif is_follower:
-                result = read_for_follower(self._context, request, position, self._left, is_first=is_first)
-            else:
-                result = read_for_consumer(
-                    self._context, request, self._version, position, self._left, is_first=is_first
-                )
-            if result.records is not NOTHING:
-                size = result.records.size
-                self._size += size
-                self._left -= size
-                if size and not may_keep_open(result.records.descriptor):
-                    # Each partition holds a file open until the response is sent. The rest comes with the next one.
-                    self._left, self._is_complete = 0, True
-                if position.reads_store:
-                    # The next records may not be here yet, so there is nothing to gather.
-                    self._is_complete = True
-            elif (
-                result.error_code
-                or result.diverging_epoch is not None
-                or result.preferred_replica >= 0
-                or (is_follower and _is_urgent(position, result))
-            ):
-                self._is_complete = True
-            self._results.append((position, result))
-
-    def _may_read(self, authorizer: Authorizer, position: Position) -> bool:
-        """Whether the client has the right to a partition. That of a session may have been taken away meanwhile."""
-        subject = self._answer.connection
-        if self._request.replica_id >= 0:
-            return _may_follow(authorizer, self._answer)
-        topic = position.wanted.topic or self._context.metadata.topic_name(position.wanted.topic_id)
-        return not topic or authorizer.demand(subject, Operation.READ, ResourceType.TOPIC, topic, api="Fetch")
-
-
-def _is_urgent(position: Position, result: FetchedPartition) -> bool:
-    """Whether others wait until a follower knows the beginning of the log, or the high watermark."""
-    if position.known is None:
-        return False
-    high_watermark, start_offset = position.known
-    is_served = position.partition is not None and position.partition.tells_followers
-    return start_offset != result.log_start_offset or (is_served and high_watermark != result.high_watermark)

@@ -9,14 +9,15 @@ the client has named them, or they have changed, or had more records than the la
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from random import Random
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias, cast
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.server.fetch.codec import ELEMENTS_MAX, FetchData, FetchedPartition, Wanted
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
+    from random import Random
+
     from corral.kafka.replication.partition import Partition
     from corral.system.clock import Clock
 
@@ -93,6 +94,7 @@ class FetchSession:
         "due",
         "epoch",
         "is_follower",
+        "is_woken",
         "positions",
         "replica_epoch",
         "request",
@@ -112,12 +114,15 @@ class FetchSession:
         self.replica_epoch = request.replica_epoch
         """The broker epoch of a follower."""
         self.uses_topic_ids = bool(partitions) and not partitions[0].topic
-        self.positions: dict[_Key, Position] = {each[:3]: Position(self, each) for each in partitions}
-        self.due: dict[Position, None] = dict.fromkeys(self.positions.values())
+        self.positions: dict[_Key, Position] = {}
+        self.due: dict[Position, None] = {}
         """What the next answer has to look at, in this order."""
         self.woken: dict[Position, None] = {}
         """What has changed while a request waits."""
         self.request: WaitingRequest | None = None
+        self.is_woken = False
+        """Whether the request is about to look at what has changed."""
+        self._move(partitions)
 
     def wake(self, position: Position) -> None:
         """A partition has changed."""
@@ -126,11 +131,24 @@ class FetchSession:
             self.woken[position] = None
             self.request.wake()
 
-    def select(self, results: Sequence[tuple[Position, FetchedPartition]]) -> list[FetchedPartition]:
+    def watch(self, results: list[tuple[Position, FetchedPartition]]) -> None:
+        """Wait for changes of the partitions that were read."""
+        if _native is not None:
+            _native.watch_results(self, results)
+            return
+        for position, _ in results:
+            position.watch()
+            if self.is_follower and position.is_behind:
+                # What a follower has got may let a coordinator write to partitions that were read before.
+                self.wake(position)
+
+    def select(self, results: list[tuple[Position, FetchedPartition]]) -> list[FetchedPartition]:
         """The results that say something new to the client.
 
         A partition that had records comes last the next time. Idle ones are not looked at before they change.
         """
+        if _native is not None:
+            return cast("list[FetchedPartition]", _native.select_results(self, results))
         selected = []
         due = self.due
         for position, result in results:
@@ -162,22 +180,32 @@ class FetchSession:
             for position in self.positions.values():
                 position.has_moved = True
                 self.due[position] = None
-        for each in request.partitions:
-            named = self.positions.get(each[:3])
-            if named is None:
-                named = self.positions[each[:3]] = Position(self, each)
-            else:
-                named.wanted = each
-                named.has_moved = True
-            self.due[named] = None
+        self._move(request.partitions)
         for key in request.forgotten:
             forgotten = self.positions.pop(key, None)
             if forgotten is not None:
                 forgotten.unwatch()
                 self.due.pop(forgotten, None)
 
+    def _move(self, partitions: list[Wanted]) -> None:
+        """Take over the positions that the client names."""
+        if _native is not None:
+            _native.move_positions(self, partitions)
+            return
+        for wanted in partitions:
+            position = self.positions.get(wanted[:3])
+            if position is None:
+                position = self.positions[wanted[:3]] = Position(self, wanted)
+            else:
+                position.wanted = wanted
+                position.has_moved = True
+            self.due[position] = None
+
     def close(self) -> None:
         """Watch nothing any more."""
+        if _native is not None:
+            _native.unwatch_positions(self)
+            return
         for each in self.positions.values():
             each.unwatch()
 
@@ -272,3 +300,9 @@ class FetchSessions:
 def _has_long_name(request: FetchData) -> bool:
     """No topic has such a name, and a session would keep it in memory."""
     return any(len(each.topic) > _TOPIC_NAME_MAX for each in request.partitions)
+
+
+_native: Final = NATIVE
+"""See ``native/fetch_sessions.c``."""
+if _native is not None:
+    _native.use_broker_objects(FetchSession=FetchSession, Position=Position)

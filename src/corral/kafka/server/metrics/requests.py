@@ -14,8 +14,6 @@ FETCH: Final = "Fetch"
 PRODUCE: Final = "Produce"
 
 _PERIOD_S: Final = 300.0
-_CALLS_MEASURED: Final = 16
-"""One of this many calls is measured."""
 
 
 class RequestTimes:
@@ -51,9 +49,15 @@ class RequestTimes:
             for key, count in others.items():
                 own[key] = own.get(key, 0) + count
 
-    def count(self, version: int, count: int = 1) -> None:
-        """Requests have arrived."""
+    def count(self, version: int) -> None:
+        """A request has arrived."""
+        self.versions[version] = self.versions.get(version, 0) + 1
+
+    def completed(self, version: int, count: int, duration_ns: int) -> None:
+        """Requests that arrived together got their responses together, without waiting."""
         self.versions[version] = self.versions.get(version, 0) + count
+        self.total.add(duration_ns, count)
+        self.local.add(duration_ns, count)
 
     def answered(self, begun_ns: int, handled_ns: int, throttle_ms: int) -> None:
         """A request was answered. ``handled_ns`` is the time when its handler returned; 0 if it has not."""
@@ -68,51 +72,12 @@ class RequestTimes:
             self.throttled.add(throttle_ms * 1_000_000)
 
 
-class QuickRequests:
-    """Requests that are answered faster than a clock is read several times.
-
-    So only some of them are measured. Each measured one stands for those since the one before.
-    """
-
-    __slots__ = ("_duration_ns", "_times", "_version", "calls", "requests")
-
-    def __init__(self, times: RequestTimes) -> None:
-        self.calls = 0
-        """Number of groups of requests that arrived together."""
-        self.requests = 0
-        """Number of requests that are not counted in the metrics yet."""
-        self._times = times
-        self._version = 0
-        self._duration_ns = 0
-
-    def begin(self) -> int:
-        """Some requests are about to be answered. Returns the time if they are to be measured, else 0."""
-        self.calls += 1
-        is_measured = self.calls % _CALLS_MEASURED == 0 or not self._duration_ns
-        return time.perf_counter_ns() if is_measured else 0
-
-    def measured(self, begun_ns: int, version: int) -> None:
-        """The last requests were measured."""
-        self._duration_ns = time.perf_counter_ns() - begun_ns
-        self._version = version
-        self.settle()
-
-    def settle(self) -> None:
-        """Count all requests until now."""
-        if self.requests:
-            self._times.count(self._version, self.requests)
-            self._times.total.add(self._duration_ns, self.requests)
-            self._times.local.add(self._duration_ns, self.requests)
-            self.requests = 0
-
-
 class RequestMetrics:
     """The requests of all kinds."""
 
     def __init__(self) -> None:
         self._kinds: dict[str, RequestTimes] = {}
         self._period_began_s = time.monotonic()
-        self.quick_produces = QuickRequests(self[PRODUCE])
 
     def __getitem__(self, name: str) -> RequestTimes:
         times = self._kinds.get(name)
@@ -122,7 +87,6 @@ class RequestMetrics:
 
     def by_name(self) -> dict[str, RequestTimes]:
         """All kinds that were asked for, by name. Begins a new period for percentiles every few minutes."""
-        self.quick_produces.settle()
         now_s = time.monotonic()
         if now_s - self._period_began_s > _PERIOD_S:
             self._period_began_s = now_s

@@ -5,14 +5,16 @@ What is written is not counted while it is written: it is the difference between
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.errors import ErrorCode
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.fetch.codec import FetchedPartition
@@ -76,8 +78,10 @@ class Traffic:
         self._marks: dict[Partition, _Mark] = {}
         replicas.on_leadership.append(self._settle)
 
-    def fetched(self, results: Iterable[tuple[Position, FetchedPartition]], *, is_follower: bool) -> None:
+    def fetched(self, results: list[tuple[Position, FetchedPartition]], *, is_follower: bool) -> None:
         """A Fetch request was answered with these results."""
+        if _native is not None:
+            results = _native.count_fetched(self._topics, results, is_follower)
         for position, result in results:
             partition = position.partition
             if partition is None:
@@ -136,3 +140,9 @@ class Traffic:
             del self._marks[partition]
             if len(self._replicas.topics.get(partition.topic, ())) <= 1:
                 self._gone.add(self._topics.pop(partition.topic, TopicTraffic()))
+
+
+_native: Final = NATIVE
+"""See ``native/traffic.c``."""
+if _native is not None:
+    _native.use_broker_objects(TopicTraffic=TopicTraffic)

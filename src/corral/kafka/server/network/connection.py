@@ -24,16 +24,11 @@ if TYPE_CHECKING:
 
     from corral.kafka.server.metrics.requests import RequestTimes
     from corral.kafka.server.network.authentication import ConnectionAuthentication
-    from corral.kafka.server.produce.codec import Pattern
 
 log = logging.getLogger(__name__)
 
 _SIZE: Final = struct.Struct(">i")
 _SIZE_BYTES: Final = _SIZE.size
-PATTERN_START: Final = 8
-"""In a request, the position after the correlation id."""
-_PATTERNS_MAX: Final = 256
-_PATTERN_ENDS_MAX: Final = 4
 _REQUESTS_IN_TURN: Final = 4
 """Requests other than Produce that are handled before other clients are served. One read may bring thousands."""
 _SRVR: Final = int.from_bytes(b"srvr")
@@ -41,8 +36,7 @@ _SRVR: Final = int.from_bytes(b"srvr")
 
 
 Handle: TypeAlias = "Callable[[PendingResponse, memoryview, int, int], None]"
-ProduceAgain: TypeAlias = "Callable[[Connection, memoryview, int, int], bytes | PendingResponse | None]"
-ProduceRun: TypeAlias = "Callable[[Connection, memoryview, int, int], tuple[int, bytes | None]]"
+ProduceRun: TypeAlias = "Callable[[Connection, memoryview, int, int], int]"
 
 
 class PendingResponse:
@@ -98,17 +92,10 @@ class Service(Protocol):
         """Handle the request in ``data[start:end]``, which is overwritten after the call returns."""
 
     @property
-    def produce_again(self) -> ProduceAgain:
-        """Handles a request like an earlier one of its connection. Returns the response, or the answer to wait for.
-
-        Returns None if :meth:`handle` has to be called.
-        """
-
-    @property
     def produce_run(self) -> ProduceRun:
-        """Handles several such requests in a row, as far as they can be answered at once.
+        """Handles the Produce requests from a position on, each with its size field, as far as the C extension can.
 
-        Returns the position after them, and their responses.
+        Returns the position of the first request that is left to :meth:`handle`.
         """
 
 
@@ -127,16 +114,11 @@ class Connection(asyncio.BufferedProtocol):
         """How the client logs in; None if the listener demands no login."""
         self.gate: Handle | None = None
         """Handles requests instead of the broker, as long as the client has to log in."""
-        self.patterns: dict[bytes, Pattern] = {}
-        """Patterns of this client's Produce requests, by what stands between correlation id and batch."""
-        self.pattern_ends: list[int] = []
-        """Where that part ends, counted from the start of a request: it depends on the length of the topic's name."""
-        self.learns_patterns = True
         self.was_active = True
         """Whether anything was received or sent since the last search for idle connections."""
         self._service = service
         self._buffers = service.buffers
-        self._request_bytes_max = service.request_bytes_max
+        self.request_bytes_max = service.request_bytes_max
         self._own: memoryview | None = None
         """Buffer of this connection, if it has an incomplete frame or requests that must wait."""
         self._start = 0
@@ -220,28 +202,16 @@ class Connection(asyncio.BufferedProtocol):
         """Whether the broker has closed the connection, or the client has."""
         return self.is_closed
 
-    def remember_pattern(self, data: memoryview, position: int, pattern: Pattern) -> None:
-        """The client has sent a request whose batch begins at ``position``, and may send more like it."""
-        if position not in self.pattern_ends:
-            self.pattern_ends.append(position)
-        self.patterns[bytes(data[PATTERN_START:position])] = pattern
-        # A client with many topics gains little, because more patterns take longer to compare.
-        self.learns_patterns = len(self.pattern_ends) < _PATTERN_ENDS_MAX and len(self.patterns) < _PATTERNS_MAX
-
     def guard(self, gate: Handle, request_bytes_max: int) -> None:
         """Let ``gate`` handle all requests from now on, until :meth:`admit`."""
         self.gate = gate
-        self._request_bytes_max = request_bytes_max
-        # Requests that are like earlier ones would not come to the gate.
-        self.patterns.clear()
-        self.pattern_ends.clear()
-        self.learns_patterns = True
+        self.request_bytes_max = request_bytes_max
 
     def admit(self, principal: str) -> None:
         """The client has proved who it is: let the broker handle its requests."""
         self.principal = principal
         self.gate = None
-        self._request_bytes_max = self._service.request_bytes_max
+        self.request_bytes_max = self._service.request_bytes_max
 
     def mute(self) -> None:
         """Handle no more requests until :meth:`unmute`."""
@@ -281,20 +251,16 @@ class Connection(asyncio.BufferedProtocol):
         is_waiting = False
         handled = 0
         self._is_handling = True
-        if self.pattern_ends and not (pending or self._outgoing or self._is_muted or self._output.is_blocked):
-            position, responses = service.produce_run(self, data, position, end)
-            if responses is not None:
-                self._outgoing.append(responses)
         while end - position >= _SIZE_BYTES and not self.is_closed:
             (size,) = _SIZE.unpack_from(data, position)
-            if not 0 <= size <= self._request_bytes_max:
+            if not 0 <= size <= self.request_bytes_max:
                 log.log(
                     logging.DEBUG if size == _SRVR else logging.WARNING,
                     "closing the connection of %s: it announced a request of %d bytes, and %s=%d",
                     self.client_host,
                     size,
                     "socket.request.max.bytes" if self.gate is None else "sasl.server.max.receive.size",
-                    self._request_bytes_max,
+                    self.request_bytes_max,
                 )
                 self.close()
                 break
@@ -308,28 +274,20 @@ class Connection(asyncio.BufferedProtocol):
             if (pending and not (is_produce and pending[-1].is_produce)) or self._is_muted or self._output.is_blocked:
                 is_waiting = True
                 break
-            if is_produce and self.pattern_ends:
-                response = service.produce_again(self, data, position + _SIZE_BYTES, position + needed)
-                if response is not None:
-                    if isinstance(response, PendingResponse):
-                        pending.append(response)
-                    elif pending:
-                        answer = PendingResponse(self, is_produce=True)
-                        answer.parts = (response,)
-                        pending.append(answer)
-                    else:
-                        self._outgoing.append(response)
-                    position += needed
-                    needed = _SIZE_BYTES
-                    continue
+            if (
+                is_produce
+                and self.gate is None
+                and (after := service.produce_run(self, data, position, end)) > position
+            ):
+                position, needed = after, _SIZE_BYTES
+                continue
             if not is_produce:
                 if handled == _REQUESTS_IN_TURN:
                     self._loop.call_soon(self.resume)
                     is_waiting = True
                     break
                 handled += 1
-            answer = PendingResponse(self, is_produce=is_produce)
-            pending.append(answer)
+            answer = self.expect_response(is_produce=is_produce)
             handle = service.handle if self.gate is None else self.gate
             handle(answer, data, position + _SIZE_BYTES, position + needed)
             position += needed
@@ -383,6 +341,21 @@ class Connection(asyncio.BufferedProtocol):
             self._handle_frames(self._own, self._start, self._end)
 
     # Answers.
+
+    def expect_response(self, *, is_produce: bool) -> PendingResponse:
+        """Reserve the place of the next response."""
+        answer = PendingResponse(self, is_produce=is_produce)
+        self._pending.append(answer)
+        return answer
+
+    def respond(self, responses: bytes) -> None:
+        """Send the responses to the Produce requests that are being handled, after those of earlier requests."""
+        if not responses:
+            return
+        if self._pending:
+            self.expect_response(is_produce=True).parts = (responses,)
+        else:
+            self._outgoing.append(responses)
 
     def answered(self) -> None:
         """An answer is there: send it unless an earlier one is missing."""

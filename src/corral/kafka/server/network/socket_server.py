@@ -13,7 +13,7 @@ from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
 from corral.kafka.server.config.tls import principal_rules_of
 from corral.kafka.server.network.authentication import ListenerAuthentication
-from corral.kafka.server.network.connection import Connection, Handle, PendingResponse, ProduceAgain, ProduceRun
+from corral.kafka.server.network.connection import Connection, Handle, PendingResponse, ProduceRun
 from corral.kafka.server.network.listener_security import ListenerSecurity
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
 from corral.system.net.listeners import Listener, close_listeners, listen
@@ -43,7 +43,7 @@ _DURING_START: Final = frozenset(
 class SocketServer:
     """A :class:`~corral.kafka.server.network.connection.Service`. It starts in three steps.
 
-    :meth:`bind` takes the ports before the logs are opened, :meth:`serve` lets the controller speak, and
+    :meth:`bind` takes the ports before the logs are opened, :meth:`accept` lets the controller speak, and
     :meth:`open_to_clients` lets all other requests in.
     """
 
@@ -62,6 +62,8 @@ class SocketServer:
         self.security = ListenerSecurity(config)
         self.endpoints: tuple[Endpoint, ...] = ()
         """The addresses that Metadata responses contain, once the ports are bound."""
+        self.produce_run: ProduceRun = lambda _connection, _data, position, _end: position
+        """Handles nothing before :meth:`open_to_clients`."""
         self._network = config.network
         self._machine = machine
         self._limited_log = limited_log
@@ -104,40 +106,27 @@ class SocketServer:
             await logins.start()
         self.endpoints = self._find_endpoints()
 
-    async def serve(
-        self,
-        dispatch: Handle,
-        produce_again: ProduceAgain,
-        produce_run: ProduceRun,
-        on_disconnect: Callable[[Connection], None],
-    ) -> None:
+    async def accept(self, dispatcher: Dispatcher, on_disconnect: Callable[[Connection], None]) -> None:
         """Accept connections. Requests that need the cluster's metadata wait for :meth:`open_to_clients`."""
-        self.dispatch = dispatch
-        self.produce_again = produce_again
-        self.produce_run = produce_run
+        self.dispatch: Handle = dispatcher.handle
+        self._produce_run: ProduceRun = dispatcher.produce_run
         self._on_disconnect = on_disconnect
         for name, listener in self._listeners.items():
             await listener.serve(lambda name=name: Connection(self, name), self._handshakes(name))  # type: ignore[misc]
 
-    async def accept(self, dispatcher: Dispatcher, on_disconnect: Callable[[Connection], None]) -> None:
-        """Accept connections. Requests that need the cluster's metadata wait for :meth:`open_to_clients`."""
-        await self.serve(dispatcher.handle, dispatcher.produce_again, dispatcher.produce_run, on_disconnect)
-
     def intercept(self, dispatch: Handle, wants_produce: Callable[[], bool]) -> None:
         """Pass requests to ``dispatch`` instead of the dispatcher; all Produce requests only while it wants them."""
-        produce_again, produce_run = self.produce_again, self.produce_run
+        produce_run = self.produce_run
         self.dispatch = dispatch
-        self.produce_again = lambda connection, data, start, end: (
-            None if wants_produce() else produce_again(connection, data, start, end)
-        )
-        self.produce_run = lambda connection, data, start, end: (
-            (start, None) if wants_produce() else produce_run(connection, data, start, end)
+        self.produce_run = lambda connection, data, position, end: (
+            position if wants_produce() else produce_run(connection, data, position, end)
         )
 
     def open_to_clients(self, on_endpoints: Callable[[tuple[Endpoint, ...]], None]) -> None:
         """Handle the requests that have waited. ``on_endpoints`` gets the endpoints now, and after each change."""
         early, self._early = self._early or [], None
         self._on_endpoints = on_endpoints
+        self.produce_run = self._produce_run
         # advertised.listeners may have changed since the registration began.
         on_endpoints(self.endpoints)
         for answer, data in early:

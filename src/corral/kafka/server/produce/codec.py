@@ -6,11 +6,13 @@ It does what the declared messages do, only faster; a property test compares the
 from __future__ import annotations
 
 import struct
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.log.errors import RecordError
 from corral.kafka.protocol import primitives
 from corral.kafka.protocol.primitives import NO_UUID, ProtocolError, Reader, skip_tags
+
+if TYPE_CHECKING:
+    from corral.kafka.log.errors import RecordError
 
 FLEXIBLE: Final = 9
 """The first flexible version."""
@@ -19,21 +21,12 @@ TOPIC_IDS: Final = 13
 ELEMENTS_MAX: Final = 40_000
 """Topics, partitions and tagged fields in one request. It is decoded in one turn of the event loop."""
 _TRANSACTIONAL: Final = 3
-_PATTERNS_SINCE: Final = 7
-"""From this version on, results have the same layout, and all codecs are allowed."""
-_NO_TAGS: Final = bytes(3)
-"""Ends a flexible request: no tagged fields of partition, topic and request."""
-_LAST_SHIFT: Final = 28
-"""A length has at most five bytes."""
-_MARK: Final = 0x0123456789ABCDEF
-"""Stands for numbers that are not known yet."""
 
 _ACKS_TIMEOUT: Final = struct.Struct(">hi")
 _INT32: Final = struct.Struct(">i")
 _PARTITION: Final = struct.Struct(">ii")
 
 _RESULT: Final = struct.Struct(">ihqqq")
-_OFFSETS: Final = struct.Struct(">qqq")
 _RESULT_V2: Final = struct.Struct(">ihqq")
 _RESULT_V0: Final = struct.Struct(">ihq")
 
@@ -122,102 +115,8 @@ def _read_flexible(reader: Reader, version: int) -> ProduceData:
     return ProduceData(transactional_id, acks, timeout_ms, partitions)
 
 
-class Pattern(NamedTuple):
-    """What the requests of a producer have in common that sends one batch each time to the same partition.
-
-    A request with a known pattern is not decoded again, and its response is built from these pieces.
-    """
-
-    version: int
-    topic: str
-    """The name, also where the request has only the id."""
-    topic_id: bytes
-    partition: int
-    acks: int
-    timeout_ms: int
-    response: struct.Struct
-    """Size, correlation id, the constant start, first offset, append time, start of the log, the constant end."""
-    response_start: bytes
-    response_end: bytes
-
-    def find_batch(self, data: memoryview, position: int, end: int) -> memoryview | None:
-        """The batch, whose length is at ``position``. None if the request, up to ``end``, has more than that."""
-        try:
-            if self.version < FLEXIBLE:
-                (size,) = _INT32.unpack_from(data, position)
-                position += 4
-                return data[position:end] if end - position == size else None
-            size = shift = 0
-            byte = 0x80
-            while byte & 0x80:
-                if shift > _LAST_SHIFT:
-                    return None
-                byte = data[position]
-                size |= (byte & 0x7F) << shift
-                shift += 7
-                position += 1
-        except (struct.error, IndexError):
-            return None
-        batch_end = position + size - 1
-        return data[position:batch_end] if size and data[batch_end:end] == _NO_TAGS else None
-
-    def response_head(self, correlation_id: bytes) -> bytes:
-        """The header of the response."""
-        return correlation_id + b"\0" if self.version >= FLEXIBLE else correlation_id
-
-    def build_response(
-        self, correlation_id: bytes | memoryview, first_offset: int, append_time_ms: int, log_start_offset: int
-    ) -> bytes:
-        """The response for a batch that was written."""
-        response = self.response
-        return response.pack(
-            response.size - 4,
-            bytes(correlation_id),
-            self.response_start,
-            first_offset,
-            append_time_ms,
-            log_start_offset,
-            self.response_end,
-        )
-
-
-def find_pattern(data: memoryview, request: ProduceData, version: int) -> tuple[int, Pattern] | None:
-    """The pattern of a request, and the position at which its batch begins. None if it has none."""
-    has_plain_acks = request.acks in (-1, 1)
-    if version < _PATTERNS_SINCE or len(request.partitions) != 1 or not has_plain_acks or request.transactional_id:
-        return None
-    (only,) = request.partitions
-    if not only.batch:
-        return None
-    length = bytearray()
-    if version < FLEXIBLE:
-        length += _INT32.pack(len(only.batch))
-    else:
-        primitives.write_varint(length, len(only.batch) + 1)
-    position = len(data) - len(only.batch) - len(length) - (len(_NO_TAGS) if version >= FLEXIBLE else 0)
-    mark = PartitionResult(only.topic, only.topic_id, only.partition, 0, _MARK, _MARK, _MARK)
-    response = bytearray()
-    write_response(response, [mark], 0, version)
-    start, end = bytes(response).split(_OFFSETS.pack(_MARK, _MARK, _MARK))
-    if version >= FLEXIBLE:
-        start = b"\0" + start
-    pattern = Pattern(
-        version,
-        only.topic,
-        only.topic_id,
-        only.partition,
-        request.acks,
-        request.timeout_ms,
-        struct.Struct(f">i4s{len(start)}sqqq{len(end)}s"),
-        start,
-        end,
-    )
-    batch = pattern.find_batch(data, position, len(data)) if position > 0 else None
-    return (position, pattern) if batch is not None and len(batch) == len(only.batch) else None
-
-
-def write_response(out: bytearray, results: list[PartitionResult], throttle_ms: int, version: int) -> None:
-    """Append the body of a response. Results of one topic follow each other."""
+def write_response(out: bytearray, results: list[PartitionResult], throttle_ms: int, version: int) -> list[int]:
+    """Append the body of a response. Results of one topic follow each other. Returns the position of each."""
     topics: list[list[PartitionResult]] = []
     for result in results:
         if topics and topics[-1][0].topic == result.topic and topics[-1][0].topic_id == result.topic_id:
@@ -225,14 +124,15 @@ def write_response(out: bytearray, results: list[PartitionResult], throttle_ms: 
         else:
             topics.append([result])
     if version >= FLEXIBLE:
-        _write_flexible(out, topics, throttle_ms, version)
-        return
+        return _write_flexible(out, topics, throttle_ms, version)
+    positions = []
     primitives.write_count(out, len(topics))
     for partitions in topics:
         primitives.write_string(out, partitions[0].topic)
         primitives.write_count(out, len(partitions))
         for result in partitions:
-            _write_result(out, result, version)
+            positions.append(len(out))
+            out += encode_result(result, version)
             if version >= 8:
                 primitives.write_count(out, len(result.record_errors))
                 for error in result.record_errors:
@@ -241,9 +141,11 @@ def write_response(out: bytearray, results: list[PartitionResult], throttle_ms: 
                 primitives.write_string(out, result.message)
     if version >= 1:
         out += _INT32.pack(throttle_ms)
+    return positions
 
 
-def _write_flexible(out: bytearray, topics: list[list[PartitionResult]], throttle_ms: int, version: int) -> None:
+def _write_flexible(out: bytearray, topics: list[list[PartitionResult]], throttle_ms: int, version: int) -> list[int]:
+    positions = []
     primitives.write_varint(out, len(topics) + 1)
     for partitions in topics:
         if version >= TOPIC_IDS:
@@ -252,7 +154,8 @@ def _write_flexible(out: bytearray, topics: list[list[PartitionResult]], throttl
             primitives.write_compact_string(out, partitions[0].topic)
         primitives.write_varint(out, len(partitions) + 1)
         for result in partitions:
-            _write_result(out, result, version)
+            positions.append(len(out))
+            out += encode_result(result, version)
             if not result.error_code:
                 out += b"\x01\x00\x00"  # no record errors, no message, no tags
                 continue
@@ -266,18 +169,12 @@ def _write_flexible(out: bytearray, topics: list[list[PartitionResult]], throttl
         out.append(0)
     out += _INT32.pack(throttle_ms)
     out.append(0)
+    return positions
 
 
-def _write_result(out: bytearray, result: PartitionResult, version: int) -> None:
+def encode_result(result: PartitionResult, version: int) -> bytes:
+    """The fields of a result that have a fixed size."""
+    numbers = result.partition, result.error_code, result.first_offset
     if version >= 5:
-        out += _RESULT.pack(
-            result.partition,
-            result.error_code,
-            result.first_offset,
-            result.append_time_ms,
-            result.log_start_offset,
-        )
-    elif version >= 2:
-        out += _RESULT_V2.pack(result.partition, result.error_code, result.first_offset, result.append_time_ms)
-    else:
-        out += _RESULT_V0.pack(result.partition, result.error_code, result.first_offset)
+        return _RESULT.pack(*numbers, result.append_time_ms, result.log_start_offset)
+    return _RESULT_V2.pack(*numbers, result.append_time_ms) if version >= 2 else _RESULT_V0.pack(*numbers)

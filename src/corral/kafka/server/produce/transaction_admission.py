@@ -57,6 +57,11 @@ Refused = Mapping[PartitionKey, ErrorCode]
 """The partitions that must not take records, each with the coordinator's error."""
 
 
+def transaction_version(produce_version: int, *, is_transactional: bool) -> int:
+    """The version of the transaction protocol that a Produce request follows (KIP-890)."""
+    return SECOND_PROTOCOL if is_transactional and produce_version >= ADDS_PARTITIONS else 0
+
+
 class TransactionAdmission:
     """Asks the coordinators of transactions, on this broker and on others."""
 
@@ -134,7 +139,9 @@ class TransactionAdmission:
         # Not verified, so they stay refused if this broker becomes their leader before the coordinator responds.
         elsewhere: dict[PartitionKey, ErrorCode] = {}
         for each in request.partitions:
-            topic = each.topic or self._metadata.topic_name(each.topic_id) or ""
+            topic = (
+                each.topic or self._replicas.topic_name(each.topic_id) or self._metadata.topic_name(each.topic_id) or ""
+            )
             partition = self._replicas.find(topic, each.partition)
             if partition is None or not partition.is_leader:
                 elsewhere[topic, each.partition] = ErrorCode.NOT_LEADER_OR_FOLLOWER

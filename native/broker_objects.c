@@ -1,0 +1,228 @@
+#include "broker_objects.h"
+
+#include <string.h>
+#include <time.h>
+
+PartitionLogSlots in_log = {{"_config"},        {"_rules"},       {"_producers"},    {"_segments"},
+                            {"_roll_age_ms"},   {"_has_changed"}, {"end_offset"},    {"high_watermark"},
+                            {"start_offset"},   {"is_released"},  {"leader_epochs"}, {"waits_for_disk"},
+                            {"written_batches"}};
+LogConfigSlots in_config = {
+    {"segment_bytes"}, {"segment_index_bytes"}, {"index_interval_bytes"}, {"min_insync_replicas"}};
+BatchRulesSlots in_rules = {{"_codec"},           {"_copied_by"}, {"_is_compacted"}, {"_limits_timestamps"},
+                            {"_max_batch_bytes"}, {"_newest_ms"}, {"_oldest_ms"},    {"uses_append_time"}};
+SegmentsSlots in_segments = {{"active"}};
+SegmentSlots in_segment = {{"_file"},         {"_filesystem"}, {"_first_timestamp"}, {"_largest"},
+                           {"_next_offset"},  {"_read_ends"},  {"_unindexed_bytes"}, {"base_offset"},
+                           {"checked_times"}, {"files"},       {"has_aborted"},      {"offset_index"},
+                           {"size"},          {"time_index"}};
+IndexFileSlots in_index = {{"_last"}, {"_recent"}, {"_saved"}, {"count"}};
+OpenFileSlots in_file = {{"descriptor"}};
+OpenFilesSlots in_files = {{"_segments"}, {"newest"}};
+LeaderEpochsSlots in_epochs = {{"_epochs"}};
+ProducersSlots in_producers = {{"_by_id"}, {"_ended"}, {"_open"}};
+ProducerSlots in_producer = {{"batches"}, {"epoch"}, {"last_timestamp"}, {"transaction_start"}};
+BudgetSlots in_budget = {{"decompressed_bytes"}, {"left_ns"}};
+PartitionSlots in_partition = {{"_broker_id"}, {"_coming"},     {"_end_watchers"}, {"_unreplicated"},
+                               {"_watchers"},  {"followers"},   {"has_resigned"},  {"index"},
+                               {"is_closed"},  {"isr"},         {"leader"},        {"leader_epoch"},
+                               {"log"},        {"old_records"}, {"replicas"},      {"tells_followers"},
+                               {"topic"},      {"topic_id"}};
+FollowersSlots in_followers = {{"_counted"}, {"_followers"}, {"isr"}};
+FollowerSlots in_follower = {{"broker_epoch"}, {"caught_up_ms"}, {"end_offset"},
+                             {"fetched_ms"},   {"leader_end"},   {"start_offset"}};
+FetcherSlots in_fetcher = {{"_changed"}, {"_names"}, {"_partitions"}, {"_pauses_ms"}, {"lags"}};
+RateSlots in_rate = {{"_sums"}, {"_total"}, {"_window_ms"}, {"_windows"}};
+TopicTrafficSlots in_traffic = {{"bytes_out"}, {"fetch_requests"}, {"replication_bytes_out"}};
+FetchSessionSlots in_fetch_session = {{"due"}, {"is_follower"}, {"is_woken"}, {"positions"}, {"request"}, {"woken"}};
+PositionSlots in_position = {{"has_moved"},   {"is_idle"}, {"known"}, {"partition"},
+                             {"reads_store"}, {"session"}, {"wanted"}};
+FetchReaderSlots in_fetch_reader = {{"_connection"}, {"_context"}, {"_request"}, {"_version"},
+                                    {"is_complete"}, {"left"},     {"results"},  {"size"}};
+
+BrokerObjects broker;
+BrokerNames names;
+
+#define SLOTS(slots) (Slot *)&(slots), sizeof(slots) / sizeof(Slot)
+
+/* What Python passes, by name: where it is kept, and which of its slots are used. */
+static const struct {
+    const char *name;
+    void *kept;
+    Slot *slots;
+    size_t slot_count;
+} wanted[] = {
+    {"BatchRules", NULL, SLOTS(in_rules)},
+    {"Budget", NULL, SLOTS(in_budget)},
+    {"CLUSTER_NAME", &broker.cluster_name},
+    {"Clock", &broker.clock},
+    {"FetchData", &broker.fetch_data},
+    {"FetchReader", NULL, SLOTS(in_fetch_reader)},
+    {"FetchSession", NULL, SLOTS(in_fetch_session)},
+    {"FetchedPartition", &broker.fetched_partition},
+    {"FetchedRecords", &broker.fetched_records},
+    {"Fetcher", NULL, SLOTS(in_fetcher)},
+    {"FileSystem", &broker.file_system},
+    {"Follower", NULL, SLOTS(in_follower)},
+    {"Followers", NULL, SLOTS(in_followers)},
+    {"INTERNAL_TOPICS", &broker.internal_topics},
+    {"IndexFile", NULL, SLOTS(in_index)},
+    {"LargestTimestamp", &broker.largest_timestamp},
+    {"LeaderEpochs", NULL, SLOTS(in_epochs)},
+    {"LogConfig", NULL, SLOTS(in_config)},
+    {"NOTHING", &broker.nothing},
+    {"NO_ERROR", &broker.no_error},
+    {"NO_UUID", &broker.no_uuid},
+    {"OpenFile", NULL, SLOTS(in_file)},
+    {"OpenFiles", NULL, SLOTS(in_files)},
+    {"PRODUCED_BYTES", &broker.produced_bytes},
+    {"Partition", NULL, SLOTS(in_partition)},
+    {"PartitionLog", NULL, SLOTS(in_log)},
+    {"Position", &broker.position, SLOTS(in_position)},
+    {"Producer", NULL, SLOTS(in_producer)},
+    {"Producers", NULL, SLOTS(in_producers)},
+    {"Rate", &broker.rate, SLOTS(in_rate)},
+    {"Segment", NULL, SLOTS(in_segment)},
+    {"Segments", NULL, SLOTS(in_segments)},
+    {"Slice", &broker.slice},
+    {"TopicTraffic", NULL, SLOTS(in_traffic)},
+    {"Unacknowledged", &broker.unacknowledged},
+    {"Unfinished", &broker.unfinished},
+    {"Wanted", &broker.wanted},
+    {"WrittenBatch", &broker.written_batch},
+    {"append_in_python", &broker.append_in_python},
+    {"decompress", &broker.decompress},
+    {"keepable_descriptors", &broker.keepable_descriptors},
+};
+
+static int use_object(const char *name, PyObject *object) {
+    for (size_t i = 0; i < sizeof wanted / sizeof *wanted; i++) {
+        if (strcmp(wanted[i].name, name)) continue;
+        if (wanted[i].kept) *(PyObject **)wanted[i].kept = Py_NewRef(object);
+        return find_slots(object, wanted[i].slots, wanted[i].slot_count);
+    }
+    PyErr_Format(PyExc_TypeError, "the C extension does not use %s", name);
+    return -1;
+}
+
+static PyObject *use_broker_objects(PyObject *module, PyObject *args, PyObject *objects) {
+    (void)module, (void)args;
+    PyObject *key, *object;
+    for (Py_ssize_t at = 0; objects && PyDict_Next(objects, &at, &key, &object);) {
+        const char *name = PyUnicode_AsUTF8(key);
+        if (!name || use_object(name, object) < 0) return NULL;
+    }
+    Py_RETURN_NONE;
+}
+
+PyObject *take_named_tuple(PyTypeObject *type, PyObject **items, Py_ssize_t count) {
+    if (type == &PyTuple_Type) return take_tuple(items, count);
+    PyObject *tuple = type->tp_alloc(type, count);
+    bool is_whole = tuple;
+    for (Py_ssize_t i = 0; i < count; i++) {
+        is_whole &= items[i] != NULL;
+        if (tuple)
+            PyTuple_SET_ITEM(tuple, i, items[i]);
+        else
+            Py_XDECREF(items[i]);
+    }
+    if (!is_whole) {
+        Py_XDECREF(tuple);
+        return NULL;
+    }
+#if PY_VERSION_HEX >= 0x030E0000
+    ((PyTupleObject *)tuple)->ob_hash = -1; /* not computed yet */
+#endif
+    return tuple;
+}
+
+PyObject *look_up(PyObject *dict, PyObject *key) {
+    PyObject *value = key ? PyDict_GetItemWithError(dict, key) : NULL;
+    Py_XDECREF(key);
+    return value;
+}
+
+int append_taken(PyObject *list, PyObject *item) {
+    int status = item ? PyList_Append(list, item) : -1;
+    Py_XDECREF(item);
+    return status;
+}
+
+int discard_key(PyObject *dict, PyObject *key) {
+    int is_there = PyDict_Contains(dict, key);
+    return is_there > 0 ? PyDict_DelItem(dict, key) : is_there;
+}
+
+bool has_arguments(const char *function, Py_ssize_t count, Py_ssize_t expected) {
+    if (count != expected) PyErr_Format(PyExc_TypeError, "%s takes %zd arguments", function, expected);
+    return count == expected;
+}
+
+static int read_clock(PyObject *owner, PyObject *method, clockid_t id, int64_t *now_ms) {
+    PyObject *clock = PyObject_GetAttr(owner, names.clock);
+    if (!clock) return -1;
+    struct timespec now;
+#ifdef __linux__
+    const bool is_pythons_clock = true;
+#else
+    const bool is_pythons_clock = id == CLOCK_REALTIME; /* On macOS, `time.monotonic` reads another one. */
+#endif
+    if (is_pythons_clock && Py_IS_TYPE(clock, broker.clock) && clock_gettime(id, &now) == 0) {
+        *now_ms = (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
+        Py_DECREF(clock);
+        return 0;
+    }
+    PyObject *number = PyObject_CallMethodNoArgs(clock, method);
+    Py_DECREF(clock);
+    if (!number) return -1;
+    *now_ms = PyLong_AsLongLong(number);
+    Py_DECREF(number);
+    return PyErr_Occurred() ? -1 : 0;
+}
+
+int read_wall_ms(PyObject *owner, int64_t *now_ms) { return read_clock(owner, names.wall_ms, CLOCK_REALTIME, now_ms); }
+
+int read_monotonic_ms(PyObject *owner, int64_t *now_ms) {
+    return read_clock(owner, names.monotonic_ms, CLOCK_MONOTONIC, now_ms);
+}
+
+static PyMethodDef methods[] = {
+    {"use_broker_objects", (PyCFunction)(void (*)(void))use_broker_objects, METH_VARARGS | METH_KEYWORDS,
+     "Pass classes, constants and functions of the broker, each by its name."},
+    {NULL},
+};
+
+int add_broker_objects(PyObject *module) {
+    /* In the order of `BrokerNames`. */
+    static const char *const texts[] = {"_decisions",
+                                        "_names",
+                                        "_rates",
+                                        "acknowledged_end",
+                                        "advance_high_watermark",
+                                        "authorizer",
+                                        "batch_work",
+                                        "budget",
+                                        "client_host",
+                                        "client_id",
+                                        "clock",
+                                        "is_active",
+                                        "logs_everything",
+                                        "monotonic_ms",
+                                        "move_to_end",
+                                        "partition_changed",
+                                        "popleft",
+                                        "principal",
+                                        "pwrite",
+                                        "raw_client_id",
+                                        "read_partition",
+                                        "replicas",
+                                        "spend",
+                                        "throttling",
+                                        "topics",
+                                        "wake",
+                                        "wall_ms"};
+    _Static_assert(sizeof texts / sizeof *texts == sizeof names / sizeof(PyObject *), "each name needs a text");
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++)
+        if (!(((PyObject **)&names)[i] = PyUnicode_InternFromString(texts[i]))) return -1;
+    return PyModule_AddFunctions(module, methods);
+}

@@ -1,0 +1,196 @@
+/* The Python objects of a broker, as its data path in C sees them.
+ *
+ * All state stays in these objects, so Python can take over at any partition. Each Python module passes what it defines
+ * to `use_broker_objects`.
+ */
+#ifndef CORRAL_BROKER_OBJECTS_H
+#define CORRAL_BROKER_OBJECTS_H
+
+#include "native.h"
+
+/* What a function returns that takes only the usual case. */
+typedef enum {
+    RAISED = -1,  /* with an exception */
+    DECLINED = 0, /* Nothing has changed: Python has to do it. */
+    HANDLED = 1,
+} Outcome;
+
+/* The slots of classes, without a leading underscore. */
+
+typedef struct {
+    Slot config, rules, producers, segments, roll_age_ms, has_changed, end_offset, high_watermark, start_offset,
+        is_released, leader_epochs, waits_for_disk, written_batches;
+} PartitionLogSlots;
+extern PartitionLogSlots in_log;
+
+typedef struct {
+    Slot segment_bytes, segment_index_bytes, index_interval_bytes, min_insync_replicas;
+} LogConfigSlots;
+extern LogConfigSlots in_config;
+
+typedef struct {
+    Slot codec, copied_by, is_compacted, limits_timestamps, max_batch_bytes, newest_ms, oldest_ms, uses_append_time;
+} BatchRulesSlots;
+extern BatchRulesSlots in_rules;
+
+typedef struct {
+    Slot active;
+} SegmentsSlots;
+extern SegmentsSlots in_segments;
+
+typedef struct {
+    Slot file, filesystem, first_timestamp, largest, next_offset, read_ends, unindexed_bytes, base_offset,
+        checked_times, files, has_aborted, offset_index, size, time_index;
+} SegmentSlots;
+extern SegmentSlots in_segment;
+
+typedef struct {
+    Slot last, recent, saved, count;
+} IndexFileSlots;
+extern IndexFileSlots in_index;
+
+typedef struct {
+    Slot descriptor;
+} OpenFileSlots;
+extern OpenFileSlots in_file;
+
+typedef struct {
+    Slot segments, newest;
+} OpenFilesSlots;
+extern OpenFilesSlots in_files;
+
+typedef struct {
+    Slot epochs;
+} LeaderEpochsSlots;
+extern LeaderEpochsSlots in_epochs;
+
+typedef struct {
+    Slot by_id, ended, open;
+} ProducersSlots;
+extern ProducersSlots in_producers;
+
+typedef struct {
+    Slot batches, epoch, last_timestamp, transaction_start;
+} ProducerSlots;
+extern ProducerSlots in_producer;
+
+typedef struct {
+    Slot decompressed_bytes, left_ns;
+} BudgetSlots;
+extern BudgetSlots in_budget;
+
+typedef struct {
+    Slot broker_id, coming, end_watchers, unreplicated, watchers, followers, has_resigned, index, is_closed, isr,
+        leader, leader_epoch, log, old_records, replicas, tells_followers, topic, topic_id;
+} PartitionSlots;
+extern PartitionSlots in_partition;
+
+typedef struct {
+    Slot counted, followers, isr;
+} FollowersSlots;
+extern FollowersSlots in_followers;
+
+typedef struct {
+    Slot broker_epoch, caught_up_ms, end_offset, fetched_ms, leader_end, start_offset;
+} FollowerSlots;
+extern FollowerSlots in_follower;
+
+typedef struct {
+    Slot changed, names, partitions, pauses_ms, lags;
+} FetcherSlots;
+extern FetcherSlots in_fetcher;
+
+typedef struct {
+    Slot sums, total, window_ms, windows;
+} RateSlots;
+extern RateSlots in_rate;
+
+typedef struct {
+    Slot bytes_out, fetch_requests, replication_bytes_out;
+} TopicTrafficSlots;
+extern TopicTrafficSlots in_traffic;
+
+typedef struct {
+    Slot due, is_follower, is_woken, positions, request, woken;
+} FetchSessionSlots;
+extern FetchSessionSlots in_fetch_session;
+
+typedef struct {
+    Slot has_moved, is_idle, known, partition, reads_store, session, wanted;
+} PositionSlots;
+extern PositionSlots in_position;
+
+typedef struct {
+    Slot connection, context, request, version, is_complete, left, results, size;
+} FetchReaderSlots;
+extern FetchReaderSlots in_fetch_reader;
+
+/* Fields of named tuples. */
+enum { SLICE_FILE, SLICE_POSITION, SLICE_SIZE };
+
+typedef struct {
+    PyTypeObject *clock, *fetch_data, *fetched_partition, *fetched_records, *file_system, *largest_timestamp, *position,
+        *rate, *slice, *unacknowledged, *unfinished, *wanted, *written_batch;
+    PyObject *cluster_name, *internal_topics, *nothing, *no_error, *no_uuid, *produced_bytes, *append_in_python,
+        *decompress, *keepable_descriptors;
+} BrokerObjects;
+extern BrokerObjects broker;
+
+/* Names of attributes and methods, interned. */
+typedef struct {
+    PyObject *decisions, *topic_names, *rates, *acknowledged_end, *advance_high_watermark, *authorizer, *batch_work,
+        *budget, *client_host, *client_id, *clock, *is_active, *logs_everything, *monotonic_ms, *move_to_end,
+        *partition_changed, *popleft, *principal, *pwrite, *raw_client_id, *read_partition, *replicas, *spend,
+        *throttling, *topics, *wake, *wall_ms;
+} BrokerNames;
+extern BrokerNames names;
+
+#define FIELD PyTuple_GET_ITEM
+
+static inline int64_t int_field(PyObject *tuple, Py_ssize_t index) { return int_of(FIELD(tuple, index)); }
+
+static inline int64_t int_in(PyObject *object, Slot slot) { return int_of(SLOT(object, slot)); }
+
+static inline bool is_set(PyObject *object, Slot slot) { return SLOT(object, slot) == Py_True; }
+
+static inline void set_flag(PyObject *object, Slot slot, bool value) {
+    set_slot(object, slot, Py_NewRef(value ? Py_True : Py_False));
+}
+
+static inline int add_to(PyObject *object, Slot slot, int64_t amount) {
+    return amount ? set_number(object, slot, int_in(object, slot) + amount) : 0;
+}
+
+/* Drops what a call has returned. Returns -1 if it has raised an exception. */
+static inline int drop_result(PyObject *result) {
+    Py_XDECREF(result);
+    return result ? 0 : -1;
+}
+
+/* A named tuple that takes the references. NULL if one of them is. Its constructor in Python would take too long. */
+PyObject *take_named_tuple(PyTypeObject *type, PyObject **items, Py_ssize_t count);
+
+#define NAMED_TUPLE(type, ...) \
+    take_named_tuple(type, (PyObject *[]){__VA_ARGS__}, sizeof((PyObject *[]){__VA_ARGS__}) / sizeof(PyObject *))
+#define TUPLE(...) NAMED_TUPLE(&PyTuple_Type, __VA_ARGS__)
+#define INT PyLong_FromLongLong
+
+/* The value for a key, whose reference is taken. Borrowed; NULL if there is none, or with an exception. */
+PyObject *look_up(PyObject *dict, PyObject *key);
+
+/* Appends an item to a list and takes its reference. Returns -1 with an exception. */
+int append_taken(PyObject *list, PyObject *item);
+
+/* As `dict.pop(key, None)`. Returns -1 with an exception. */
+int discard_key(PyObject *dict, PyObject *key);
+
+/* Raises TypeError and returns false unless a function has got as many arguments as it expects. */
+bool has_arguments(const char *function, Py_ssize_t count, Py_ssize_t expected);
+
+#define FASTCALL(function) (PyCFunction)(void (*)(void)) function, METH_FASTCALL
+
+/* `Clock.wall_ms` and `Clock.monotonic_ms` of `owner.clock`. Return -1 with an exception. */
+int read_wall_ms(PyObject *owner, int64_t *now_ms);
+int read_monotonic_ms(PyObject *owner, int64_t *now_ms);
+
+#endif

@@ -1,0 +1,63 @@
+"""What ``native/append.c`` and ``native/segment.c`` need to know of logs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, cast
+
+from corral.kafka.log.config import LogConfig
+from corral.kafka.log.files import OpenFile, OpenFiles, keepable_descriptors
+from corral.kafka.log.indexes import IndexFile
+from corral.kafka.log.leader_epochs import LeaderEpochs
+from corral.kafka.log.producer_state.producers import Producer, Producers, WrittenBatch
+from corral.kafka.log.results import NOTHING, Slice
+from corral.kafka.log.segment import LargestTimestamp, Segment
+from corral.kafka.log.segments import Segments
+from corral.kafka.log.validation import BatchRules, decompress_records
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.budget import Budget, OverBudgetError
+from corral.kafka.records.summary import PARSE_NS
+from corral.system.clock import Clock
+from corral.system.disk.filesystem import Data, FileSystem
+from corral.system.native import NATIVE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def bind_log(log_class: type) -> Callable[..., tuple[int, int] | None] | None:
+    """The C function that appends a batch, or None without the extension."""
+    if NATIVE is None:
+        return None
+    NATIVE.use_broker_objects(
+        BatchRules=BatchRules,
+        Budget=Budget,
+        Clock=Clock,
+        FileSystem=FileSystem,
+        IndexFile=IndexFile,
+        LargestTimestamp=LargestTimestamp,
+        LeaderEpochs=LeaderEpochs,
+        LogConfig=LogConfig,
+        NOTHING=NOTHING,
+        OpenFile=OpenFile,
+        OpenFiles=OpenFiles,
+        PartitionLog=log_class,
+        Producer=Producer,
+        Producers=Producers,
+        Segment=Segment,
+        Segments=Segments,
+        Slice=Slice,
+        WrittenBatch=WrittenBatch,
+        decompress=_decompress,
+        keepable_descriptors=keepable_descriptors,
+    )
+    return cast("Callable[..., tuple[int, int] | None]", NATIVE.append)
+
+
+def _decompress(codec: int, body: Data, budget: Budget) -> Data | None:
+    """The records of a batch; None if Python has to refuse or postpone it."""
+    try:
+        data = decompress_records(codec, body, budget)
+        budget.spend(len(data) * PARSE_NS)
+    except (ProtocolError, OverBudgetError):
+        return None
+    return data

@@ -1,0 +1,85 @@
+"""Holds a Produce response back until its batches are as safe as ``acks`` demands."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.replication.partition import ALL_REPLICAS, Partition
+from corral.kafka.server.produce.codec import PartitionResult, encode_result
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from corral.kafka.server.network.connection import PendingResponse
+
+Wait: TypeAlias = tuple[int, Partition, int, int]
+"""The index of a result, its partition, the offset that has to be reached, and the leader epoch of the append."""
+
+
+class Unacknowledged(NamedTuple):
+    """A request whose batches are appended."""
+
+    response: bytes | bytearray
+    """What the producer gets if each wait succeeds. Empty with ``acks=0``."""
+    positions: list[int]
+    """Where the results are in the response."""
+    waits: list[Wait]
+    acks: int
+    timeout_ms: int
+    throttle_ms: int
+
+
+def respond(loop: asyncio.AbstractEventLoop, answer: PendingResponse, version: int, request: Unacknowledged) -> None:
+    """Send the response, now or later."""
+    if request.waits:
+        _DelayedResponse(loop, answer, version, request)
+    else:
+        answer.send((request.response,) if request.response else (), request.throttle_ms)
+
+
+class _DelayedResponse:
+    """Waits for replicas or for the disk."""
+
+    __slots__ = ("_answer", "_missing", "_request", "_response", "_timer", "_version")
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, answer: PendingResponse, version: int, request: Unacknowledged
+    ) -> None:
+        self._answer = answer
+        self._version = version
+        self._request = request
+        self._response = bytearray(request.response)
+        self._missing = {wait[0] for wait in request.waits}
+        self._timer = loop.call_later(max(request.timeout_ms, 0) / 1000, self._time_out)
+        acknowledged = self._acknowledged
+        when_safe = Partition.when_replicated if request.acks == ALL_REPLICAS else Partition.when_written
+        for index, partition, end_offset, leader_epoch in request.waits:
+            if partition.leader_epoch == leader_epoch and partition.is_leader:
+                when_safe(partition, end_offset, partial(acknowledged, index))
+            else:
+                # The request has taken several turns, and another leader may have replaced the batch meanwhile.
+                acknowledged(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    def _acknowledged(self, index: int, code: ErrorCode) -> None:
+        missing = self._missing
+        if index not in missing:
+            return
+        missing.remove(index)
+        if code:
+            self._fail(index, code)
+        if not missing:
+            self._timer.cancel()
+            self._answer.send((self._response,), self._request.throttle_ms)
+
+    def _time_out(self) -> None:
+        for index in tuple(self._missing):
+            self._acknowledged(index, ErrorCode.REQUEST_TIMED_OUT)
+
+    def _fail(self, index: int, code: ErrorCode) -> None:
+        """Overwrite a result. An error without a message has the size of a success."""
+        position = self._request.positions[index]
+        partition = int.from_bytes(self._response[position : position + 4], signed=True)
+        failure = encode_result(PartitionResult("", b"", partition, code), self._version)
+        self._response[position : position + len(failure)] = failure

@@ -20,17 +20,19 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.client import Client
+    from corral.node.quorum_client import QuorumClient
     from corral.node.startup import NodeStorage
     from corral.system.host import Machine
 
 _RETRY_S: Final = 0.05
 
 
-async def join_cluster(zookeeper: Client, storage: NodeStorage, machine: Machine) -> str:
+async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Machine) -> str:
     """The id of the cluster. A controller creates it if it is missing, and a broker waits for that.
 
     Raises IdentityError if the node belongs to another cluster.
     """
+    zookeeper = quorum.zookeeper
     await finish_takeover(zookeeper, storage.takeover)
     while True:
         with suppress(ConnectionLoss, SessionExpired, TransactionError):
@@ -38,7 +40,8 @@ async def join_cluster(zookeeper: Client, storage: NodeStorage, machine: Machine
                 cluster_id = decode_cluster_id((await zookeeper.get(CLUSTER_ID)).data)
                 break
             except NoNodeError:
-                if storage.member is not None:
+                # A controller that was formatted has the first say.
+                if storage.member is not None and (storage.cluster_id or not await quorum.expects_cluster_id()):
                     proposed = storage.cluster_id or new_id(machine)
                     await _create_cluster(zookeeper, proposed, storage.member.record.znodes)
                     continue

@@ -153,7 +153,9 @@ class Member:
     def status(self) -> MemberStatus:
         """What other nodes are told."""
         settings, peer, discovery = self._settings, self.peer, self._discovery
-        status = MemberStatus(settings.node_id, discovery.voters, settings.record.is_dynamic, discovery.knows_history)
+        status = MemberStatus(
+            settings.node_id, discovery.voters, settings.record.is_dynamic, discovery.knows_history, self._cluster_id()
+        )
         if peer is None or not peer.is_open:
             return status
         learners = peer.term.learners.values() if isinstance(peer.term, Leader) else ()

@@ -100,7 +100,7 @@ class Node(Services):
             except client.ConnectionLoss as error:
                 log.warning("node %d waits for a majority of the controllers: %s", node.node_id, error)
         self._tasks.append(asyncio.create_task(quorum.follow_voters()))
-        quorum.dialer.cluster_id = cluster_id = await join_cluster(self._client, self._storage, self._host)
+        quorum.dialer.cluster_id = cluster_id = await join_cluster(quorum, self._storage, self._host)
         if node.is_controller:
             write_identity(node.metadata_directory, node.node_id, cluster_id, self._host)
             self._tasks.append(asyncio.create_task(quorum.register_voter()))

@@ -108,6 +108,10 @@ class QuorumClient:
             else:
                 return
 
+    async def expects_cluster_id(self) -> bool:
+        """Whether some controller has a cluster id."""
+        return any(status.cluster_id for status in await self.dialer.statuses(self._addresses))
+
     async def _leader(self) -> MemberStatus:
         tasks = [asyncio.create_task(self._ask(address)) for address in self._addresses]
         try:

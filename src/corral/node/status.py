@@ -22,6 +22,7 @@ class MemberStatus(NamedTuple):
     is_dynamic: bool
     knows_history: bool
     """Whether it has evidence that the cluster has run, so that empty voters must not begin a new one."""
+    cluster_id: str | None = None
     leader_id: int | None = None
     """None unless it leads or follows."""
     epoch: int = 0

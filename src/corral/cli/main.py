@@ -29,6 +29,7 @@ SECTIONS: Final = {
         "demo": Subcommand("corral.cli.demo", "Try everything: the services and the console, with a sample shop."),
         "broker": Subcommand("corral.cli.servers.broker", "Run a broker for Kafka's clients, and what it needs."),
         "server": Subcommand("corral.cli.servers.server", "Run a coordination server for ZooKeeper's clients."),
+        "format": Subcommand("corral.cli.servers.format", "Prepare the directories of a KRaft node."),
         "start": Subcommand("corral.cli.servers.control", "Start a server in the background."),
         "status": Subcommand("corral.cli.servers.control", "Print whether a server serves clients, and its mode."),
         "restart": Subcommand("corral.cli.servers.control", "Restart a server in the background."),

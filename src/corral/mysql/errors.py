@@ -1,5 +1,7 @@
 """Why a task stops or retries."""
 
+from corral.system.settings.errors import ConfigError
+
 
 class HopelessError(Exception):
     """No other attempt, here or elsewhere, can succeed until somebody changes something. The message says what."""
@@ -21,6 +23,10 @@ class PurgedError(ReplicationError):
     """The source has deleted a part of its log that was not copied yet."""
 
 
+class NewerFormatError(ReplicationError, ConfigError):
+    """A later version of Corral has stored something that this one must neither read nor change."""
+
+
 class ReplacedError(Exception):
     """Another runner has taken over the task."""
 
@@ -40,6 +46,6 @@ class UnsupportedEventError(BinlogError):
 def check_version(stored: int, known: int, where: str) -> None:
     """Refuse a stored format that is newer than this code. Data without a version has version 1."""
     if stored > known:
-        raise ReplicationError(
-            f"a newer Corral has written {where} (format {stored}, not {known}): upgrade this worker"
+        raise NewerFormatError(
+            f"a newer Corral has written {where} (format {stored}, not {known}): upgrade this worker or tool"
         )

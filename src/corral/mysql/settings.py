@@ -15,6 +15,7 @@ from typing import Any, Final
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
+from corral.mysql.source.row_filter import why_unusable
 from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
 
@@ -84,6 +85,8 @@ class TaskSettings:
     """Where a new task begins, without a snapshot: GTIDs, or ``FILE:OFFSET``."""
     truncates: bool = False
     """Whether a record tells that DDL has removed the rows of a table."""
+    source_topics: Topics | None = None
+    """Where changes come from instead of from the source."""
 
     @property
     def writes_records(self) -> bool:
@@ -107,6 +110,7 @@ _KEYS: Final = (
     "include",
     "exclude",
     "hide",
+    "where",
     "rename",
     "first_copy",
     "start_at",
@@ -121,6 +125,8 @@ _OWN_PROPERTIES: Final = frozenset(
     {"bootstrap.servers", "metadata.broker.list", "transactional.id", "group.id", "isolation.level"}
     | {"enable.auto.commit", "enable.partition.eof", "auto.offset.reset"}
 )
+_FROM_TOPICS: Final = frozenset({"source", "target", "include", "exclude", "hide", "rename"})
+"""The keys of a task whose source is topics."""
 _PASSWORDS: Final = ("password_env", "password_file")
 
 
@@ -147,15 +153,17 @@ def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
         raise ReplicationError(f"{name}.start_at needs GTIDs or FILE:OFFSET, and first_copy = false")
     if "truncates" in table and topics is None and webhook is None:
         raise ReplicationError(f"{name}.truncates is for topics and webhooks: a database always follows a TRUNCATE")
+    source_topics = _read_source_topics(name, table)
     return TaskSettings(
         name,
-        _read_address(f"{name}.source", table.get("source")),
+        _read_address(f"{name}.source", table.get("source")) if source_topics is None else Address(),
         _read_address(f"{name}.target", table.get("target")) if topics is None and webhook is None else Address(),
         Selection(
             _patterns(name, table, "include", ("*",)),
             _patterns(name, table, "exclude", ()),
             renamed,
             _hidden(name, table),
+            _filters(name, table),
         ),
         first_copy=_typed(name, table, "first_copy", bool, True),
         server_id=_typed(name, table, "server_id", int, None),
@@ -167,7 +175,32 @@ def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
         webhook=webhook,
         start_at=start_at,
         truncates=_typed(name, table, "truncates", bool, False),
+        source_topics=source_topics,
     )
+
+
+def _read_source_topics(name: str, table: Mapping[str, Any]) -> Topics | None:
+    source = table.get("source")
+    if not isinstance(source, Mapping) or "brokers" not in source:
+        return None
+    if others := sorted(table.keys() - _FROM_TOPICS):
+        raise ReplicationError(
+            f"{name}.{others[0]} cannot be used if the source is topics: known are {', '.join(sorted(_FROM_TOPICS))}"
+        )
+    _check_keys(f"{name}.source", source, ("brokers", "prefix", "properties", "command_config"))
+    return _read_topics(f"{name}.source", source)
+
+
+def _filters(name: str, table: Mapping[str, Any]) -> dict[str, str]:
+    filters = dict(_typed(name, table, "where", dict, {}))
+    if filters and table.get("two_way"):
+        raise ReplicationError(f"{name}: with two_way, both servers have the same rows: remove where")
+    for pattern, condition in filters.items():
+        if not isinstance(condition, str):
+            raise ReplicationError(f'{name}.where.{pattern} must be a text: write "shop.orders" = "total > 0"')
+        if reason := why_unusable(condition):
+            raise ReplicationError(f"{name}.where.{pattern} cannot be used: {reason}")
+    return filters
 
 
 def _read_topics(place: str, table: object) -> Topics:

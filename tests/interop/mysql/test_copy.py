@@ -400,7 +400,19 @@ def test_readers_see_whole_transactions_in_order(pair: tuple[Database, Database]
 
 def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
     source, target = pair
-    document = "JSON_OBJECT('sum', 1234567890.123456789012, 'price', 9.90, 'l', JSON_ARRAY(0.1e0, TRUE, NULL, 'a''b'))"
+    typed = {
+        "DATE": "DATE'2020-01-02'",
+        "DATETIME": "TIMESTAMP'2020-01-02 03:04:05.6'",
+        "TIME": "TIME'-10:00:01'",
+        "DECIMAL": "1.5",
+        "DOUBLE": "1.5e0",
+        "STRING": "'2020-01-02'",
+    }
+    document = (
+        "JSON_OBJECT('sum', 1234567890.123456789012, 'price', 9.90, 'l', JSON_ARRAY(0.1e0, TRUE, NULL, 'a''b'),"
+        " 'long', TIME'100:00:00',"
+        f" 'a b', JSON_ARRAY({', '.join(typed.values())}))"
+    )
     generated = "CREATE TABLE g (n INT, id INT AS (n + 1) STORED" + (
         " UNIQUE)" if source.is_mariadb else " PRIMARY KEY)"
     )
@@ -419,6 +431,8 @@ def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
             source.run(
                 "USE typed",
                 f"INSERT INTO j VALUES (2, {document}, 2)",
+                "INSERT INTO j VALUES (3, JSON_ARRAY('2020-01-02'), 1)",
+                "UPDATE j SET d = JSON_ARRAY(DATE'2020-01-02') WHERE id = 3",
                 "CREATE TABLE v (id INT PRIMARY KEY /*!50705 , v INT */ /*M! , w INT */)",
                 "INSERT INTO v (id) VALUES (1)",
                 *(["UPDATE g SET n = 5 WHERE n = 1"] if source.run("SHOW TABLES FROM typed LIKE 'g'") else []),
@@ -429,6 +443,10 @@ def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
             source.run("SET GLOBAL binlog_row_metadata = FULL")
     rows = "SELECT CAST(d AS CHAR), e FROM typed.j ORDER BY id"
     assert target.run(rows) == source.run(rows)
+    if not target.is_mariadb:
+        types = ", ".join(f"JSON_TYPE(JSON_EXTRACT(d, '$.\"a b\"[{n}]'))" for n in range(6))
+        assert target.run(f"SELECT {types} FROM typed.j WHERE id < 3") == (tuple(typed),) * 2
+        assert target.run("SELECT JSON_TYPE(d->'$[0]') FROM typed.j WHERE id = 3") == (("DATE",),)
     tables = [f"typed.{name}" for (name,) in source.run("SHOW TABLES FROM typed") if name != "j"]
     assert difference(source, target, *tables) == []
 

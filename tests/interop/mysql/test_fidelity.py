@@ -8,11 +8,13 @@ import pytest
 
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplicationError
+from corral.mysql.schema.selection import TableName
 from corral.mysql.source import rollbacks
 from corral.mysql.source.database import Source
 from corral.mysql.verify.comparison import compare
 from tests.support.interop.databases import Database
-from tests.support.interop.replicated import Task, address, difference
+from tests.support.interop.replicated import LIMIT_S, Task, address, difference
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -269,6 +271,81 @@ def test_names_of_what_is_not_copied(shop: Shop) -> None:
             "DROP TABLE _del",
         )
         shop.assert_same(task, "t_numbered", "t", "t_like", "t_ghost")
+
+
+def test_rows_enter_and_leave_a_filter(shop: Shop) -> None:
+    def assert_filtered(task: Task) -> None:
+        task.catch_up()
+        for table in ("t", "heap", "child"):
+            condition = task.settings.selection.condition(TableName(shop.name, table)) or "TRUE"
+            wanted = shop.run(f"SELECT * FROM {table} WHERE {condition} ORDER BY 1")
+            assert shop.at_target(f"SELECT * FROM @@.{table} ORDER BY 1") == wanted
+        assert all(result.is_same for result in compare(task.settings, 0, lambda *_: None))
+
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY, land CHAR(2) CHARSET latin1, code VARCHAR(5) COLLATE utf8mb4_bin,"
+        " state ENUM('open', 'done'), day DATE, total DECIMAL(6, 2))",
+        "CREATE TABLE heap (v INT)",
+        "CREATE TABLE child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
+        "INSERT INTO t SELECT seq, ELT(seq % 3 + 1, 'ÖS', 'ös', 'fr'), ELT(seq % 2 + 1, 'x', 'X'), 1, '2020-01-01', seq"
+        " FROM seq_1_to_30",
+        "INSERT INTO heap VALUES (1), (2), (NULL)",
+        "INSERT INTO child SELECT id FROM t",
+    )
+    where = {
+        f"{shop.name}.t": "LAND = 'ös' AND code = 'x' AND state = 'open' AND day < 20210101 AND total > 5.5",
+        f"{shop.name}.h*": "v <> 2",
+    }
+    with shop.task("t", "heap", "child", where=where) as task:
+        assert_filtered(task)
+        shop.run(
+            "UPDATE t SET code = IF(code = 'x', 'X', 'x') WHERE id < 15",
+            "UPDATE t SET state = 'done' WHERE id = 18",
+            "UPDATE t SET day = ELT(id % 4, NULL, '2022-01-01', '2020-05-05') WHERE id > 20",
+            "UPDATE t SET total = total + 1",
+            "INSERT INTO t VALUES (40, 'ös', 'x', 1, '2020-01-01', 9), (41, 'ös', 'x', 1, '2020-01-01', 1)",
+            "UPDATE heap SET v = v + 1",
+        )
+        assert_filtered(task)
+        shop.run("DELETE FROM t WHERE id IN (2, 7)", "ALTER TABLE t MODIFY code VARCHAR(5) COLLATE utf8mb4_general_ci")
+        assert_filtered(task)
+        # As gh-ost does it, with a table that is not copied.
+        shop.run(
+            "CREATE TABLE _heap_gho AS SELECT * FROM heap",
+            "RENAME TABLE heap TO _heap_del, _heap_gho TO heap",
+            "INSERT INTO heap VALUES (2), (9)",
+        )
+        assert_filtered(task)
+    for other in ({f"{shop.name}.t": "id > 20"}, {}):
+        with shop.task("t", "heap", "child", where=other) as task:
+            wait_until(lambda: task.status or task.error, limit_s=LIMIT_S)
+            assert_filtered(task)
+    for wrong, problem in (("t", "Unknown column 'nothing'"), ("typo", "matches no table")):
+        findings = check_task(shop.task("t", where={f"{shop.name}.{wrong}": "nothing = 1"}).settings)
+        assert [problem in finding.problem for finding in findings if finding.is_error] == [True]
+
+
+def test_triggers_on_both_sides_double_nothing(shop: Shop) -> None:
+    tables = ["CREATE TABLE @@.t (id INT PRIMARY KEY, v INT)", "CREATE TABLE @@.log (id INT)"]
+    bodies = {"BEFORE": "SET NEW.v = NEW.v + 1", "AFTER": "INSERT INTO log VALUES (NEW.id)"}
+    create = "CREATE OR REPLACE TRIGGER @@.on_{0} {0} INSERT ON @@.t FOR EACH ROW {1}".format
+    shop.run(*tables, *(create(*each) for each in bodies.items()), "INSERT INTO t VALUES (1, 1)")
+    shop.at_target("CREATE DATABASE @@", *tables, *(create(*each) for each in bodies.items()))
+    assert sum(finding.is_error for finding in check_task(shop.task().settings)) == 2
+    for time, body in bodies.items():
+        shop.at_target(create(time, f"IF @corral_replicator IS NULL THEN {body}; END IF"))
+    with shop.task() as task:
+        shop.run("INSERT INTO t VALUES (2, 2)")
+        shop.assert_same(task, "t", "log")
+    shop.at_target(create("AFTER", bodies["AFTER"]))
+    shop.run("INSERT INTO t VALUES (3, 3)")
+    with task, pytest.raises(ReplicationError, match=r"trigger on_AFTER .* once more"):
+        task.catch_up()
+    # A trigger that writes only to a table of the target may stay.
+    shop.at_target("CREATE TABLE @@.own (id INT)", create("AFTER", "INSERT INTO own SELECT MAX(id) FROM t"))
+    with task:
+        shop.assert_same(task, "t", "log")
+    assert shop.at_target("SELECT * FROM @@.own") == ((3,),)
 
 
 def test_an_empty_table_at_the_target_is_filled(shop: Shop) -> None:

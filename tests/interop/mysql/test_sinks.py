@@ -14,7 +14,7 @@ from corral.mysql.binlog import stream
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import BinlogError, ConflictError, PurgedError, ReplicationError
 from corral.mysql.schema.selection import Selection
-from corral.mysql.settings import Webhook, read_task
+from corral.mysql.settings import Webhook
 from corral.mysql.sinks.webhook import WebhookClient
 from corral.mysql.source import start_position
 from corral.mysql.source.database import Source
@@ -216,11 +216,18 @@ def test_rows_that_ddl_or_a_cascade_removes(
     assert ["children of gone.up" in finding.problem for finding in check_task(task.settings)] == [True]
 
 
-def test_a_start_position_excludes_a_snapshot() -> None:
-    table = {"source": {}, "target": {}, "start_at": "0-1-5"}
-    assert read_task("a", table | {"first_copy": False}).start_at == "0-1-5"
-    with pytest.raises(ReplicationError, match="first_copy = false"):
-        read_task("a", table)
+def test_records_of_rows_that_enter_and_leave_a_filter(target: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    hook = Hook(target, "part", monkeypatch)
+    target.run(
+        "ALTER TABLE part.t ADD land CHAR(2), ADD tags SET('a', 'b'), ADD at TIMESTAMP(3), ADD d JSON",
+        "INSERT INTO part.t VALUES (1, 'DE', 'a,b', NOW(), '[1]'), (2, 'fr', 'b', NOW(), '[1]')",
+    )
+    condition = "land = 'de' AND FIND_IN_SET('b', tags) AND at > '2020-01-01' AND d->'$[0]' = 1"
+    hook.task.settings = replace(hook.task.settings, selection=Selection(("part",), where={"part": condition}))
+    with hook.task:
+        hook.expect(("r", 1))
+        target.run("UPDATE part.t SET tags = 'b'", "UPDATE part.t SET land = IF(id = 1, 'fr', 'de')")
+        hook.expect(("r", 1), ("u", 1), ("d", 1), ("c", 2))
 
 
 def test_records_after_overlapping_xa_and_a_requested_snapshot(

@@ -14,7 +14,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import UnreachableError
+from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.servers import Address
 from corral.mysql.settings import TaskSettings, Topics, read_task
@@ -24,8 +24,9 @@ from corral.mysql.sinks.topic_sink import TopicSink
 from corral.testing import Broker
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
-from tests.support.interop.replicated import LIMIT_S, Task
-from tests.support.mysql.columns import definition, inserts
+from tests.support.interop.replicated import LIMIT_S, Task, content
+from tests.support.mysql.columns import COLUMNS, definition, inserts
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -229,6 +230,59 @@ def test_records_of_unusual_tables_reach_a_secured_broker(source: Database, tmp_
             source.run("INSERT INTO odd.`order items` (id, v) VALUES (3, REPEAT('x', 3000000))")
             with pytest.raises(UnreachableError, match=r"odd.order items in the topic .*raise max.message.bytes"):
                 task.fail()
+
+
+@pytest.mark.parametrize("schemas", [False, True])
+def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) -> None:
+    def wait_for_copies() -> None:
+        def are_same() -> bool:
+            assert (writer.error, reader.error) == (None, None)
+            return all(
+                content(source, f"{name}.{table}") == content(source, f"{name}_copy.{table}") for table in tables
+            )
+
+        wait_until(are_same, limit_s=LIMIT_S)
+
+    name, tables = f"via{schemas:d}", ("every", "t", "heap")
+    create = [definition("every"), "CREATE TABLE t (id INT PRIMARY KEY, v INT)", "CREATE TABLE heap (v INT)"]
+    mode = "SET sql_mode='ALLOW_INVALID_DATES', time_zone='+00:00'"
+    source.run(
+        f"CREATE DATABASE {name}", f"USE {name}", mode, *create, *inserts("every"), "INSERT INTO heap VALUES (1)"
+    )
+    # Records have null for the dates that no calendar has.
+    dates = [f"c{index}" for index, kind in enumerate(COLUMNS) if kind.startswith(("DATE", "TIMESTAMP"))]
+    source.run(mode, *(f"UPDATE {name}.every SET {each} = NULL WHERE {each} LIKE '%-00%'" for each in dates))
+    with Broker(num_partitions=1) as broker:
+        writer, reader = Task(source, source, name, include=(name,)), Task(source, source, "reader")
+        writer.settings = replace(writer.settings, topics=Topics(broker.address, "p", schemas=schemas), truncates=True)
+        table = {"source": {"brokers": broker.address, "prefix": "p"}, "target": {}, "rename": {name: f"{name}_copy"}}
+        reader.settings = replace(read_task(f"{name}_copy", table), target=reader.settings.target)
+        with writer:
+            wait_until(lambda: writer.error or (writer.status and not writer.status.tables_left), limit_s=LIMIT_S)
+            source.run(f"INSERT INTO {name}.t VALUES (1, 1), (2, 2)")
+            wait_until(lambda: f"{name}_copy.t" in check_task(reader.settings)[0].problem, limit_s=LIMIT_S)
+            source.run(f"CREATE DATABASE {name}_copy", f"USE {name}_copy", *create)
+            with reader:
+                wait_for_copies()
+                source.run(
+                    f"USE {name}", "UPDATE t SET id = 3 WHERE id = 1", "UPDATE t SET v = 9", "UPDATE heap SET v = 2"
+                )
+                wait_for_copies()
+            source.run(
+                f"USE {name}", "INSERT INTO heap VALUES (2)", "TRUNCATE t", "INSERT INTO t VALUES (5, 5), (6, 6)"
+            )
+            with reader:
+                wait_for_copies()
+                producer = Producer({"bootstrap.servers": broker.address})
+                producer.produce(f"p.{name}.t", b"no JSON")
+                producer.produce(f"p.{name}.t", None, b'{"id":5}')
+                producer.flush()
+                with pytest.raises(ReplicationError, match=rf"the record p.{name}.t:0:\d+: b'no JSON' is not"):
+                    reader.fail()
+        with reader.skipping():
+            wait_until(lambda: source.run(f"SELECT id FROM {name}_copy.t") == ((6,),), limit_s=LIMIT_S)
+        with reader.starting_at(Position("", 0, f"p.{name}.t:0:999")), pytest.raises(PurgedError, match="offset 999"):
+            reader.fail()
 
 
 def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -78,6 +78,32 @@ def test_a_task_is_run_once_and_taken_over(server: Server, tmp_path: Path) -> No
     play(server, tmp_path / "key", scenario)
 
 
+@pytest.mark.parametrize("znode", ["", "/control", "/lastCommit"])
+def test_a_newer_format_is_neither_run_nor_changed(
+    server: Server, tmp_path: Path, znode: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def scenario(scene: Scene) -> None:
+        await scene.registry.create("shop", SETTINGS)
+        path, newer = f"/mysql_replicator/tasks/shop{znode}", b'{"version": 2}'
+        async with client.connect(server.address) as zk:
+            await zk.ensure(path)
+            before = (await zk.get(path)).data
+            await zk.set(path, newer)
+            await scene.start("one")
+            async with asyncio.timeout(PATIENCE_S):
+                while "a newer Corral has written" not in caplog.text:
+                    await asyncio.sleep(0.02)
+            (task,) = await scene.registry.all()
+            assert (task.state, scene.copying.runs) == (State.FAILED, [])
+            assert "upgrade" in task.report.reason
+            assert (await zk.get(path)).data == newer
+            # As a version that stores no versions has it.
+            await zk.set(path, before if not znode else b'{"at_ms": 1}')
+            await scene.until("shop", lambda task: task.state is State.RUNNING)
+
+    play(server, tmp_path / "key", scenario)
+
+
 def test_people_pause_rewind_change_and_stop(server: Server, tmp_path: Path) -> None:
     async def scenario(scene: Scene) -> None:
         registry = scene.registry

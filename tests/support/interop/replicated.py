@@ -10,7 +10,7 @@ import pymysql
 
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.binlog.positions import FILE_AND_OFFSET, Position
-from corral.mysql.pipeline.run import Replication, Status
+from corral.mysql.pipeline.from_task import run_class
 from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
 from corral.mysql.settings import TaskSettings
@@ -19,6 +19,7 @@ from tests.support.interop.databases import PASSWORD
 if TYPE_CHECKING:
     from types import TracebackType
 
+    from corral.mysql.pipeline.status import Status
     from tests.support.interop.databases import Database
 
 LIMIT_S = 120.0
@@ -54,7 +55,7 @@ class Task:
 
     def __enter__(self) -> Self:
         self.error = None
-        self._replication = Replication(
+        self._replication = run_class(self.settings)(
             self.settings, self._report, self._start, self.notes, skips=self._skips, snapshots=self.snapshots
         )
         self.snapshots, self.status = [], None

@@ -33,7 +33,8 @@ def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
     for name, table in tasks.items():
         if not isinstance(table, dict):
             raise click.ClickException(f"{path}: tasks.{name} is not a table: write [tasks.{name}]")
-        _resolve_command_config(table.get("topics"), path.parent)
+        for side in ("source", "topics"):
+            _resolve_command_config(table.get(side), path.parent)
         try:
             read_task(name, table)
         except HopelessError as error:
@@ -43,7 +44,7 @@ def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
 
 def _resolve_command_config(topics: object, directory: Path) -> None:
     """Replace the name of a Java client's file by its settings, so that workers on other machines have them."""
-    if not isinstance(topics, dict) or not isinstance(topics.get("command_config"), str):
+    if not isinstance(topics, dict) or "brokers" not in topics or not isinstance(topics.get("command_config"), str):
         return
     properties = topics.get("properties", {})
     if isinstance(properties, dict):

@@ -45,21 +45,26 @@ def comparison_options(command: Callable[..., None]) -> Callable[..., None]:
 def verify(tasks: Path, names: tuple[str, ...], **options: Any) -> None:
     """Compare the rows of source and target, also while they change.
 
-    Without --repair, nothing is changed. The exit status is 1 if something differs.
+    Without --repair, nothing is changed. The exit status is 1 if something differs, or a task cannot be compared.
     """
     tables = read_tasks(tasks)
     for name in names:
         if name not in tables:
             raise click.ClickException(f"{tasks} has no task {name}")
-    different = [verify_task(read_task(name, tables[name]), **options) for name in names or tables]
-    sys.exit(1 if any(different) else 0)
+    is_same = True
+    for name in names or tables:
+        try:
+            is_same &= not verify_task(read_task(name, tables[name]), **options)
+        except click.ClickException as error:
+            error.show()
+            is_same = False
+    sys.exit(0 if is_same else 1)
 
 
 def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: bool) -> list[str]:
     """Compare the tables of a task, and say what differs. Returns the tables that still differ at the end."""
-    if settings.writes_records:
-        click.echo(f"{settings.name}: only databases can be compared")
-        return []
+    if settings.writes_records or settings.source_topics is not None:
+        raise click.ClickException(f"{settings.name} is not compared, because only two databases can be")
     different = []
     for result in compare(settings, patience, _show_progress):
         _show(settings.name, result)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
+from itertools import groupby
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Table
 
@@ -142,6 +145,20 @@ class Rows:
         if self.change is Change.INSERT:
             return [(None, row) for row in self.rows]
         return [(row, None) for row in self.rows]
+
+    def with_images(self, images: Iterable[tuple[Row | None, Row | None]]) -> Iterator[Rows]:
+        """The events for other changes of the same table, in their order. A pair without rows is no change."""
+        changes = [
+            (Change.INSERT, new)
+            if old is None
+            else (Change.DELETE, old)
+            if new is None
+            else (Change.UPDATE, (old, new))
+            for old, new in images
+            if old is not None or new is not None
+        ]
+        for change, rows in groupby(changes, lambda each: each[0]):
+            yield replace(self, change=change, rows=[row for _, row in rows])
 
 
 @dataclass(slots=True)

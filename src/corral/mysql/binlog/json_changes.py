@@ -7,6 +7,7 @@ import re
 from typing import Any, Final
 
 from corral.mysql.binlog.fields import Fields
+from corral.mysql.binlog.json_documents import parse_json, unmarked, write_json
 from corral.mysql.binlog.json_values import json_text
 from corral.mysql.errors import CorruptEventError
 
@@ -14,21 +15,15 @@ _REPLACE, _INSERT, _REMOVE = 0, 1, 2
 _STEP: Final = re.compile(r'\.("(?:[^"\\]|\\.)*"|[^.\[]+)|\[(\d+)\]')
 
 
-class _Decimal(str):
-    """A number with a point or an exponent, as it is written. A float would lose digits."""
-
-    __slots__ = ()
-
-
 def changed_json(before: str, data: bytes) -> str:
     """A JSON value after the changes that an event has for it. Raises CorruptEventError."""
     # The value is the only member, so that it can be replaced like all others.
-    root = [_parsed(before)]
+    root = [parse_json(before)]
     fields = Fields(data)
     while fields.left:
         operation = fields.byte()
         path = fields.take(fields.length()).decode()
-        value = None if operation == _REMOVE else _parsed(json_text(fields.take(fields.length())))
+        value = None if operation == _REMOVE else parse_json(json_text(fields.take(fields.length())))
         *parents, last = [0, *_steps(path)]
         try:
             node: Any = root
@@ -42,9 +37,7 @@ def changed_json(before: str, data: bytes) -> str:
                 node[last] = value
         except (LookupError, TypeError) as error:
             raise CorruptEventError(f"a change of {path} does not fit the JSON value before it") from error
-    parts: list[str] = []
-    _write(root[0], parts)
-    return "".join(parts)
+    return unmarked(write_json(root[0]))
 
 
 def _steps(path: str) -> list[Any]:
@@ -59,24 +52,3 @@ def _steps(path: str) -> list[Any]:
         steps.append(int(index) if key is None else json.loads(key) if key.startswith('"') else key)
         at = match.end()
     return steps
-
-
-def _parsed(text: str) -> Any:
-    return json.loads(text, parse_float=_Decimal)
-
-
-def _write(value: Any, parts: list[str]) -> None:
-    if isinstance(value, _Decimal):
-        parts.append(value)
-    elif isinstance(value, list):
-        for index, each in enumerate(value):
-            parts.append(", " if index else "[")
-            _write(each, parts)
-        parts.append("]" if value else "[]")
-    elif isinstance(value, dict):
-        for index, (key, each) in enumerate(value.items()):
-            parts.append(f"{', ' if index else '{'}{json.dumps(key, ensure_ascii=False)}: ")
-            _write(each, parts)
-        parts.append("}" if value else "{}")
-    else:
-        parts.append(json.dumps(value, ensure_ascii=False))

@@ -11,6 +11,7 @@ import struct
 from typing import Final
 
 from corral.mysql.binlog.decimals import decimal_reader
+from corral.mysql.binlog.json_documents import MARK, unmarked
 from corral.mysql.binlog.temporal import packed_datetime, packed_time
 from corral.mysql.errors import CorruptEventError
 
@@ -26,7 +27,7 @@ def json_text(data: bytes) -> str:
     if not data:
         return "null"
     try:
-        return _value(data[0], data, 1, 0)
+        return unmarked(_value(data[0], data, 1, 0))
     except (IndexError, struct.error, UnicodeDecodeError) as error:
         raise CorruptEventError(f"a JSON value is damaged: {error}") from error
 
@@ -102,16 +103,16 @@ def _container(data: bytes, start: int, *, is_large: bool, is_array: bool, depth
 
 
 def _opaque(data: bytes, at: int) -> str:
-    """A value of an SQL type, as the server shows it in JSON."""
+    """A value of an SQL type, as the server shows it in JSON; dates, times and decimals with a mark."""
     kind = data[at]
     size, at = _length(data, at + 1)
     value = _slice(data, at, size)
     if kind == 246:
         read, _ = decimal_reader(value[0], value[1])
-        return f"{read(value, 2):f}"
+        return f'"{MARK}DECIMAL {read(value, 2):f}"'
     if kind in (7, 10, 12):
         text = packed_datetime(int.from_bytes(value, "little", signed=True), 6)
-        return f'"{text[:10] if kind == 10 else text}"'
+        return f'"{MARK}DATE {text[:10]}"' if kind == 10 else f'"{MARK}DATETIME {text}"'
     if kind == 11:
-        return f'"{packed_time(int.from_bytes(value, "little", signed=True), 6)}"'
+        return f'"{MARK}TIME {packed_time(int.from_bytes(value, "little", signed=True), 6)}"'
     return f'"base64:type{kind}:{base64.b64encode(value).decode()}"'

@@ -35,7 +35,7 @@ class Position:
         return cls(file, offset, f"{file}:{offset}", server)
 
     def __str__(self) -> str:
-        return f"{self.gtids} ({self.file}:{self.offset})" if self.has_gtids else self.gtids
+        return f"{self.gtids} ({self.file}:{self.offset})" if self.file and self.has_gtids else self.gtids
 
     @property
     def has_gtids(self) -> bool:

@@ -26,7 +26,6 @@ def check_binlog(settings: TaskSettings, source: Source) -> Iterator[Finding]:
     """What is wrong with the settings of the source's log."""
     if source.variable("log_bin") == "OFF":
         yield Finding(True, "the source writes no binary log", "set log_bin in its my.cnf, and restart it")
-        return
     for name, wanted in (("binlog_format", "ROW"), ("binlog_row_image", "FULL")):
         value = source.variable(name)
         if value not in (None, wanted):

@@ -6,6 +6,7 @@ import re
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
@@ -13,13 +14,16 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat, TransactionStart
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog
-from corral.mysql.errors import HopelessError
+from corral.mysql.errors import HopelessError, ReplicationError
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE
-from corral.mysql.schema.tables import read_variable
+from corral.mysql.schema.tables import read_schema, read_variable
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.sinks.kinds import sink_class
+from corral.mysql.sinks.topic_clients import check_topics, list_table_topics
 from corral.mysql.source.database import Source
+from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.start_position import read_position, resolve_position
 
 if TYPE_CHECKING:
@@ -27,7 +31,7 @@ if TYPE_CHECKING:
 
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.servers import Address
-    from corral.mysql.settings import TaskSettings
+    from corral.mysql.settings import TaskSettings, Topics
 
 __all__ = ["Finding", "check_task"]
 
@@ -40,6 +44,8 @@ _DENIED: Final = (1044, 1045, 1142, 1227)
 def check_task(settings: TaskSettings) -> list[Finding]:
     """Everything that is wrong with a task. Changes nothing."""
     findings: list[Finding] = []
+    if settings.source_topics is not None:
+        return _check_from_topics(settings, settings.source_topics)
     source = _reach("source", settings.source, findings)
     target = None if settings.writes_records else _reach("target", settings.target, findings)
     with ExitStack() as opened:
@@ -57,6 +63,28 @@ def check_task(settings: TaskSettings) -> list[Finding]:
             findings += _check_target_rights(settings, names, target)
             if not any(finding.is_error for finding in findings):
                 findings += _check_both(settings, names, source, target)
+    return findings
+
+
+def _check_from_topics(settings: TaskSettings, topics: Topics) -> list[Finding]:
+    findings = list(check_topics(topics, ()))
+    target = _reach("target", settings.target, findings)
+    if target is None:
+        return findings
+    try:
+        if not any(finding.is_error for finding in findings):
+            names = list(list_table_topics(topics, settings.selection))
+            if not names:
+                problem = f"no topic {topics.prefix}.DATABASE.TABLE matches {', '.join(settings.selection.include)} yet"
+                findings.append(Finding(False, problem, "correct prefix or include, unless the topics come later"))
+            copies = [settings.selection.target(name) for name in names]
+            findings += [*_check_target(target), *_check_target_rights(settings, names, target)]
+            findings += _check_triggers(copies, target)
+            if missing := [name for name in copies if read_schema(target, name) is None]:
+                problem = f"records do not define tables, and the target lacks {some(missing)}"
+                findings.append(Finding(True, problem, "create them, or exclude them"))
+    finally:
+        disconnect(target)
     return findings
 
 
@@ -87,6 +115,7 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from _check_letter_case(settings.selection, source)
     yield from _check_column_names(settings.selection, source, names)
     yield from _check_hidden(settings.selection, source, names)
+    yield from _check_filters(settings, source, names)
     yield from _check_cascades(settings, source, names)
 
 
@@ -187,9 +216,32 @@ def _check_hidden(selection: Selection, source: Source, names: list[TableName]) 
     for pattern in selection.hidden if names else ():
         alone = replace(selection, hidden=(pattern,))
         if not any(alone.hidden_columns(name, each) for name, each in columns.items()):
-            # A pattern may be meant for tables that come later. A plain name is a mistake that lets values through.
-            is_plain = not any(sign in pattern for sign in "*?[")
-            yield Finding(is_plain, f"hide: {pattern} matches no column that is copied", "correct hide or include")
+            yield Finding(
+                _is_plain(pattern), f"hide: {pattern} matches no column that is copied", "correct hide or include"
+            )
+
+
+def _check_filters(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    selection = settings.selection
+    for pattern, condition in selection.where.items() if names else ():
+        if not any(map(replace(selection, where={pattern: condition}).condition, names)):
+            yield Finding(
+                _is_plain(pattern), f"where: {pattern} matches no table that is copied", "correct where or include"
+            )
+    for name in filter(selection.condition, names):
+        if (schema := source.cached_schema(name)) is not None:
+            table = source.reader(schema, with_generated=settings.writes_records).table
+            try:
+                RowFilter(source, name, table, selection.condition(name)).select([(None,) * len(table.columns)])
+            except ReplicationError as error:
+                yield Finding(
+                    True, str(error), "name columns without their table, and no generated ones for a database"
+                )
+
+
+def _is_plain(pattern: str) -> bool:
+    """A pattern may be meant for tables that come later. A plain name is a mistake that lets values through."""
+    return not any(sign in pattern for sign in "*?[")
 
 
 def _check_cascades(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
@@ -206,6 +258,10 @@ def _check_cascades(settings: TaskSettings, source: Source, names: list[TableNam
     elif parents:
         problem = f"these tables are not copied, so the task stops when a cascade begins in one: {some(parents)}"
         yield Finding(False, problem, "include them")
+    filtered = sorted(name for name in copied if settings.selection.condition(name) and keys.reachable(name) & copied)
+    if filtered and not settings.writes_records:
+        problem = f"where leaves out rows of {some(filtered)}, so each cascade from there copies the children again"
+        yield Finding(False, problem, "do not filter these tables if their rows are often deleted")
 
 
 def _check_column_names(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
@@ -294,24 +350,12 @@ def _check_two_way(source: Any, target: Any) -> Iterator[Finding]:
 
 
 def _check_target_tables(settings: TaskSettings, names: list[TableName], target: Any) -> Iterator[Finding]:
-    triggers = {
-        (schema.decode(), table.decode())
-        for schema, table in query(
-            target, "SELECT event_object_schema, event_object_table FROM information_schema.triggers"
-        )
-    }
     existing = {
         (schema.decode(), table.decode())
         for schema, table in query(target, "SELECT table_schema, table_name FROM information_schema.tables")
     }
     copies = [settings.selection.target(name) for name in names]
-    triggered = [str(name) for name in copies if name in triggers]
-    if triggered:
-        yield Finding(
-            False,
-            f"triggers of the target will change rows once more: {some(triggered)}",
-            "drop them there: what they do at the source is copied",
-        )
+    yield from _check_triggers(copies, target)
     has_begun = (OWN_DATABASE, "tasks") in existing and query(
         target,
         f"SELECT 1 FROM {quoted(OWN_DATABASE, 'tasks')}"
@@ -328,6 +372,13 @@ def _check_target_tables(settings: TaskSettings, names: list[TableName], target:
             f"the target has rows in tables that are to be copied: {some(full)}",
             "empty them, or set first_copy = false if both sides are the same now",
         )
+
+
+def _check_triggers(copies: list[TableName], target: Any) -> Iterator[Finding]:
+    rows = query(target, "SELECT event_object_schema, event_object_table FROM information_schema.triggers")
+    triggered = {(schema.decode(), table.decode()) for schema, table in rows}
+    for name in filter(triggered.__contains__, copies):
+        yield from check_triggers(partial(query, target), name, copies.__contains__)
 
 
 def _user(connection: Any) -> str:

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import json
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.mysql.errors import check_version
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from corral.mysql.monitor.problems import Problem
+
+_VERSION: Final = 1
+"""This one is stored as a bare list, which is all that older monitors read. Later ones are objects with ``version``."""
 
 
 class Occasion(Enum):
@@ -40,9 +45,12 @@ class Alarms:
     """The open alarms. They survive the monitor in the coordination service, so that its successor repeats nothing."""
 
     def __init__(self, repeat_ms: int, stored: bytes = b"") -> None:
-        """``repeat_ms``: how often people are reminded of a problem that lasts."""
+        """``repeat_ms``: how often people are reminded of a problem that lasts. Raises NewerFormatError."""
         self._repeat_ms = repeat_ms
         found = json.loads(stored) if stored else []
+        if isinstance(found, dict):
+            check_version(found["version"], _VERSION, "the open alarms")
+            found = found["alarms"]
         self._open = {(task, kind): _Alarm(*rest) for task, kind, *rest in found}
 
     def update(self, problems: Iterable[Problem], now_ms: int) -> list[Notice]:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from corral.mysql.pipeline.run import Status
+    from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import Notes
 
 
@@ -40,4 +41,15 @@ def make_run(
     """
     skips = position == SKIP
     start = None if position is None or skips else read_position(position)
-    return Replication(read_task(name, settings), report, start, notes, skips=skips, snapshots=snapshots)
+    task = read_task(name, settings)
+    return run_class(task)(task, report, start, notes, skips=skips, snapshots=snapshots)
+
+
+def run_class(settings: TaskSettings) -> type[Replication]:
+    """The kind of run that reads the source of a task."""
+    if settings.source_topics is None:
+        return Replication
+    # Imported here because librdkafka takes long to load.
+    from corral.mysql.pipeline.from_topics import TopicReplication
+
+    return TopicReplication

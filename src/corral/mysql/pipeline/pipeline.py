@@ -17,6 +17,7 @@ from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.history import without_history
 from corral.mysql.source.logged_statements import LoggedStatements
+from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
 from corral.mysql.source.start_position import read_position, resolve_position
 
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.events import Event
     from corral.mysql.binlog.positions import Position
+    from corral.mysql.binlog.tables import Table
     from corral.mysql.sinks.base import Sink, SinkContext
     from corral.mysql.source.snapshot import SnapshotStep
 
@@ -69,6 +71,14 @@ class Pipeline:
         self._requested_tables = list(map(self._find_table, snapshots))
         start = start and resolve_position(source, start)
         stored = sink.checkpoint
+        self._condition = cache(settings.selection.condition)
+        self._filters: dict[TableName, RowFilter] = {}
+        self._where = settings.selection.where if stored.position is None else stored.where
+        """The filters that the rows of the sink have passed."""
+        if self._where != settings.selection.where and settings.first_copy:
+            before = replace(settings.selection, where=self._where).condition
+            tables = source.tables(settings.selection)
+            self._requested_tables += [name for name in tables if before(name) != self._condition(name)]
         for name, state in stored.tables.items():
             self._snapshot.update(name, state)
         self._position = start or stored.position or self._first_position()
@@ -113,9 +123,11 @@ class Pipeline:
         return name
 
     def _restart_snapshots(self) -> None:
-        if self._requested and not self._sink.is_recovering:
+        where = self._settings.selection.where
+        if (self._requested or self._where != where) and not self._sink.is_recovering:
             for name in self._requested_tables:
                 self._sink.restart_snapshot(name)
+            self._where = where
             self._reach(None)
             self._sink.commit()
             self._requested.clear()
@@ -167,8 +179,14 @@ class Pipeline:
         schema = sink.schema(name)
         for rows in (event,) if schema is None or schema.row_end is None else without_history(event, schema.row_end):
             self._snapshot.note_rows(rows, name)
-            self._changed_rows += len(rows.rows)
-            sink.write_rows(rows, name, tracker.transaction)
+            for passed in self._filter(name, rows.table).changes(rows) if self._condition(name) else (rows,):
+                self._changed_rows += len(passed.rows)
+                sink.write_rows(passed, name, tracker.transaction)
+
+    def _filter(self, name: TableName, table: Table) -> RowFilter:
+        if name not in self._filters or self._filters[name].table is not table:
+            self._filters[name] = RowFilter(self._source, name, table, self._condition(name))
+        return self._filters[name]
 
     def _apply_statement(self, event: Query) -> None:
         statement = self._statements.read(event)
@@ -188,7 +206,8 @@ class Pipeline:
 
     def _reach(self, gtid: str | None) -> None:
         read_from = self.read_from if self._is_replaying else next(iter(self._prepared_after.values()), None)
-        self._sink.reach(Checkpoint(self._position, dict(self._snapshot.pending), read_from, self._patterns), gtid)
+        checkpoint = Checkpoint(self._position, dict(self._snapshot.pending), read_from, self._patterns, self._where)
+        self._sink.reach(checkpoint, gtid)
 
     def _commit_if_due(self, *, has_more: bool) -> None:
         sink, snapshot = self._sink, self._snapshot
@@ -216,9 +235,11 @@ class Pipeline:
         elif step.result is None:
             sink.drop_table(name)
         copied = self._snapshot.pending[name].copied
-        for rows in filter(None, step.rows()):
+        for read in step.rows():
             assert step.table is not None
-            sink.write_snapshot(name, step.table, rows, self._position)
+            rows = self._filter(name, step.table).select(read) if self._condition(name) else read
+            if rows:
+                sink.write_snapshot(name, step.table, rows, self._position)
             copied += len(rows)
             self._copied_rows += len(rows)
             self.reporter.tick()

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import Notes, Sink
+    from corral.mysql.sinks.database.target import Target
 
 __all__ = ["Replication", "Status"]
 
@@ -93,7 +94,7 @@ class Replication:
         self._stopped = Flag()
         self._stream: Stream | None = None
         self._connections: list[_Closable] = []
-        self._sides: list[tuple[str, Address, Source | Sink]] = []
+        self._sides: list[tuple[str, Address, Source | Sink | Target]] = []
 
     def stop(self) -> None:
         """Make :meth:`run` return soon. What is not committed is repeated by the next run."""

@@ -53,10 +53,14 @@ class Reporter:
     def follow(self, event: Event) -> None:
         """Note an event that is about to be applied."""
         if isinstance(event, TransactionStart):
-            committed = event.committed_at_us / 1e6 if event.committed_at_us else event.header.timestamp
-            self._lag_s, self._measured = max(0.0, time.time() - committed), time.monotonic()
+            self.measure(event.committed_at_us / 1e6 if event.committed_at_us else event.header.timestamp)
         elif isinstance(event, Heartbeat):
-            self._lag_s, self._measured = 0.0, time.monotonic()
+            self.measure(None)
+
+    def measure(self, changed_at: float | None) -> None:
+        """Note the time of the change that is being applied; None if the source has sent everything."""
+        self._lag_s = 0.0 if changed_at is None else max(0.0, time.time() - changed_at)
+        self._measured = time.monotonic()
 
     def tick(self) -> None:
         """Report if it is time. Call this often, also during long steps."""

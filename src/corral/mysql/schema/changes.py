@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.mysql.schema.mentions import Mention, column_mentions
 from corral.mysql.schema.selection import TableName
-from corral.mysql.schema.statement_tokens import read_tokens, replaced
+from corral.mysql.schema.statement_tokens import names_in, read_tokens, replaced
 from corral.mysql.servers import quoted
 
 if TYPE_CHECKING:
@@ -71,6 +71,17 @@ class Statement:
     def has_words(self, *words: str) -> bool:
         """Whether one of these keywords is in the statement."""
         return any(token.word in words for token in self.tokens)
+
+    def converts(self, condition: str) -> bool:
+        """Whether an ALTER TABLE may change the values of columns that a condition names."""
+        if not condition or self.action is not Action.ALTER_TABLE:
+            return False
+        used = names_in(condition)
+        return self.has_words("CONVERT") or any(
+            token.word in ("MODIFY", "CHANGE", "DROP", "RENAME")
+            and any(each.name.lower() in used for each in self.tokens[index + 1 : index + 5])
+            for index, token in enumerate(self.tokens)
+        )
 
     @property
     def moves(self) -> dict[TableName, TableName]:

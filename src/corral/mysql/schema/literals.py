@@ -6,6 +6,7 @@ import json
 import re
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.mysql.binlog.json_documents import MARK, Number, TypedJson, parse_json
 from corral.mysql.binlog.tables import Kind
 
 if TYPE_CHECKING:
@@ -60,27 +61,28 @@ def _json(value: str | None) -> bytes:
     return b"NULL" if value is None else b"_utf8mb4'" + escaped(value.encode()) + b"'"
 
 
-class _Number(str):
-    """A number in JSON as it is written."""
-
-    __slots__ = ()
-
-
 def json_expression(value: str | None) -> bytes:
     """A value for a JSON column of MySQL. Its parser reads every fraction as a DOUBLE, and not always the nearest."""
-    if value is None or _MAY_BE_INEXACT.search(value) is None:
+    if value is None or not (isinstance(value, TypedJson) or _MAY_BE_INEXACT.search(value)):
         return _json(value)
-    document = json.loads(value, parse_float=_Number, parse_int=_Number)
-    if isinstance(document, _Number):
+    document = parse_json(value)
+    if isinstance(document, Number) or (isinstance(document, str) and document.startswith(MARK)):
         return b"CAST(" + _json_member(document) + b" AS JSON)"
     return _json_member(document) if isinstance(document, list | dict) else _json(value)
 
 
 def _json_member(value: Any) -> bytes:
-    if isinstance(value, _Number):
+    if isinstance(value, Number):
         # SQL reads a fraction without an exponent as a DECIMAL.
-        is_double = "." in value and "e" not in value.lower() and repr(float(value)) == value
+        is_double = "e" not in value.lower() and repr(float(value)) == value
         return value.encode() + (b"e0" if is_double else b"")
+    if isinstance(value, str) and value.startswith(MARK):
+        type_, _, text = value[1:].partition(" ")
+        if type_ == "TIME" and abs(int(text.partition(":")[0])) >= 24:
+            # MySQL changes the hours of such a value each time that it stores one in JSON.
+            return _json(text)
+        sizes = {"DATE": "", "DECIMAL": f"(65, {len(text.partition('.')[2])})"}
+        return f"CAST('{text}' AS {type_}{sizes.get(type_, '(6)')})".encode()
     if isinstance(value, str):
         return _json(value)
     if isinstance(value, list):

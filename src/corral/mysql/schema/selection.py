@@ -35,6 +35,16 @@ class Selection:
     they are others."""
     hidden: tuple[str, ...] = ()
     """Patterns of columns (``shop.customers.mail``) whose values are not copied."""
+    where: Mapping[str, str] = field(default_factory=dict)
+    """SQL conditions for the rows that are copied, by patterns of tables."""
+
+    def condition(self, name: TableName) -> str:
+        """What the copied rows of a table fulfil; empty if all are copied."""
+        return " AND ".join(f"({text})" for pattern, text in sorted(self.where.items()) if _matches((pattern,), name))
+
+    def restricted(self, name: TableName, condition: str) -> str:
+        """The condition for those copied rows of the source that fulfil another one."""
+        return " AND ".join(filter(None, (f"({condition})", self.condition(name))))
 
     def has(self, name: TableName) -> bool:
         """Whether a table is copied."""

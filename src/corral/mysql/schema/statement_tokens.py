@@ -67,6 +67,11 @@ def read_tokens(text: str, sql_mode: int = 0) -> list[Token]:
     return found
 
 
+def names_in(text: str) -> set[str]:
+    """All words and names of a text in small letters: a superset of the columns that it names."""
+    return {token.name.lower() for token in read_tokens(text)}
+
+
 def conditional_comments(text: str, sql_mode: int = 0) -> Iterator[tuple[re.Match[str], int]]:
     """The opening (``/*!50705``) and the end of each comment whose content some servers execute."""
     opening = None

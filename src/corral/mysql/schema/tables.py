@@ -61,6 +61,7 @@ class TableColumn:
     """The type as in a definition: ``enum('a','b')``."""
     depends_on_time_zone: bool = False
     """Whether it is a stored generated column whose value depends on the session that wrote the row."""
+    collation: str | None = None
 
     @property
     def binary_size(self) -> int | None:
@@ -117,7 +118,7 @@ def read_schema(connection: Connection[Any], name: TableName) -> TableSchema | N
     for row in query(
         connection,
         "SELECT column_name, data_type, column_type, character_set_name, extra, is_nullable, generation_expression,"
-        f" (SELECT table_type FROM information_schema.tables WHERE {where}), column_key"
+        f" (SELECT table_type FROM information_schema.tables WHERE {where}), column_key, collation_name"
         f" FROM information_schema.columns WHERE {where} ORDER BY ordinal_position",
     ):
         column, data_type, full_type, extra = (row[index].decode() for index in (0, 1, 2, 4))
@@ -133,6 +134,7 @@ def read_schema(connection: Connection[Any], name: TableName) -> TableSchema | N
                 updates_itself="on update" in extra.lower(),
                 is_nullable=row[5] == b"YES",
                 full_type=full_type,
+                collation=row[9] and row[9].decode(),
             )
         )
         table_type = row[7]

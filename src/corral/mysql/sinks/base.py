@@ -34,6 +34,8 @@ class Checkpoint:
     """Before the oldest prepared XA transaction. A sink that keeps their rows only in memory must store it."""
     patterns: list[list[str]] | None = None
     """``include`` and ``exclude`` at that time, if the sink stores them."""
+    where: Mapping[str, str] = field(default_factory=dict)
+    """The filters on values that the rows of the sink have passed."""
 
 
 class Notes(Protocol):

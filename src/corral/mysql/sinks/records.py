@@ -102,6 +102,9 @@ class RecordSink(Sink):
             names = [new for old, new in moves.items() if not self._selection.has(old) and new not in moves]
         for name in filter(self._selection.has, names):
             self.restart_snapshot(name)
+        for name in filter(self._selection.has, statement.tables[-1:]):
+            if statement.converts(self._selection.condition(name)):
+                self.restart_snapshot(name)
 
     def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
         event = Rows(Header(int(time.time()), 0, 0, 0, 0, 0), Change.INSERT, table, rows, b"", offset=position.offset)

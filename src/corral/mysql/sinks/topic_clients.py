@@ -6,12 +6,14 @@ import re
 import ssl
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import check_tuning
 from corral.kafka.client.properties import parse_client_properties, read_client_properties
 from corral.mysql.findings import Finding
+from corral.mysql.schema.selection import TableName
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.providers import read_resolved
 from corral.system.tls.key_stores import read_key, read_trusted
@@ -20,8 +22,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
+    from corral.kafka.admin.cluster import TopicState
     from corral.kafka.client.properties import ClientProperties
-    from corral.mysql.schema.selection import TableName
+    from corral.mysql.schema.selection import Selection
     from corral.mysql.settings import Topics
 
 CLIENT_ID: Final = "corral-replicator"
@@ -40,6 +43,17 @@ def topic_name(prefix: str, table: TableName) -> str:
 def client_properties(topics: Topics) -> ClientProperties:
     """How a task reaches its brokers. Raises ConfigError."""
     return parse_client_properties({**topics.properties, "bootstrap.servers": topics.brokers}, "topics.properties")
+
+
+def list_table_topics(topics: Topics, selection: Selection) -> dict[TableName, TopicState]:
+    """The topics ``PREFIX.DATABASE.TABLE`` of the selected tables. Raises ConfigError and ClientError."""
+    client = KafkaClient(client_properties(topics), CLIENT_ID, retry_s=_CHECK_S, fail_fast=True)
+    found = {}
+    for topic in run_blocking(client, describe_cluster).topics.values():
+        schema, _, table = topic.name.removeprefix(f"{topics.prefix}.").partition(".")
+        if topic.name.startswith(f"{topics.prefix}.") and table and selection.has(TableName(schema, table)):
+            found[TableName(schema, table)] = topic
+    return found
 
 
 def portable_properties(path: Path) -> dict[str, str]:

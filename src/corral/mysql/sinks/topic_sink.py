@@ -244,7 +244,7 @@ class TopicSink(RecordSink):
         finally:
             consumer.close()
         check_version(self._metadata.get("version", 1), _VERSION, f"the topic {self._positions}")
-        return replace(found, patterns=self._metadata.get("patterns"))
+        return replace(found, patterns=self._metadata.get("patterns"), where=self._metadata.get("where", {}))
 
     def _read_record(self, key: bytes, value: bytes | None, found: Checkpoint) -> Checkpoint:
         if key == self._name.encode():
@@ -346,7 +346,12 @@ class TopicSink(RecordSink):
         position = self._reached.position
         assert position is not None
         checkpoint = json.loads(position.to_json()) | {"copies": tables_to_json(self._reached.tables)}
-        metadata = {"version": _VERSION, "partitioner": self._partitioner, "patterns": self._reached.patterns}
+        metadata: dict[str, Any] = {
+            "version": _VERSION,
+            "partitioner": self._partitioner,
+            "patterns": self._reached.patterns,
+        }
+        metadata |= {"where": self._reached.where} if self._reached.where else {}
         if metadata != self._metadata:
             self._metadata = metadata
             self._produce(self._positions, [(self._metadata_key, json.dumps(metadata).encode(), None)])

@@ -168,6 +168,7 @@ class WebhookSink(RecordSink):
             "copies": tables_to_json(checkpoint.tables),
             "read_from": checkpoint.read_from and checkpoint.read_from.to_json(),
             "patterns": checkpoint.patterns,
+            "where": checkpoint.where,
             "first": self._first if self.ends_with is not None else self._sent + 1,
             "sent": self._sent,
             "ends_with": self.ends_with,
@@ -184,4 +185,5 @@ def _checkpoint(stored: Mapping[str, Any]) -> Checkpoint:
         tables_from_json(stored["copies"]),
         Position.from_json(read_from) if read_from else None,
         stored.get("patterns"),
+        stored.get("where", {}),
     )

@@ -255,7 +255,7 @@ class Source:
         ((executed,),) = query(self._connection, "SELECT @@GLOBAL.gtid_executed")
         return GtidSet(position.gtids) <= GtidSet(executed.decode())
 
-    def query(self, statement: str) -> Any:
+    def query(self, statement: str | bytes) -> Any:
         """The rows that a statement gives, as bytes."""
         return query(self._connection, statement)
 

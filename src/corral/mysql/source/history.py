@@ -6,11 +6,7 @@ was valid. A target that keeps old rows does so by itself.
 
 from __future__ import annotations
 
-from dataclasses import replace
-from itertools import groupby
-from typing import TYPE_CHECKING, Any, Final
-
-from corral.mysql.binlog.events import Change
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -33,14 +29,4 @@ def without_history(event: Rows, end: str) -> Iterator[Rows]:
     def current(row: Row | None) -> Row | None:
         return row if row is not None and row[index] in _NEVER else None
 
-    changes: list[tuple[Change, Any]] = []
-    for before, after in event.images:
-        old, new = current(before), current(after)
-        if old is not None and new is not None:
-            changes.append((Change.UPDATE, (old, new)))
-        elif new is not None:
-            changes.append((Change.INSERT, new))
-        elif old is not None:
-            changes.append((Change.DELETE, old))
-    for change, rows in groupby(changes, lambda each: each[0]):
-        yield replace(event, change=change, rows=[row for _, row in rows])
+    return event.with_images((current(before), current(after)) for before, after in event.images)

@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
+from corral.mysql.source.json_types import with_json_types
+
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
 
@@ -114,6 +116,8 @@ class Snapshot:
         """The tables that are not complete. Change it with :meth:`update`."""
         self.unchunked: set[TableName] = set()
         """Tables that are read whole although they have a key."""
+        self.reads_json_types = False
+        """Whether the sink can store the dates and decimals inside JSON with their types."""
         self._step: SnapshotStep | _Missing | None = None
         self._order: list[TableName] = []
         self._limit = _FIRST_ROWS
@@ -216,6 +220,8 @@ class Snapshot:
         if not schema.key:
             log.warning("%s has no key, so its snapshot is one step that cannot be resumed", name)
         end, reader, batches = self._source.read_whole(schema, with_generated=self._for_records)
+        if self.reads_json_types and schema.key:
+            batches = (with_json_types(self._source, reader, rows) for rows in batches)
         return SnapshotStep(name, end, TableState(Phase.DONE), definition, self._table(schema, reader), batches)
 
     def _is_chunked(self, schema: TableSchema) -> bool:
@@ -235,6 +241,8 @@ class Snapshot:
             self._reader = schema, reader, self._table(schema, reader)
         _, reader, table = self._reader
         rows = reader.read(self.pending[schema.name].rest, self._limit, locks=locks)
+        if self.reads_json_types:
+            rows = with_json_types(self._source, reader, rows)
         end = self._source.position()
         is_last = len(rows) < self._limit
         result = TableState(Phase.DONE) if is_last else TableState(Phase.COPYING, reader.rest_after(rows[-1]))

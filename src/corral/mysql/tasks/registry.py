@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.client import NodeExistsError, NoNodeError
 from corral.mysql.binlog.positions import SKIP
+from corral.mysql.errors import NewerFormatError
 from corral.mysql.tasks.paths import (
     ROOT,
     check_name,
@@ -21,7 +22,7 @@ from corral.mysql.tasks.paths import (
     task_path,
 )
 from corral.mysql.tasks.secrets import hide, keep_secrets
-from corral.mysql.tasks.states import Comparison, Control, Failures, Report, State, Wanted
+from corral.mysql.tasks.states import Comparison, Control, Failures, Report, State, Wanted, read_znode
 from corral.recipes.standby import instances
 from corral.system.settings.errors import ConfigError
 
@@ -99,7 +100,7 @@ class Registry:
         """Give a task other settings; its worker begins again with them. Hidden secrets stay as they are."""
         path = await self._find(name)
         znode = await self._zk.get(path)
-        old = json.loads(znode.data or b"{}")
+        old = read_znode(znode.data)
         await self._zk.set(path, self._encode(keep_secrets(settings, old)), version=znode.stat.version)
         await self._ask(path)
 
@@ -163,7 +164,7 @@ class Registry:
         if self._vault is None:
             raise ConfigError("the passwords of a task can only be read with their key")
         definition = await self._zk.get(await self._find(name))
-        return self._vault.decrypt(json.loads(definition.data or b"{}"))
+        return self._vault.decrypt(read_znode(definition.data))
 
     async def all(self) -> list[Task]:
         """All tasks, by name."""
@@ -187,15 +188,20 @@ class Registry:
             self._get(comparison_path(path)),
             instances(self._zk, path),
         )
-        task = Task(
-            name,
-            group,
-            hide(json.loads(definition.data or b"{}")),
-            Control.from_json(control.data) if control else Control(),
-            Report.from_json(report.data) if report else Report(),
-            tuple(each.identifier for each in workers),
-            Comparison.from_json(comparison.data) if comparison else Comparison(),
-        )
+        names = tuple(each.identifier for each in workers)
+        try:
+            task = Task(
+                name,
+                group,
+                hide(read_znode(definition.data)),
+                Control.from_json(control.data) if control else Control(),
+                Report.from_json(report.data) if report else Report(),
+                names,
+                Comparison.from_json(comparison.data) if comparison else Comparison(),
+            )
+        except NewerFormatError as error:
+            # The other tasks can still be listed.
+            return Task(name, group, {}, Control(), Report(State.FAILED, str(error)), names)
         return replace(task, report=task.report_at(time.time_ns() // 1_000_000))
 
     async def _get(self, path: str) -> Znode | None:

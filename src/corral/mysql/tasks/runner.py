@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import threading
 import time
@@ -13,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from corral.client import NodeExistsError, NoNodeError
 from corral.mysql.binlog.positions import SKIP
-from corral.mysql.errors import HopelessError, UnreachableError
+from corral.mysql.errors import HopelessError, NewerFormatError, UnreachableError
 from corral.mysql.tasks.paths import control_path, failures_path
-from corral.mysql.tasks.states import Control, Failures, Report, State, Wanted
+from corral.mysql.tasks.states import Control, Failures, Report, State, Wanted, read_znode
 from corral.recipes.retry import retry
 from corral.system.backoff import Backoff
 
@@ -106,7 +105,11 @@ class Runner:
 
     async def work(self, execution: Execution) -> None:
         """Run the task until it is taken away. Raises GivenUpError when another worker should have it."""
-        await _Work(self._zk, self._vault, self._worker, self._make_run, execution).follow()
+        try:
+            await _Work(self._zk, self._vault, self._worker, self._make_run, execution).follow()
+        except NewerFormatError as error:
+            # A newer worker may be ready for the task.
+            raise GivenUpError(f"{execution.name}: {error}") from error
 
 
 class _Work:
@@ -185,7 +188,7 @@ class _Work:
 
     async def _run_once(self) -> Exception | None:
         """Run until people want something else (None), or something fails."""
-        settings = self._vault.decrypt(json.loads(self._execution.definition or b"{}"))
+        settings = self._vault.decrypt(read_znode(self._execution.definition))
         loop = asyncio.get_running_loop()
         # A skip counts for one attempt only: a second one could leave out another transaction.
         skips = self._control.position == SKIP and self._control.number > self._last.request

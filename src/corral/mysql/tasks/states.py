@@ -5,11 +5,29 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass, fields, replace
 from enum import Enum
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from corral.mysql.errors import check_version
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Self
+
+
+_VERSION: Final = 1
+"""Of the znodes of a task. Another field needs no new version; another meaning of a field does."""
+
+
+def read_znode(data: bytes | None) -> dict[str, Any]:
+    """The JSON object in a znode of a task, without its version. Raises ValueError and NewerFormatError.
+
+    Settings are stored without the version 1, because workers that know no versions refuse an unknown key there.
+    """
+    found = json.loads(data) if data else {}
+    if not isinstance(found, dict):
+        raise ValueError(f"{found!r:.100} is no JSON object")  # noqa: TRY004 - the data is wrong, not the call
+    check_version(found.pop("version", 1), _VERSION, "a znode of the task")
+    return found
 
 
 class Wanted(Enum):
@@ -48,10 +66,8 @@ class _Stored:
 
     @classmethod
     def from_json(cls, data: bytes) -> Self:
-        """Raises ValueError if it is no JSON object."""
-        found = json.loads(data) if data else {}
-        if not isinstance(found, dict):
-            raise ValueError(f"{data[:100]!r} is no JSON object")  # noqa: TRY004 - the data is wrong, not the call
+        """Raises ValueError if it is no JSON object, and NewerFormatError."""
+        found = read_znode(data)
         known = {field.name for field in fields(cls)}  # type: ignore[arg-type]
         values = {name: cls._read(name, value) for name, value in found.items() if name in known}
         return cls(**values)
@@ -65,7 +81,7 @@ class _Stored:
         """As it is stored."""
         values = asdict(self)  # type: ignore[call-overload]
         plain = {name: value.value if isinstance(value, Enum) else value for name, value in values.items()}
-        return json.dumps(plain, ensure_ascii=False, separators=(",", ":")).encode()
+        return json.dumps({"version": _VERSION, **plain}, ensure_ascii=False, separators=(",", ":")).encode()
 
 
 @dataclass(frozen=True, slots=True)

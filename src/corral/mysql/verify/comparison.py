@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
 from corral.mysql.source.database import Source
@@ -77,7 +78,14 @@ def compare(
 class _Side:
     """One of the two tables. Conditions always have the column names of the source."""
 
-    def __init__(self, server: Source, schema: TableSchema, names: Mapping[str, str], documents: set[str]) -> None:
+    def __init__(
+        self,
+        server: Source,
+        schema: TableSchema,
+        names: Mapping[str, str],
+        documents: set[str],
+        selection: Selection | None = None,
+    ) -> None:
         """One of the two tables.
 
         Args:
@@ -85,17 +93,19 @@ class _Side:
             schema: the columns that are compared.
             names: those of columns that are called differently here, by those of the source.
             documents: the columns that are JSON here or on the other side.
+            selection: at the source: which rows are copied.
         """
         self._server = server
         self._schema = schema
         self._names = names
+        self._selection = selection or Selection()
         self._old_names = {new.lower(): old for old, new in names.items()}
         self.reader = server.reader(schema)
         self._documents = documents
 
     def read(self, condition: str) -> list[tuple[Any, ...]]:
         """Rows with JSON by its value, because MariaDB keeps it as the text that was written."""
-        rows = self.reader.read_where(with_other_names(condition, self._names))
+        rows = self.reader.read_where(self._where(condition))
         if not self._documents:
             return rows
         return [
@@ -107,6 +117,9 @@ class _Side:
             )
             for row in rows
         ]
+
+    def _where(self, condition: str) -> str:
+        return self._selection.restricted(self._schema.name, with_other_names(condition, self._names))
 
     def is_row(self, row: tuple[Any, ...]) -> str:
         """The condition that only this row fulfils."""
@@ -123,7 +136,7 @@ class _Side:
         rows = self._server.query(
             # Not BIT_XOR: without a key, rows can be there twice.
             f"SELECT COUNT(*), IFNULL(SUM(CAST({digest} AS UNSIGNED)), 0) FROM {quoted(*self._schema.name)}"
-            f" WHERE {with_other_names(condition, self._names)}"
+            f" WHERE {self._where(condition)}"
         )
         return int(rows[0][0]), int(rows[0][1])
 
@@ -184,7 +197,7 @@ class _Comparison:
             if Kind.JSON in (pair[0].kind, pair[1].kind)
         ]
         sides = (
-            _Side(self._servers[0], first, {}, {column.name for column, _ in documents}),
+            _Side(self._servers[0], first, {}, {column.name for column, _ in documents}, self._selection),
             _Side(self._servers[1], second, names, {column.name for _, column in documents}),
         )
         if first.key:

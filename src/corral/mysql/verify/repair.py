@@ -11,6 +11,7 @@ from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
+from corral.mysql.source.json_types import with_json_types
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -63,9 +64,13 @@ class Repair:
             return 0
         reader = self._source.reader(schema)
         conditions = [*result.added, *result.changed, *result.missing]
-        wanted = {condition: reader.read_where(condition) for condition in conditions}
+        wanted = {condition: self._read(result, reader, condition) for condition in conditions}
         self._wait_for_task()
         return sum(self._correct_row(result, reader, condition, rows) for condition, rows in wanted.items())
+
+    def _read(self, result: TableResult, reader: TableReader, condition: str) -> list[Any]:
+        rows = reader.read_where(self._settings.selection.restricted(result.name, condition))
+        return rows if self._target.server.is_mariadb else with_json_types(self._source, reader, rows)
 
     def _wait_for_task(self) -> None:
         """Wait until the task has applied what the source has done up to now."""
@@ -103,7 +108,7 @@ class Repair:
         names = self._settings.selection.column_names(result.name)
         current = target.read_locked(writer, with_other_names(condition, names))
         # From here on the task cannot change the row. What the source does to it later comes after this.
-        if current == wanted or reader.read_where(condition) != wanted:
+        if current == wanted or self._read(result, reader, condition) != wanted:
             target.roll_back()
             return False
         for row in wanted:

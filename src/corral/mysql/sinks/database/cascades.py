@@ -7,10 +7,12 @@ without checks, and a child that misses a cascade is copied again.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.events import Change
 from corral.mysql.errors import ReplicationError
+from corral.mysql.schema.statement_tokens import names_in
 from corral.mysql.sinks.database.copied_tables import Treatment
 from corral.mysql.source.cascades import unlogged_effects
 
@@ -33,6 +35,7 @@ class Cascades:
         self._selection = selection
         self._tables = tables
         self._is_two_way = is_two_way
+        self._condition = cache(selection.condition)
         self._targets: dict[TableName, TableName | None] = {}
         self._sources: dict[TableName, list[TableName]] = {}
 
@@ -82,6 +85,8 @@ class Cascades:
             gaps = [table for table in via if not self._is_complete(table)]
             if not gaps and not self.can_check(event, name):
                 gaps = [name]
+            if not gaps and self._filters_by_foreign_key(child):
+                gaps = [child]
             if gaps and self._tables.treatment(child) is not Treatment.SKIP and self._exists(child):
                 return child, min(gaps, key=lambda table: self._target_of(table) is not None)
         return None
@@ -96,4 +101,10 @@ class Cascades:
         return target is not None and self._target.schema(target) is not None
 
     def _is_complete(self, name: TableName) -> bool:
-        return not self._tables.has(name) and self._exists(name)
+        return not self._tables.has(name) and self._exists(name) and not self._condition(name)
+
+    def _filters_by_foreign_key(self, name: TableName) -> bool:
+        """Whether a cascade may move rows into the filter on values, or out of it."""
+        used = names_in(self._condition(name))
+        keys = self._source.foreign_keys(self._selection).keys if used else ()
+        return any(key.child == name and not key.columns.isdisjoint(used) for key in keys)

@@ -15,6 +15,8 @@ from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from pymysql.connections import Connection
 
 _VERSION: Final = 1
@@ -23,6 +25,12 @@ _COMMENT: Final = "corral format "
 _TASKS: Final = quoted(OWN_DATABASE, "tasks")
 _COPIES: Final = quoted(OWN_DATABASE, "copies")
 _PREPARED: Final = quoted(OWN_DATABASE, "prepared")
+_FILTERS: Final = quoted(OWN_DATABASE, "filters")
+_FILTERS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_FILTERS} (
+    task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin PRIMARY KEY,
+    conditions LONGTEXT NOT NULL
+) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
+"""It is created for the first task with ``where``."""
 _TABLES: Final = (
     f"CREATE DATABASE IF NOT EXISTS {quoted(OWN_DATABASE)}",
     f"""CREATE TABLE IF NOT EXISTS {_TASKS} (
@@ -70,17 +78,24 @@ class CheckpointStore:
         self._task = text_literal(task)
         self._runner = 0
 
-    def take_over(self, connection: Connection[Any]) -> tuple[Checkpoint, PendingChange | None]:
+    def take_over(self, connection: Connection[Any], *, has_filters: bool) -> tuple[Checkpoint, PendingChange | None]:
         """Become the runner of the task. Waits for a transaction of the runner before, which then fails."""
         # Creating a table that exists may wait for the runner before.
         own = text_literal(OWN_DATABASE)
-        comments = query(connection, f"SELECT table_comment FROM information_schema.tables WHERE table_schema = {own}")
-        for (comment,) in comments:
+        comments = dict(
+            query(
+                connection,
+                f"SELECT table_name, table_comment FROM information_schema.tables WHERE table_schema = {own}",
+            )
+        )
+        for comment in comments.values():
             if match := re.fullmatch(rf"{_COMMENT}(\d+)", (comment or b"").decode()):
                 check_version(int(match[1]), _VERSION, f"the database {OWN_DATABASE} of the target")
         if len(comments) < len(_TABLES) - 1:
             for statement in _TABLES:
                 query(connection, statement)
+        if has_filters and b"filters" not in comments:
+            query(connection, _FILTERS_TABLE)
         query(connection, f"INSERT IGNORE INTO {_TASKS} (name, runner) VALUES ({self._task}, 0)")
         query(connection, "BEGIN")
         ((runner, position, pending),) = query(
@@ -98,7 +113,10 @@ class CheckpointStore:
                 f"SELECT source_schema, source_table, state, rest, copied FROM {_COPIES} WHERE task = {self._task}",
             )
         }
-        checkpoint = Checkpoint(position and Position.from_json(position), tables)
+        select = f"SELECT conditions FROM {_FILTERS} WHERE task = {self._task}"
+        filters = query(connection, select) if b"filters" in comments else ()
+        where = json.loads(filters[0][0]) if filters else {}
+        checkpoint = Checkpoint(position and Position.from_json(position), tables, where=where)
         return checkpoint, pending and PendingChange(**json.loads(pending))
 
     def read_position(self, connection: Connection[Any]) -> Position | None:
@@ -129,6 +147,10 @@ class CheckpointStore:
             f"REPLACE INTO {_COPIES} (task, source_schema, source_table, state, rest, copied)"
             f" VALUES ({key}, '{state.phase.value}', {rest}, {state.copied})"
         ).encode()
+
+    def filters_statement(self, where: Mapping[str, str]) -> bytes:
+        """The statement that stores the filters on values."""
+        return f"REPLACE INTO {_FILTERS} VALUES ({self._task}, {text_literal(json.dumps(where))})".encode()
 
     def keep_statement(self, transaction: str, number: int, table: bytes, data: bytes) -> bytes:
         """The statement that stores rows of a prepared transaction."""

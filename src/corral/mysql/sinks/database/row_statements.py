@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 COLLISION: Final = 1242
 """The error of an INSERT that keeps existing rows, if a new row collides with a different one."""
 _RAISE_COLLISION: Final = b"(SELECT 1 UNION ALL SELECT 2)"
+_ALIKE: Final = (Kind.FLOAT, Kind.DOUBLE, Kind.JSON)
 
 
 class RowChange(NamedTuple):
@@ -125,7 +126,13 @@ class RowWriter:
             self._key = []
         first = self._fields[0].name if self._fields else self._constants[0][0]
         is_same = b" AND ".join(map(_is_inserted, self._key)) or first + b" <> " + first
-        self._keep = b" ON DUPLICATE KEY UPDATE %s = IF(%s, %s, %s)" % (first, is_same, first, _RAISE_COLLISION)
+        duplicate = b" ON DUPLICATE KEY UPDATE %s = IF(%s, %%s, %s)" % tuple(
+            each.replace(b"%", b"%%") for each in (first, is_same, _RAISE_COLLISION)
+        )
+        self._keep = duplicate % first
+        self._overwrite = duplicate % (b"VALUES(%s)" % first) + b"".join(
+            b", %s = VALUES(%s)" % (each.name, each.name) for each in self._fields[1:]
+        )
 
     def target_name(self, column: str) -> str:
         """What a column of the source is called at the target."""
@@ -179,6 +186,12 @@ class RowWriter:
             counts=not keeps_existing,
         )
 
+    def upsert(self, row: Row) -> RowStatement:
+        """Insert a row, or overwrite the one with its key. Any other duplicate gives the error COLLISION."""
+        statement = self.insert([row])
+        statement.tail, statement.counts = self._overwrite, False
+        return statement
+
     def update(self, before: Row, after: Row) -> RowStatement | None:
         """Change a row; None if no column that is written has changed."""
         changes = []
@@ -187,8 +200,8 @@ class RowWriter:
             value, old = after[each.index], before[each.index]
             if value is ABSENT:
                 continue
-            # Two floats may be equal and differ: 0.0 and -0.0.
-            if value != old or (isinstance(value, float) and repr(value) != repr(old)):
+            # Two floats may be equal and differ: 0.0 and -0.0. So may two JSON texts: a date and a string.
+            if value != old or (each.column.kind in _ALIKE and repr(value) != repr(old)):
                 is_changed = True
             elif not each.column.updates_itself:
                 continue
@@ -279,7 +292,9 @@ def _same(each: _Field, value: Any) -> bytes:
     if each.column.kind is Kind.STRING and each.column.charset is not None:
         return b"CAST(" + each.name + b" AS BINARY) = CAST(" + literal + b" AS BINARY)"
     if each.column.kind is Kind.JSON:
-        return each.name + b" = CAST(" + literal + b" AS JSON)"
+        # By its text, too: the snapshot of a table without a key writes dates as strings.
+        document = b"CAST(%s AS JSON)" % literal
+        return b"(%s = %s OR CAST(%s AS BINARY) = CAST(%s AS BINARY))" % (each.name, document, each.name, document)
     if each.column.kind in (Kind.GEOMETRY, Kind.VECTOR):
         return b"CAST(" + each.name + b" AS BINARY) = " + literal
     return each.name + b" = " + literal

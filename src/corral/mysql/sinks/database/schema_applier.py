@@ -128,6 +128,8 @@ class SchemaApplier:
     def _alter_table(self, change: _Change) -> None:
         name = change.statement.tables[0]
         reason = _why_unrepeatable(change) if self._tables.is_complete(name) else "the target does not have it"
+        if change.statement.converts(self._selection.condition(name)):
+            reason = "the values in its filter may have changed"
         if reason is not None:
             self._copy_again(name, reason)
             return
@@ -147,6 +149,7 @@ class SchemaApplier:
         is_exchange = statement.has_words("EXCHANGE")
         needed = [table, other] if is_exchange or statement.removes_table else [table]
         is_possible = all(map(self._tables.is_complete, needed)) and self._selection.has(other)
+        is_possible &= self._selection.condition(table) == self._selection.condition(other)
         if is_possible and not (is_exchange and self._is_in_doubt(change, statement.tables)):
             self._run(self._text(statement), change, statement.tables)
             if statement.removes_table:
@@ -162,6 +165,12 @@ class SchemaApplier:
         moves = statement.moves
         is_alter = statement.action is Action.ALTER_TABLE
         kept = {old: new for old, new in moves.items() if self._tables.is_complete(old) and self._selection.has(new)}
+        condition = self._selection.condition
+        kept = {
+            old: new
+            for old, new in kept.items()
+            if condition(old) == condition(new) and not statement.converts(condition(new))
+        }
         is_swap = bool(kept) and set(kept) == set(kept.values())
         if (is_alter and _why_unrepeatable(change)) or (is_swap and self._is_in_doubt(change, statement.tables)):
             kept = {}

@@ -53,6 +53,7 @@ class DatabaseSink(Sink):
             writers=1 if context.is_careful else settings.writers,
             merges=not context.is_careful,
         )
+        self._snapshot.reads_json_types = not target.server.is_mariadb
         self._target_name = cache(selection.target)
         adjustments = TableAdjustments(target, selection, is_two_way=settings.two_way)
         self._tables = tables = CopiedTables(source, target, selection, self._snapshot, adjustments)
@@ -64,6 +65,7 @@ class DatabaseSink(Sink):
 
     def open(self) -> None:
         self.checkpoint = self._target.take_over()
+        self._where = self.checkpoint.where
         self._tables.load(self.checkpoint.tables)
 
     def start(self, position: Position, *, is_new: bool) -> None:
@@ -133,6 +135,7 @@ class DatabaseSink(Sink):
 
     def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
         target = self._target_name(name)
+        self._target.refuse_triggers(target, self._is_copy)
         if self._tables.treatment(name) is Treatment.PARTLY:
             self._target.apply_partly(event, target)
         else:
@@ -146,7 +149,11 @@ class DatabaseSink(Sink):
         self._tables.create(name, definition)
 
     def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
+        self._target.refuse_triggers(self._target_name(name), self._is_copy)
         self._target.insert_copied(table, self._target_name(name), rows)
+
+    def _is_copy(self, target: TableName) -> bool:
+        return any(map(self._source.cached_schema, self._selection.sources(target)))
 
     def end_step(self, name: TableName, state: TableState | None) -> None:
         self._tables.store(name, state)
@@ -184,6 +191,10 @@ class DatabaseSink(Sink):
 
     def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
         assert checkpoint.position is not None
+        if checkpoint.where is not self._where:
+            if checkpoint.where != self._where:
+                self._target.store_filters(checkpoint.where)
+            self._where = checkpoint.where
         self._target.position = replace(checkpoint.position, announced=self._loops.announced)
 
     def commit(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,6 +13,7 @@ from pymysql.constants import CLIENT
 from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.dialects import translated
 from corral.mysql.schema.foreign_keys import read_foreign_keys
 from corral.mysql.schema.selection import Selection, TableName
@@ -22,11 +24,12 @@ from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_ba
 from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange
 from corral.mysql.sinks.database.conflicts import Conflicts
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
+from corral.mysql.sinks.database.triggers import VARIABLE, check_triggers
 from corral.mysql.sinks.database.writers import Unit, Writers
 from corral.mysql.source.database import TableReader
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.positions import Position
@@ -48,6 +51,8 @@ _COPIED_TOGETHER: Final = 200
 _MODE: Final = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES"
 _STRICT: Final = f"{_MODE},STRICT_ALL_TABLES"
 _LOCK_WAIT_S: Final = 20
+_TRIGGERS_S: Final = 5.0
+"""How often the triggers of a table that changes are read."""
 _FOR_SCHEMA_CHANGES: Final = {
     "sql_mode": f"'{_MODE}'",
     # The source has checked them, and parents may be missing here.
@@ -98,6 +103,7 @@ class Target:
         """The session of the schema change that is running."""
         self._merges = merges
         self._parents: dict[TableName, set[TableName]] = {}
+        self._triggers_due_s: dict[TableName, float] = {}
         self._collations = collations
         self._store = CheckpointStore(task)
         self._is_two_way = is_two_way
@@ -132,7 +138,7 @@ class Target:
             connection,
             f"SET SESSION time_zone = '+00:00', sql_mode = '{_STRICT}', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
             " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
-            " sql_quote_show_create = 1",
+            f" sql_quote_show_create = 1, {VARIABLE} = 1",
         )
         # The library does not ask for it.
         connection.max_allowed_packet = int(query(connection, "SELECT @@max_allowed_packet")[0][0])
@@ -161,7 +167,7 @@ class Target:
 
     def take_over(self) -> Checkpoint:
         """Become the runner of the task, and learn where the last one has stopped."""
-        checkpoint, self.pending = self._store.take_over(self._connection)
+        checkpoint, self.pending = self._store.take_over(self._connection, has_filters=bool(self._selection.where))
         return checkpoint
 
     def schema(self, name: TableName) -> TableSchema | None:
@@ -179,6 +185,13 @@ class Target:
             self._parents[name] = {key.parent for key in keys}
         return self._parents[name]
 
+    def refuse_triggers(self, name: TableName, is_copied: Callable[[TableName], bool]) -> None:
+        """Raises ReplicationError if a trigger of a table would change copied rows. Call it before each change."""
+        now_s = time.monotonic()
+        if now_s >= self._triggers_due_s.get(name, 0.0):
+            raise_for_errors(check_triggers(lambda statement: query(self._connection, statement), name, is_copied))
+            self._triggers_due_s[name] = now_s + _TRIGGERS_S
+
     def existing(self, names: Collection[TableName]) -> set[TableName]:
         """Those of these tables that the target has."""
         listed = {
@@ -191,10 +204,14 @@ class Target:
         # A server with lower_case_table_names lists other names than it was given.
         return {name for name in names if name in listed or self.schema(name) is not None}
 
-    def query(self, statement: str | bytes) -> Any:
-        """The rows that a statement gives, as bytes. Not for changes of data."""
+    def flush(self) -> None:
+        """Run what is queued, so that its errors come now."""
         self._send()
         self._settle()
+
+    def query(self, statement: str | bytes) -> Any:
+        """The rows that a statement gives, as bytes. Not for changes of data."""
+        self.flush()
         return query(self._connection, statement)
 
     # Rows of prepared transactions
@@ -299,6 +316,18 @@ class Target:
         self._set_mode(writer.has_enum_error(rows))
         for start in range(0, len(rows), _COPIED_TOGETHER):
             self._add(writer.insert(rows[start : start + _COPIED_TOGETHER], keeps_existing=True))
+
+    def put(self, source: Table, row: Row, name: TableName, *, is_deleted: bool) -> None:
+        """Write or delete a row, whether the table has its key or not. Rows of other tables may come later."""
+        writer = self.writer(source, name)
+        self._set(b"foreign_key_checks", b"0")
+        if is_deleted:
+            statement = writer.delete(row)
+            statement.counts = not writer.has_key
+        else:
+            self._set_mode(writer.has_enum_error([row]))
+            statement = writer.upsert(row)
+        self._add(statement)
 
     def delete_all(self, name: TableName) -> None:
         """Empty a table within the transaction, and leave its children as they are."""
@@ -407,6 +436,10 @@ class Target:
         """Store the state of a table's snapshot with the transaction."""
         self._add(self._store.table_statement(table, state))
 
+    def store_filters(self, where: Mapping[str, str]) -> None:
+        """Store the filters on values with the transaction."""
+        self._add(self._store.filters_statement(where))
+
     def _settle(self) -> None:
         """Wait for the transactions that others write."""
         if self._writers_at_once is not None:
@@ -462,7 +495,8 @@ class Target:
     def roll_back(self) -> None:
         """Undo what was not committed."""
         query(self._connection, "ROLLBACK")
-        self._is_open = False
+        self._queue, self._queued_bytes, self._is_open = [], 0, False
+        self._settings.clear()
 
     # Schema changes
 

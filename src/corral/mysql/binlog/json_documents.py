@@ -1,0 +1,53 @@
+"""JSON text that keeps its numbers, and the SQL types that MySQL can store in it."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Final, Self
+
+MARK: Final = "\ud800"
+"""Begins a string that stands for a value with an SQL type: ``DATE 2020-01-02``. No UTF-8 text has this character."""
+_MARKED: Final = re.compile(f'"{MARK}(?:DECIMAL ([^"]*)"|\\w+ ([^"]*"))')
+
+
+class Number(str):
+    """A number with a point or an exponent, as it is written. A float would lose digits."""
+
+    __slots__ = ()
+
+
+class TypedJson(str):  # noqa: SLOT000 - a subclass of str cannot have slots
+    """The text that the server shows for a value with dates, times or decimals in it."""
+
+    marked: str
+    """The text in which these have a MARK."""
+
+    def __new__(cls, marked: str) -> Self:
+        text = super().__new__(cls, _MARKED.sub(lambda match: match[1] or f'"{match[2]}', marked))
+        text.marked = marked
+        return text
+
+    def __repr__(self) -> str:
+        return f"TypedJson({self.marked!r})"
+
+
+def unmarked(text: str) -> str:
+    """The value for a row: TypedJson if the text has marks."""
+    return TypedJson(text) if MARK in text else text
+
+
+def parse_json(text: str) -> Any:
+    """The value of a text, with marks if it is TypedJson."""
+    return json.loads(text.marked if isinstance(text, TypedJson) else text, parse_float=Number)
+
+
+def write_json(value: Any) -> str:
+    """The text of what :func:`parse_json` returns, in the server's form."""
+    if isinstance(value, Number):
+        return str(value)
+    if isinstance(value, list):
+        return f"[{', '.join(map(write_json, value))}]"
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{write_json(key)}: {write_json(member)}" for key, member in value.items()) + "}"
+    return json.dumps(value, ensure_ascii=False)

@@ -1,0 +1,178 @@
+"""A run of a task whose source is topics with change records. The offsets commit with the rows at the target."""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
+
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.librdkafka import make_consumer
+from corral.mysql.binlog.positions import Position
+from corral.mysql.checks.task import check_task
+from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
+from corral.mysql.findings import raise_for_errors
+from corral.mysql.pipeline.record_applier import RecordApplier
+from corral.mysql.pipeline.run import Replication
+from corral.mysql.pipeline.status import Reporter, Status
+from corral.mysql.sinks.database.target import Target
+from corral.mysql.sinks.topic_clients import client_properties, list_table_topics
+from corral.mysql.source.database import Source
+from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextlib import ExitStack
+
+    from confluent_kafka import Consumer
+
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.settings import TaskSettings
+
+_OFFSET: Final = re.compile(r"([\w.-]+):(\d+):(\d+)")
+_BATCH: Final = 2000
+_WAIT_S: Final = 0.25
+_REFRESH_S: Final = 5.0
+"""How often the brokers are asked for new topics and partitions. That also proves that they are there."""
+_PREFETCH_KB: Final = 16 * 1024
+
+log = logging.getLogger("corral.replicator")
+
+
+class TopicReplication(Replication):
+    """A position is ``TOPIC:PARTITION:OFFSET,...``. A skip leaves out the first record that fails."""
+
+    def _run(self, opened: ExitStack) -> None:
+        settings = self._settings
+        assert settings.source_topics is not None
+        if self._snapshots:
+            raise ReplicationError("topics have no snapshot: rewind the task to read them again, or start it")
+        tables = self._keep(opened, Source(settings.target))
+        target = self._keep(
+            opened, Target(settings.target, settings.name, tables.collations, selection=settings.selection)
+        )
+        self._sides = [("target", settings.target, target)]
+        start = target.take_over().position
+        if start is None:
+            raise_for_errors(check_task(settings))
+        required = {"group.id": f"corral-replicator-{settings.name}", "enable.partition.eof": True}
+        try:
+            defaults = {"queued.max.messages.kbytes": _PREFETCH_KB, "fetch.queue.backoff.ms": 10}
+            consumer = make_consumer(client_properties(settings.source_topics), defaults, required)
+            opened.callback(consumer.close)
+            follower = _Follower(settings, consumer, target, tables, self._start or start, self._report)
+            follower.skips, self._start, self._skips = self._skips, None, False
+            while not self._stopped.is_set():
+                follower.step()
+        except ConfigError as error:
+            raise ReplicationError(str(error)) from error
+        except (ClientError, KafkaException) as error:
+            raise UnreachableError(f"the brokers: {error}") from error
+
+
+class _Follower:
+    def __init__(
+        self,
+        settings: TaskSettings,
+        consumer: Consumer,
+        target: Target,
+        tables: Source,
+        start: Position | None,
+        report: Callable[[Status], None],
+    ) -> None:
+        self._settings = settings
+        self._consumer = consumer
+        self._target = target
+        self._applier = RecordApplier(target, tables, settings.selection)
+        self._offsets = _read_offsets(start.gtids) if start else {}
+        self._topic_ids: dict[str, str] = json.loads(start.server or "{}") if start else {}
+        self._topics: dict[str, tuple[TableName, int]] = {}
+        """The table and the number of partitions of each topic that is read."""
+        self._behind: set[tuple[str, int]] = set()
+        self._reporter = Reporter(report, lambda lag_s: Status(target.position, 0, 0, self._records, lag_s))
+        self._records = 0
+        self._refresh_due_s = 0.0
+        self.skips = False
+        self._commit()
+
+    def step(self) -> None:
+        """Apply and commit the records that have arrived."""
+        if time.monotonic() >= self._refresh_due_s:
+            self._refresh()
+        first = self._consumer.poll(_WAIT_S)
+        if first is not None:
+            for message in (first, *(() if self.skips else self._consumer.consume(_BATCH, 0))):
+                self._take(message)
+            self._commit()
+        if not self._behind:
+            self.skips = False
+            self._reporter.measure(None)
+        self._reporter.tick()
+
+    def _refresh(self) -> None:
+        assert self._settings.source_topics is not None
+        for name, topic in list_table_topics(self._settings.source_topics, self._settings.selection).items():
+            if self._topic_ids.setdefault(topic.name, topic.topic_id.hex()) != topic.topic_id.hex():
+                raise ReplicationError(
+                    f"the topic {topic.name} was created again, so its offsets mean nothing: `task rewind` to a"
+                    " position without it reads it from its beginning"
+                )
+            known = self._topics[topic.name][1] if topic.name in self._topics else 0
+            new = [(topic.name, number) for number in range(known, len(topic.partitions))]
+            if new:
+                self._topics[topic.name] = name, len(topic.partitions)
+                self._behind.update(new)
+                self._consumer.incremental_assign(
+                    [TopicPartition(*each, self._offsets.get(each, OFFSET_BEGINNING)) for each in new]
+                )
+        self._refresh_due_s = time.monotonic() + _REFRESH_S
+
+    def _take(self, message: Any) -> None:
+        error, partition = message.error(), (message.topic(), message.partition())
+        if error is None:
+            self._behind.add(partition)
+            self._reporter.measure(message.timestamp()[1] / 1000)
+            self._apply(message)
+            self._offsets[partition] = message.offset() + 1
+            self._records += 1
+        elif error.code() == KafkaError._PARTITION_EOF:
+            self._behind.discard(partition)
+            self._offsets[partition] = message.offset()
+        elif error.code() == KafkaError._AUTO_OFFSET_RESET:
+            raise PurgedError(
+                f"partition {partition[1]} of {partition[0]} has no offset {self._offsets.get(partition)}, so records"
+                " were deleted before they were applied: take a new snapshot at their producer, and `task rewind`"
+            )
+        # The group is never joined, so the task needs no ACL for it.
+        elif error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
+            raise KafkaException(error)
+
+    def _apply(self, message: Any) -> None:
+        name, partitions = self._topics[message.topic()]
+        try:
+            self._applier.apply(name, message.key(), message.value(), is_ordered=partitions == 1)
+            if self.skips:
+                self._target.flush()
+        except (ValueError, ReplicationError) as error:
+            problem = f"the record {message.topic()}:{message.partition()}:{message.offset()}: {error}"
+            if not self.skips:
+                raise ReplicationError(problem) from error
+            log.warning("left out %s", problem)
+            self._target.roll_back()
+            self.skips = False
+
+    def _commit(self) -> None:
+        offsets = ",".join(f"{topic}:{number}:{offset}" for (topic, number), offset in sorted(self._offsets.items()))
+        self._target.position = Position("", 0, offsets, json.dumps(self._topic_ids))
+        self._target.commit()
+
+
+def _read_offsets(text: str) -> dict[tuple[str, int], int]:
+    matches = [_OFFSET.fullmatch(part.strip()) for part in text.split(",") if part]
+    if not all(matches):
+        raise ReplicationError(f"{text!r} is not a position in topics: `task rewind` to TOPIC:PARTITION:OFFSET,...")
+    return {(match[1], int(match[2])): int(match[3]) for match in matches if match}

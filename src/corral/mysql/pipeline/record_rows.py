@@ -1,0 +1,112 @@
+"""Rows from the images in change records: the reverse of ``sinks.json_columns``. The target's column types decide."""
+
+from __future__ import annotations
+
+import base64
+import struct
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.mysql.binlog.tables import BINARY, Kind
+from corral.mysql.sinks.json_columns import EPOCH, time_unit
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from corral.mysql.binlog.rows import Row
+    from corral.mysql.binlog.tables import Column, Table
+
+_UTF8MB4: Final = 45
+_CONNECT: Final = "org.apache.kafka.connect.data"
+_MILLISECOND, _MICROSECOND = timedelta(milliseconds=1), timedelta(microseconds=1)
+_UNITS: Final = {
+    **dict.fromkeys((f"{_CONNECT}.Timestamp", f"{_CONNECT}.Time", "io.debezium.time.Timestamp"), _MILLISECOND),
+    **dict.fromkeys(("io.debezium.time.MicroTimestamp", "io.debezium.time.MicroTime"), _MICROSECOND),
+    **dict.fromkeys((f"{_CONNECT}.Date", "io.debezium.time.Date"), timedelta(days=1)),
+}
+"""By the name of a field's schema."""
+
+
+class ImageReader:
+    """Reads images that have the same fields."""
+
+    def __init__(self, table: Table, fields: Sequence[Mapping[str, Any]]) -> None:
+        """``table`` has the target's column for each field, and ``fields`` their schemas, if records carry them."""
+        columns = tuple(
+            replace(column, collation=_UTF8MB4) if column.kind is Kind.STRING and column.collation != BINARY else column
+            for column in table.columns
+        )
+        self.table = replace(table, columns=columns, primary_key=None)
+        schemas = {field["field"]: field for field in fields}
+        self._readers = [_reader(column, schemas.get(column.name, {})) for column in columns]
+
+    def row(self, image: Mapping[str, Any]) -> Row:
+        """Raises ValueError with the column that does not fit."""
+        values = []
+        for read, (name, value) in zip(self._readers, image.items(), strict=True):
+            try:
+                values.append(None if value is None else read(value))
+            except (ValueError, TypeError, AttributeError, LookupError, ArithmeticError, struct.error) as error:
+                raise ValueError(f"{value!r:.100} does not fit the type of the column {name} at the target") from error
+        return tuple(values)
+
+
+def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:
+    kind = column.kind
+    if schema.get("name") == f"{_CONNECT}.Decimal":
+        scale = int(schema["parameters"]["scale"])
+        convert = int if kind is Kind.INTEGER else _reader(column, {})
+        return lambda value: convert(f"{Decimal(f'{int.from_bytes(_bytes(value), signed=True)}E{-scale}'):f}")
+    if kind is Kind.STRING:
+        return _bytes if column.collation == BINARY else str.encode
+    if kind is Kind.INTEGER and column.unsigned and column.type == 8:
+        # Debezium writes a BIGINT UNSIGNED with a sign.
+        return lambda value: _integer(value) % 2**64
+    if kind in (Kind.ENUM, Kind.SET):
+        numbers = {member.decode(): number for number, member in enumerate(column.members or (), 1)}
+        if kind is Kind.ENUM:
+            return ({"": 0} | numbers).__getitem__
+        return lambda value: sum(1 << numbers[member] - 1 for member in value.split(",")) if value else 0
+    if kind in (Kind.DATE, Kind.DATETIME):
+        unit = _UNITS.get(schema.get("name", ""), time_unit(column))
+        return lambda value: (EPOCH + _integer(value) * unit).isoformat(" ")[: 10 if kind is Kind.DATE else None]
+    if kind is Kind.TIME:
+        micros = _UNITS.get(schema.get("name", ""), _MICROSECOND) // _MICROSECOND
+        return lambda value: _time(_integer(value) * micros)
+    return _READERS[kind]
+
+
+def _integer(value: Any) -> int:
+    if not isinstance(value, int):
+        raise TypeError(value)
+    return int(value)
+
+
+def _bytes(value: str) -> bytes:
+    return base64.b64decode(value, validate=True)
+
+
+def _time(micros: int) -> str:
+    seconds, fraction = divmod(abs(micros), 10**6)
+    return f"{'-' if micros < 0 else ''}{seconds // 3600}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
+
+
+def _timestamp(value: str) -> str:
+    moment = datetime.fromisoformat(value)
+    moment = moment.astimezone(UTC).replace(tzinfo=None) if moment.tzinfo else moment
+    # No TIMESTAMP has the epoch, which records have in place of the zero value.
+    return "0000-00-00 00:00:00" if moment == EPOCH else moment.isoformat(" ")
+
+
+_READERS: Final[dict[Kind, Callable[[Any], Any]]] = {
+    **dict.fromkeys((Kind.INTEGER, Kind.YEAR), _integer),
+    **dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), float),
+    Kind.DECIMAL: lambda value: Decimal(str(value)),
+    Kind.BITS: lambda value: int(value) if isinstance(value, bool) else int.from_bytes(_bytes(value), "little"),
+    Kind.TIMESTAMP: _timestamp,
+    Kind.JSON: str.strip,
+    Kind.GEOMETRY: lambda value: (value["srid"] or 0).to_bytes(4, "little") + _bytes(value["wkb"]),
+    Kind.VECTOR: lambda value: struct.pack(f"<{len(value)}f", *value),
+}

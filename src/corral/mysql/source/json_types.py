@@ -1,0 +1,70 @@
+"""The types inside JSON values that the snapshot has read.
+
+A SELECT gives only text, in which a date is a string and a DECIMAL is any number. So the source is asked for the types
+of those members that look like one.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.mysql.binlog.json_documents import MARK, Number, TypedJson, parse_json, write_json
+from corral.mysql.binlog.tables import Kind
+from corral.mysql.servers import quoted, text_literal
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.binlog.rows import Row
+    from corral.mysql.source.database import Source, TableReader
+
+_DATE_OR_TIME: Final = r"\d{4}-\d\d-\d\d(?: \d\d:\d\d:\d\d\.\d{6})?|-?\d+:\d\d:\d\d\.\d{6}"
+_MAY_HAVE_TYPES: Final = re.compile(rf'"(?:{_DATE_OR_TIME})"|(?:^|[ \[])-?\d+\.\d')
+_MAY_BE_DATE: Final = re.compile(_DATE_OR_TIME)
+_TYPES: Final = {"DATE": "DATE", "TIME": "TIME", "DATETIME": "DATETIME", "TIMESTAMP": "DATETIME", "DECIMAL": "DECIMAL"}
+_ROWS_PER_QUERY: Final = 200
+
+
+def with_json_types(source: Source, reader: TableReader, rows: list[Row]) -> list[Row]:
+    """The rows with TypedJson where that is needed. The table must have a key."""
+    for index, column in enumerate(reader.table.columns):
+        if column.kind is not Kind.JSON:
+            continue
+        numbers = [number for number, row in enumerate(rows) if _MAY_HAVE_TYPES.search(row[index] or "")]
+        for start in range(0, len(numbers), _ROWS_PER_QUERY):
+            _add_types(source, reader, rows, index, numbers[start : start + _ROWS_PER_QUERY])
+    return rows
+
+
+def _add_types(source: Source, reader: TableReader, rows: list[Row], index: int, numbers: list[int]) -> None:
+    column, table = quoted(str(reader.table.columns[index].name)), quoted(reader.table.schema, reader.table.name)
+    roots = {number: [parse_json(rows[number][index])] for number in numbers}
+    members = {number: list(_candidates(root, 0, "$")) for number, root in roots.items()}
+    selects = []
+    for number, found in members.items():
+        types = "".join(f", IFNULL(JSON_TYPE(JSON_EXTRACT({column}, {text_literal(path)})), '')" for *_, path in found)
+        selects.append(f"SELECT CONCAT_WS(',', {number}{types}) FROM {table} WHERE {reader.is_row(rows[number])}")
+    # A row that has changed meanwhile comes from the binlog.
+    for (text,) in source.query(" UNION ALL ".join(selects)):
+        first, *names = text.decode().split(",")
+        number, is_typed = int(first), False
+        for (parent, key, _), name in zip(members[number], names, strict=True):
+            if name in _TYPES and (name == "DECIMAL") == isinstance(parent[key], Number):
+                parent[key], is_typed = f"{MARK}{_TYPES[name]} {parent[key]}", True
+        if is_typed:
+            row = rows[number]
+            rows[number] = (*row[:index], TypedJson(write_json(roots[number][0])), *row[index + 1 :])
+
+
+def _candidates(parent: Any, key: int | str, path: str) -> Iterator[tuple[Any, int | str, str]]:
+    """The members at or below ``parent[key]`` that look like a date, a time or a DECIMAL."""
+    value = parent[key]
+    if isinstance(value, list):
+        for index in range(len(value)):
+            yield from _candidates(value, index, f"{path}[{index}]")
+    elif isinstance(value, dict):
+        for name in value:
+            yield from _candidates(value, name, f"{path}.{write_json(name)}")
+    elif isinstance(value, Number) or (isinstance(value, str) and _MAY_BE_DATE.fullmatch(value)):
+        yield parent, key, path

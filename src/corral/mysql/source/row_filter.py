@@ -1,0 +1,162 @@
+"""Filters on values (``where``).
+
+The source evaluates the conditions, on literals of the rows' values. So they mean what they mean in its SQL, with its
+collations. A row that enters the filter by an update is inserted, and one that leaves it is deleted.
+"""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
+
+from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.binlog.tables import Kind
+from corral.mysql.errors import ReplicationError
+from corral.mysql.schema.literals import literal_writer
+from corral.mysql.schema.statement_tokens import names_in, read_tokens
+from corral.mysql.servers import quoted, text_literal
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from corral.mysql.binlog.events import Rows
+    from corral.mysql.binlog.rows import Row
+    from corral.mysql.binlog.tables import Column, Table
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.source.database import Source
+
+_UNSTABLE_WORDS: Final = frozenset(
+    {"SELECT", "@", ";", "CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP", "CURRENT_USER", "LOCALTIME"}
+    | {"LOCALTIMESTAMP", "UTC_DATE", "UTC_TIME", "UTC_TIMESTAMP"}
+)
+_UNSTABLE_CALLS: Final = frozenset({"NOW", "SYSDATE", "CURDATE", "CURTIME", "RAND", "UUID", "UUID_SHORT"})
+_CASTS: Final = {Kind.DATE: "DATE", Kind.TIME: "TIME({})", Kind.DATETIME: "DATETIME({})", Kind.JSON: "JSON"}
+_ROWS_PER_QUERY: Final = 200
+_BYTES_PER_QUERY: Final = 256 * 1024
+_CACHED_ROWS: Final = 10_000
+_CACHED_BYTES: Final = 256
+"""Longer values are asked for again."""
+_PASSING: Final = (1053, 1317, 1927, 2006, 2013)
+"""The errors of a server that stops or has ended the connection."""
+
+
+def why_unusable(condition: str) -> str | None:
+    """Why a condition may give another result for the same row later; None if it does not."""
+    words = [token.word for token in read_tokens(condition)]
+    depths = list(accumulate((word == "(") - (word == ")") for word in words))
+    if not depths or depths[-1] or min(depths) < 0:
+        return "it is not a complete condition"
+    for index, word in enumerate(words):
+        is_call = words[index + 1 : index + 2] == ["("]
+        is_now = words[index : index + 3] == ["UNIX_TIMESTAMP", "(", ")"]
+        if word in _UNSTABLE_WORDS or (is_call and word in _UNSTABLE_CALLS) or is_now:
+            return f"with {word} it depends on more than the row"
+    return None
+
+
+class RowFilter:
+    """The condition for one version of a table."""
+
+    def __init__(self, source: Source, name: TableName, table: Table, condition: str) -> None:
+        """Raises ReplicationError."""
+        self.table = table
+        self._source = source
+        self._name = name
+        self._condition = condition
+        used = names_in(condition)
+        self._indexes = [index for index, column in enumerate(table.columns) if str(column.name).lower() in used]
+        self._writers = [self._writer(table.columns[index]) for index in self._indexes]
+        self._labels = [f" AS {quoted(str(table.columns[index].name))}".encode() for index in self._indexes]
+        self._known: dict[Row, bool] = {}
+
+    def select(self, rows: Sequence[Row]) -> list[Row]:
+        """The rows that fulfil the condition. Raises ReplicationError."""
+        return [row for row, passes in zip(rows, self._test(rows), strict=True) if passes]
+
+    def changes(self, event: Rows) -> Iterator[Rows]:
+        """What an event does to the rows that fulfil the condition. Raises ReplicationError."""
+        images = event.images
+        results = iter(self._test([row for pair in images for row in pair if row is not None]))
+        rows = iter([row if row is not None and next(results) else None for pair in images for row in pair])
+        for part in event.with_images(zip(rows, rows, strict=True)):
+            if part.change is not event.change:
+                # The source still has the row, so its children are as they were.
+                part.checks_foreign_keys = False
+            yield part
+
+    def _test(self, rows: Sequence[Row]) -> list[bool]:
+        keys = [tuple([row[index] for index in self._indexes]) for row in rows]
+        if len(self._known) > _CACHED_ROWS:
+            self._known.clear()
+        long: list[Row] = []
+        batch: dict[Row, bytes] = {}
+        size = 0
+        for key in dict.fromkeys(key for key in keys if key not in self._known):
+            batch[key] = text = self._literals(key)
+            size += len(text)
+            long += [key] if len(text) > _CACHED_BYTES else []
+            if len(batch) >= _ROWS_PER_QUERY or size > _BYTES_PER_QUERY:
+                self._ask(batch)
+                batch, size = {}, 0
+        if batch:
+            self._ask(batch)
+        results = list(map(self._known.__getitem__, keys))
+        for key in long:
+            del self._known[key]
+        return results
+
+    def _literals(self, values: Row) -> bytes:
+        if ABSENT in values:
+            raise ReplicationError(f"where: the log lacks columns of {self._name}: set binlog_row_image=FULL")
+        return b"".join(
+            b", " + (b"NULL" if value is None else write(value)) + label
+            for value, write, label in zip(values, self._writers, self._labels, strict=True)
+        )
+
+    def _ask(self, batch: dict[Row, bytes]) -> None:
+        rows = b" UNION ALL ".join(b"SELECT %d AS `#`%s" % pair for pair in enumerate(batch.values()))
+        try:
+            found = self._source.query(b"SELECT `#` FROM (%s) AS `#` WHERE %s" % (rows, self._condition.encode()))
+        except pymysql.DatabaseError as error:
+            if error.args[0] in _PASSING:
+                raise
+            raise ReplicationError(f"where: {self._condition} fails for {self._name}: {error.args[-1]}") from error
+        passed = {int(number) for (number,) in found}
+        self._known |= {key: number in passed for number, key in enumerate(batch)}
+
+    def _writer(self, column: Column) -> Callable[[Any], bytes]:
+        """The function that writes a value with the type of its column."""
+        if column.kind in (Kind.STRING, Kind.ENUM, Kind.SET):
+            return self._text_writer(column)
+        write = literal_writer(column.kind, None)
+        cast = _CASTS.get(Kind.DATETIME if column.kind is Kind.TIMESTAMP else column.kind)
+        if cast is None:
+            return write
+        type_ = cast.format(*column.metadata, 0).encode()
+        return lambda value: b"CAST(%s AS %s)" % (write(value), type_)
+
+    def _text_writer(self, column: Column) -> Callable[[Any], bytes]:
+        source, is_string = self._source, column.kind is Kind.STRING
+        if self.table.body and column.collation is not None and (is_string or column.members is not None):
+            collation, charset = source.collations[column.collation]
+            members = list(map(source.decoder(column.collation), column.members or ()))
+        else:
+            # The snapshot, or a log without binlog_row_metadata=FULL.
+            schema = source.cached_schema(self._name)
+            current = schema and schema.column(str(column.name))
+            if current is None:
+                raise ReplicationError(f"where: the source has no column {column.name} in {self._name}: change where")
+            collation, charset = current.collation or "binary", current.charset or "binary"
+            members = [] if is_string else [each.decode() for each in source.members(self._name, current)]
+        collate = f" COLLATE {quoted(collation)}"
+        if is_string:
+            return lambda value: f"_{charset} X'{value.hex()}'{collate}".encode()
+
+        def write_members(value: int) -> bytes:
+            bits = value if column.kind is Kind.SET else 1 << value >> 1
+            text = ",".join(member for bit, member in enumerate(members) if bits >> bit & 1)
+            return f"CONVERT({text_literal(text)} USING {charset}){collate}".encode()
+
+        return write_members

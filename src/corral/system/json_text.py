@@ -10,7 +10,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
-_STRING_OR_SPACE: Final = re.compile(r'("(?:[^"\\]++|\\.)*+")|[ \t\r\n]+')
+STRING: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"')
+_STRING_OR_SPACE: Final = re.compile(rf"({STRING.pattern})|[ \t\r\n]+")
+_MEMBER: Final = re.compile(rf"\s*[{{,]\s*({STRING.pattern})\s*:\s*({STRING.pattern}|[\w.+-]+)?")
+"""A name, and its value unless that is an object or an array."""
 # Only the end of a value matters here, and int() refuses thousands of digits.
 _SCANNER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
 
@@ -31,13 +34,35 @@ def value_end(text: str, position: int) -> int:
 
 def members(text: str) -> Iterator[tuple[str, str]]:
     """The name and the value's text of each member of a valid JSON object, with repeated names."""
-    position = skip_space(text, skip_space(text, 0) + 1)
-    while text[position : position + 1] == '"':
-        name, position = _SCANNER.raw_decode(text, position)
-        start = skip_space(text, skip_space(text, position) + 1)
-        end = value_end(text, start)
-        yield name, text[start:end]
-        position = skip_space(text, skip_space(text, end) + 1)
+    position = 0
+    while member := _MEMBER.match(text, position):
+        name, value = member.groups()
+        position = member.end()
+        if value is None:
+            value = text[position : value_end(text, position)]
+            position += len(value)
+        yield unquote(name), value
+
+
+def unquote(text: str) -> str:
+    """The content of a valid JSON string."""
+    return str(json.loads(text)) if "\\" in text else text[1:-1]
+
+
+def check_document(text: str) -> None:
+    """Raise json.JSONDecodeError unless the text is one JSON value."""
+    end = value_end(text, skip_space(text, 0))
+    if end < len(text) and (end := skip_space(text, end)) < len(text):
+        raise json.JSONDecodeError("Extra data", text, end)
+
+
+def is_document(text: str) -> bool:
+    """Whether the text is one JSON value."""
+    try:
+        check_document(text)
+    except json.JSONDecodeError:
+        return False
+    return True
 
 
 def elements(text: str) -> Iterator[str]:

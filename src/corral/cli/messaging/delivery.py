@@ -50,7 +50,7 @@ class Delivery:
         self._codec = Codec[compression.upper()]
         self._partitioner = partitioner
         self._first_error: str | None = None
-        self._answered_s = time.monotonic()
+        self._answered_s = self._polled_s = time.monotonic()
         self.written = 0
         self.failed = 0
         """Records that were sent, and refused or not acknowledged."""
@@ -127,7 +127,9 @@ class Delivery:
         self._queue(place, record, options)
         if is_alone:
             self.flush()
-        self._producer.poll(0)
+        if (now_s := time.monotonic()) > self._polled_s + _POLL_S:
+            self._polled_s = now_s
+            self._producer.poll(0)
         if self._first_error is not None:
             raise DeliveryError(self._first_error)
 

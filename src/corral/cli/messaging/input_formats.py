@@ -14,7 +14,17 @@ from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_
 from corral.schemas.files import AvroReader
 from corral.schemas.json_values import Cell, to_json, to_plain
 from corral.schemas.protobuf_fields import read_fields
-from corral.system.json_text import elements, members, on_one_line, skip_space, value_end
+from corral.system.json_text import (
+    STRING,
+    check_document,
+    elements,
+    is_document,
+    members,
+    on_one_line,
+    skip_space,
+    unquote,
+    value_end,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,7 +35,6 @@ if TYPE_CHECKING:
 FORMATS: Final = ("lines", "json", "csv", "avro", "protobuf", "file")
 _CSV_SEPARATORS: Final = ",;\t|"
 _RECORD_BYTES_MAX: Final = (1 << 31) - 1
-_JSON_STRING: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"')
 _NOT_UTF8: Final = re.compile("[\udc80-\udcff]")
 
 
@@ -95,9 +104,10 @@ class RecordReader:
 
     def read_envelopes(self) -> Iterator[NewRecord]:
         """Each JSON object describes a whole record."""
+        encode = self._encoders.encode_part if self._encoders.has_schemas else None
         for text in self._documents():
             try:
-                yield parse_record(text, self._encoders.encode_part)
+                yield parse_record(text, encode)
             except RecordFormatError as error:
                 hint = " (if the JSON is the value itself, use --input-format json)" if '"value"' not in text else ""
                 raise InputError(f"{error}{hint}") from None
@@ -106,8 +116,12 @@ class RecordReader:
         pending: list[str] = []
         depth = number = 0
         for number, line in enumerate(self._source.lines(""), 1):
+            if not pending and line[0] == "{" and is_document(line):
+                self.place = f"line {number}"
+                yield line.rstrip()
+                continue
             pending.append(line)
-            bare = _JSON_STRING.sub("", line)
+            bare = STRING.sub("", line)
             depth += bare.count("{") + bare.count("[") - bare.count("}") - bare.count("]")
             # A string never goes on in the next line.
             if depth <= 0 or '"' in bare:
@@ -138,11 +152,11 @@ class RecordReader:
         if self._layout.key_field is None:
             return None
         try:
-            value_end(text, skip_space(text, 0))
+            check_document(text)
         except json.JSONDecodeError as error:
             raise InputError(f"--key-field needs JSON: {error.msg}, column {error.colno}") from None
         key = self._find_key(dict(members(text)) if text.lstrip().startswith("{") else {})
-        return None if key == "null" else str(json.loads(key) if key.startswith('"') else key)
+        return None if key == "null" else unquote(key) if key.startswith('"') else key
 
     def _find_key(self, fields: dict[str, str]) -> str:
         name = self._layout.key_field or ""

@@ -15,7 +15,7 @@ from corral.schemas.files import AvroWriter
 from corral.schemas.framing import write_varint
 from corral.schemas.json_values import to_json, to_plain
 from corral.schemas.kinds import FIRST_MESSAGE
-from corral.system.json_text import members, on_one_line, skip_space, value_end
+from corral.system.json_text import is_document, members, on_one_line
 
 if TYPE_CHECKING:
     from corral.cli.messaging.schema_options import Decoders
@@ -130,12 +130,7 @@ class CsvFormatter:
 
 def _fields_of(value: str | None) -> dict[str, Any]:
     """The fields of a JSON object. What is not a string keeps its JSON text, and does not count as text."""
-    if value is None or not value.lstrip().startswith("{"):
-        return {}
-    try:
-        if skip_space(value, value_end(value, skip_space(value, 0))) < len(value):
-            return {}
-    except json.JSONDecodeError:
+    if value is None or not value.lstrip().startswith("{") or not is_document(value):
         return {}
     return {name: json.loads(text) if text[0] in '"n' else UserString(text) for name, text in members(value)}
 

@@ -247,11 +247,14 @@ class _Completion:
         self._encoders = encoders
         self._delivery = delivery
         self._keeps_partitions = keeps_partitions
+        self._adds_nothing = common == NewRecord(None, None) and not encoders.has_id_in_header
         self._keys_to_check = _CHECKED_KEYS
         self._warnings: set[str] = set()
 
     def __call__(self, record: NewRecord) -> NewRecord:
         common = self._common
+        if self._adds_nothing and record.partition is None:
+            return record
         key = record.key if common.key is None else common.key
         headers = (*common.headers, *record.headers)
         if self._encoders.has_id_in_header:

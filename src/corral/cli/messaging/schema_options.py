@@ -108,6 +108,7 @@ class Encoders:
         self._topic = topic
         self.has_id_in_header = has_id_in_header
         self._by_part = {part: self._choose(part) for part in ("key", "value")}
+        self.has_schemas = options.is_used
         self.is_value_schema_given = "value" in options.names
 
     @property

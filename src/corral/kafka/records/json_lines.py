@@ -12,7 +12,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.system.json_text import elements, members
+from corral.system.json_text import check_document, elements, members, unquote
 
 if TYPE_CHECKING:
     from corral.kafka.records.batch import Record
@@ -105,25 +105,24 @@ def parse_record(text: str, encode: Callable[[JsonPart], bytes | None] | None = 
     "surrogateescape".
     """
     try:
-        is_object = isinstance(json.loads(text, parse_int=len), dict)
+        check_document(text)
     except json.JSONDecodeError as error:
         raise RecordFormatError(f"{error.msg}, column {error.colno}") from None
-    except RecursionError:
-        raise RecordFormatError("it is nested too deeply") from None
-    if not is_object:
+    if not text.lstrip().startswith("{"):
         raise RecordFormatError("it is not an object")
     pairs = list(members(text))
-    errors = "surrogateescape" if any(name == "payload" for name, _ in pairs) else "strict"
-    pairs = [(_KCAT_NAMES.get(name, name), value) for name, value in pairs]
-    # A missing value would become a tombstone, which deletes its key.
-    if not any(name in ("value", "value_base64") for name, _ in pairs):
+    names, errors = dict(pairs), "strict"
+    if "payload" in names:
+        pairs, errors = [(_KCAT_NAMES.get(name, name), value) for name, value in pairs], "surrogateescape"
+    elif "value" not in names and "value_base64" not in names:
+        # It would become a tombstone, which deletes its key.
         raise RecordFormatError('it has no "value"')
     fields = _check_fields(pairs, _FIELDS)
     headers = _parse_headers(fields.get("headers", "null"), errors)
 
     def read(part: str) -> bytes | None:
-        schema_id = _parse_integer(fields, f"{part}_schema_id", 0, 31)
-        if fields.get(part, "null") != "null":
+        if (encode or f"{part}_schema_id" in fields) and fields.get(part, "null") != "null":
+            schema_id = _parse_integer(fields, f"{part}_schema_id", 0, 31)
             message = fields.get(f"{part}_message", "").strip('"')
             if encode and (data := encode(JsonPart(part, fields[part], schema_id, message, headers))) is not None:
                 return data
@@ -141,7 +140,10 @@ def parse_record(text: str, encode: Callable[[JsonPart], bytes | None] | None = 
 
 
 def _check_fields(pairs: list[tuple[str, str]], known: frozenset[str]) -> dict[str, str]:
-    fields: dict[str, str] = {}
+    fields = dict(pairs)
+    if len(fields) == len(pairs) and known.issuperset(fields):
+        return fields
+    fields.clear()
     for name, value in pairs:
         if name not in known:
             similar = difflib.get_close_matches(name.lower(), known, 1)
@@ -178,7 +180,7 @@ def _parse_bytes(fields: Mapping[str, str], name: str, errors: str) -> bytes | N
 def _text_bytes(text: str, errors: str) -> bytes | None:
     if text == "null":
         return None
-    content: str = json.loads(text) if text[0] == '"' else text
+    content = unquote(text) if text[0] == '"' else text
     try:
         return content.encode(errors=errors)
     except UnicodeEncodeError:
@@ -186,6 +188,8 @@ def _text_bytes(text: str, errors: str) -> bytes | None:
 
 
 def _parse_headers(text: str, errors: str) -> Headers:
+    if text == "null":
+        return ()
     pairs: list[tuple[bytes | None, bytes | None]] = []
     if text[0] == "{":
         pairs = [(_text_bytes(_dumps(name), errors), _text_bytes(value, errors)) for name, value in members(text)]
@@ -202,7 +206,7 @@ def _parse_headers(text: str, errors: str) -> Headers:
             # kcat alternates names and values.
             flat = [_text_bytes(item, errors) for item in items]
             pairs = list(zip(flat[::2], flat[1::2], strict=True))
-    elif text != "null":
+    else:
         raise RecordFormatError("headers is neither an object nor a list")
     headers = [(name.decode(errors="surrogateescape"), value) for name, value in pairs if name is not None]
     if len(headers) < len(pairs):

@@ -95,9 +95,11 @@ class ListenerAdmission:
             listener.mechanisms, config.authentication, users, dispatch, limited_log, machine, None
         )
 
-    def warn_if_open(self) -> None:
-        """Say so if anonymous clients can bypass the authorizer here."""
+    def warn_of_gaps(self) -> None:
+        """Say so if the listener protects less than the file seems to ask for."""
         listener = self._listener
+        if any(mechanism.session_max_ms for mechanism in listener.mechanisms.values()):
+            log.warning("connections.max.reauth.ms has no effect on the controller listener %s", listener.name)
         needs_certificate = listener.tls is not None and listener.tls.client_certificates == "need"
         has_authorizer = self._config.authorizer.authorizer_class_name is not None
         if has_authorizer and not listener.mechanisms and not needs_certificate and self._allows(_ANONYMOUS, ""):

@@ -48,6 +48,8 @@ class Gate:
         self.routes: dict[Channel, Callable[[], asyncio.BaseProtocol]] = {}
         """Makes the protocols of the channels that are served now."""
         self.serves_clients: Callable[[], bool] = lambda: False
+        self.is_too_early: Callable[[Hello], bool] = lambda _: False
+        """Whether a refused client should retry, because its user or ACL may be stored soon."""
         self._cluster_id = cluster_id
         self._status = status
         self._machine = machine
@@ -118,7 +120,7 @@ class Gate:
         try:
             await self._admit(preamble, hello, admission)
         except RefusedError as error:
-            preamble.send(Frame.REFUSED, str(error).encode())
+            preamble.send(Frame.UNAVAILABLE if self.is_too_early(hello) else Frame.REFUSED, str(error).encode())
             raise
         except ConnectionRefusedError as error:
             preamble.send(Frame.UNAVAILABLE, str(error).encode())

@@ -34,9 +34,11 @@ from corral.zookeeper.storage.files import CURRENT_EPOCH, MEMBERS, VERSION_DIREC
 if TYPE_CHECKING:
     from corral.node.admission import ListenerAdmission
     from corral.node.member_settings import MemberSettings
+    from corral.system.net.preamble import Hello
 
 log = logging.getLogger(__name__)
 
+_CLUSTER_ID: Final = "/cluster/id"
 _TICK_MS: Final = 250
 _INIT_LIMIT_MS: Final = 20_000
 """For a follower to receive the leader's snapshot."""
@@ -57,6 +59,7 @@ class Member:
         node = None if settings.secured is None else settings.secured.node
         self._dialer = Dialer(node, settings.cluster_id, machine, settings.node_id)
         self._gate = Gate(self._cluster_id, lambda: self.status().encode(), machine)
+        self._gate.is_too_early = self._is_too_early
         self._discovery = Discovery(settings)
         self._admissions: list[ListenerAdmission] = []
         self._runner: asyncio.Task[None] | None = None
@@ -81,7 +84,7 @@ class Member:
             await self.stop()
             raise
         for admission in self._admissions:
-            admission.warn_if_open()
+            admission.warn_of_gaps()
         self._runner = asyncio.get_running_loop().create_task(self._run(), name="controller quorum")
 
     async def _listen(self) -> None:
@@ -169,14 +172,20 @@ class Member:
         )
 
     def _read(self, path: str) -> bytes:
-        """The data of a znode as this member has it; empty if it has none."""
-        znode = self.peer.history.tree.nodes.get(path.encode()) if self.peer and self.peer.is_open else None
-        return b"" if znode is None else znode.data or b""
+        """The data of a znode as this member has it, or as a new cluster will; empty if there is none."""
+        nodes = self.peer.history.tree.nodes if self.peer is not None and self.peer.is_open else {}
+        if (znode := nodes.get(path.encode())) is not None:
+            return znode.data or b""
+        return b"" if _CLUSTER_ID.encode() in nodes else self._settings.record.znodes.get(path, "").encode()
+
+    def _is_too_early(self, hello: Hello) -> bool:
+        """A broker may connect while the controllers still import the users and ACLs of a takeover."""
+        return hello.node_id not in (None, *self.status().voters) and not self._read(_CLUSTER_ID)
 
     def _cluster_id(self) -> str | None:
         # Only a serving member knows that the znode is committed.
         is_serving = self.peer is not None and self.peer.server is not None
-        if self._dialer.cluster_id is None and is_serving and (data := self._read("/cluster/id")):
+        if self._dialer.cluster_id is None and is_serving and (data := self._read(_CLUSTER_ID)):
             self._dialer.cluster_id = json.loads(data)["id"]
         return self._dialer.cluster_id
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-import re2
-
 
 class InvalidPatternError(ValueError):
     """A text is not a regular expression of RE2."""
@@ -17,6 +15,9 @@ class InvalidPatternError(ValueError):
 
 def matching_topics(pattern: str, names: Iterable[str]) -> frozenset[str]:
     """The names that the whole expression matches. Raises InvalidPatternError."""
+    # Imported here because most brokers need less memory without it.
+    import re2
+
     options = re2.Options()
     options.log_errors = False
     # This bounds the time to compile an expression. The library keeps 128 compiled ones.

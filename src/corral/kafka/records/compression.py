@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import enum
+import functools
 import mmap
 import struct
 from collections.abc import Callable, Iterator
-from typing import Final, Literal
-
-import cramjam
+from typing import Any, Final, Literal
 
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.budget import Budget, OverBudgetError
@@ -43,7 +42,14 @@ _GZIP_INPUT_BYTES: Final = 64 * 1024
 _CHUNK_BYTES: Final = 1 << 20
 """At most this much memory is copied or cleared in one call, because such a call holds the GIL."""
 
-_FAILURES: Final[tuple[type[Exception], ...]] = (ProtocolError, cramjam.DecompressionError, zlib.error)  # type: ignore[assignment]
+
+@functools.cache
+def _cramjam() -> Any:
+    """Imported at the first use, because a broker that meets no compressed batch needs less memory without it."""
+    import cramjam
+
+    return cramjam
+
 
 _INPUT_NS: Final = (0, 128, 2, 2, 32)
 """By codec, the worst cost of a compressed byte: each of many tiny blocks may bring its own code tables."""
@@ -81,17 +87,17 @@ def compress(codec: Codec, data: Data, level: int | None = None) -> bytes:
     """The data as a batch stores it. ``level`` is for gzip, lz4 and zstd."""
     match codec:
         case Codec.GZIP:
-            return bytes(cramjam.gzip.compress(data, level))
+            return bytes(_cramjam().gzip.compress(data, level))
         case Codec.SNAPPY:
             out = bytearray(_SNAPPY_BLOCKS + struct.pack(">ii", 1, 1))
             for start in range(0, len(data), _SNAPPY_BLOCK_BYTES):
-                block = bytes(cramjam.snappy.compress_raw(data[start : start + _SNAPPY_BLOCK_BYTES]))
+                block = bytes(_cramjam().snappy.compress_raw(data[start : start + _SNAPPY_BLOCK_BYTES]))
                 out += struct.pack(">i", len(block)) + block
             return bytes(out)
         case Codec.LZ4:
             return _compress_lz4(data, level)
         case Codec.ZSTD:
-            return bytes(cramjam.zstd.compress(data, level))
+            return bytes(_cramjam().zstd.compress(data, level))
         case Codec.NONE:
             return bytes(data)
 
@@ -101,7 +107,7 @@ def _compress_lz4(data: Data, level: int | None) -> bytes:
     for start in range(0, len(data), _LZ4_BLOCK_BYTES):
         plain = data[start : start + _LZ4_BLOCK_BYTES]
         mode: Literal["default", "high_compression"] = "default" if level is None else "high_compression"
-        block = bytes(cramjam.lz4.compress_block(plain, mode=mode, compression=level, store_size=False))
+        block = bytes(_cramjam().lz4.compress_block(plain, mode=mode, compression=level, store_size=False))
         if len(block) < len(plain):
             out += struct.pack("<I", len(block)) + block
         else:
@@ -146,7 +152,7 @@ def decompress_view(codec: int, data: Data, budget: Budget, limit: int = LARGEST
     room = min(limit, budget.left_ns // _OUTPUT_NS)
     try:
         plain = _DECOMPRESSORS[codec](data, room, budget)
-    except _FAILURES as error:
+    except (ProtocolError, _cramjam().DecompressionError, zlib.error) as error:
         # The failure may have come at the very end.
         budget.decompressed_bytes += room
         budget.spend(min(room * _OUTPUT_NS, budget.left_ns))
@@ -168,7 +174,7 @@ def _expand(decompress_into: Callable[[Data, memoryview], int], data: Data, limi
         buffer = memoryview(bytearray(room) if room <= _CHUNK_BYTES else mmap.mmap(-1, room, mmap.MAP_PRIVATE))
         try:
             return buffer[: decompress_into(data, buffer)]
-        except cramjam.DecompressionError as error:
+        except _cramjam().DecompressionError as error:
             if "whole buffer" not in str(error):
                 raise
         if room >= limit:
@@ -223,14 +229,14 @@ def _snappy_chunks(data: Data, limit: int, budget: Budget) -> Iterator[Data]:
 
 
 def _decompress_snappy_block(block: Data, limit: int) -> memoryview:
-    if cramjam.snappy.decompress_raw_len(block) > limit:
+    if _cramjam().snappy.decompress_raw_len(block) > limit:
         raise TooLargeError
-    return memoryview(cramjam.snappy.decompress_raw(block))
+    return memoryview(_cramjam().snappy.decompress_raw(block))
 
 
 _DECOMPRESSORS: Final[dict[int, Callable[[Data, int, Budget], Data]]] = {
     Codec.GZIP: lambda data, limit, budget: _join(_gzip_chunks(data, limit, budget), limit),
     Codec.SNAPPY: _decompress_snappy,
-    Codec.LZ4: lambda data, limit, _: _expand(cramjam.lz4.decompress_into, data, limit),
-    Codec.ZSTD: lambda data, limit, _: _expand(cramjam.zstd.decompress_into, data, limit),
+    Codec.LZ4: lambda data, limit, _: _expand(_cramjam().lz4.decompress_into, data, limit),
+    Codec.ZSTD: lambda data, limit, _: _expand(_cramjam().zstd.decompress_into, data, limit),
 }

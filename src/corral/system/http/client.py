@@ -7,14 +7,12 @@ name are verified. A redirect never carries credentials to another origin, and n
 from __future__ import annotations
 
 import base64
-import http.client
 import socket
 import threading
 from contextlib import closing, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import urljoin
-from urllib.request import getproxies, proxy_bypass
 
 from corral.system.net.urls import Url, is_loopback, parse_url
 from corral.system.tls.contexts import client_context
@@ -120,6 +118,9 @@ class HttpClient:
             context: for HTTPS. None trusts the certificate authorities of this machine.
             uses_proxy: honour ``http_proxy``, ``https_proxy`` and ``no_proxy``.
         """
+        # Imported here because every broker imports this module, and few send a request.
+        import http.client
+
         self._timeout_s = timeout_s
         self._target = url.target
         self._headers = {"User-Agent": "corral"}
@@ -145,6 +146,8 @@ class HttpClient:
 
     def connect(self) -> None:
         """Connect, unless the connection is open. Raises OSError."""
+        import http.client
+
         if self._connection.sock is None:
             try:
                 self._connection.connect()
@@ -155,6 +158,8 @@ class HttpClient:
 
     def send(self, body: bytes | None, headers: Mapping[str, str], *, max_bytes: int) -> Response:
         """Send a GET, or a POST if there is a body. The response is truncated to ``max_bytes``. Raises OSError."""
+        import http.client
+
         self.connect()
         expired = threading.Event()
 
@@ -210,6 +215,8 @@ def _explain(error: Exception) -> str:
 
 
 def _find_proxy(url: Url) -> Url | None:
+    from urllib.request import getproxies, proxy_bypass
+
     proxy = getproxies().get(url.scheme)
     if proxy is None or is_loopback(url.host) or proxy_bypass(url.authority):
         return None

@@ -53,7 +53,7 @@ class Hello(NamedTuple):
     """None if the client does not know its cluster yet."""
     mechanism: str | None = None
     node_id: int | None = None
-    """What the client says of itself, for diagnosis only."""
+    """What the client says of itself. It proves nothing."""
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict()).encode()

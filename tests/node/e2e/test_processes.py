@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from corral.ops.processes.broker_arguments import is_port_taken
+from corral.ops.processes.node_status import ask_controller
 from corral.system.net.address import parse_address
 from tests.support.nodes import Nodes
 from tests.support.waiting import LIMIT_S, wait_until
@@ -76,6 +77,8 @@ def test_a_node_and_its_member_end_together(tmp_path: Path) -> None:
             )
             shell = ("shell", "--server", nodes.controllers[1], "--client-configuration", tmp_path / "client")
             assert "[orders]" in corral(*shell, "ls", "/brokers/topics")
+            node.send_signal(signal.SIGSTOP)
+            wait_until(lambda: ask_controller(nodes.config(1).node).mode == "leader", "the member serves alone")
             node.kill()
             wait_until(lambda: not is_port_taken(controller), "the member has ended")
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from pathlib import Path
 
 import pytest
 
 from corral import client
+from corral.kafka.log.dirs.directory import QUORUM_DATA
 from corral.kafka.server.quorum import QuorumError
 from corral.node.dialing import Dialer
 from corral.node.formatting import format_node
@@ -59,6 +61,36 @@ def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path) -> None:
             assert all(has(nodes, node_id, "/committed") for node_id in nodes.running)
             with pytest.raises(QuorumError, match="static"):
                 await nodes.running[256].quorum.remove_voter(0)
+
+    asyncio.run(scenario())
+
+
+def test_a_survivors_directory_revives_the_quorum_and_voters_become_dynamic(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+            for node_id in (1, 2, 3):
+                nodes.write(node_id, nodes.voters(1, 2, 3))
+            await nodes.start(1, 2, 3)
+            await put(nodes, 3, "/kept")
+            await nodes.stop(3)
+            for node_id in (1, 2):
+                await nodes.lose_disk(node_id)
+            await nodes.start(3, waits=False)
+            await until(lambda: nodes.running[3].peer)
+            await nodes.start(1, 2, waits=False)
+            await rounds_of_discovery(nodes, 1)
+            await rounds_of_discovery(nodes, 2)
+            assert (nodes.running[1].peer, nodes.running[2].peer) == (None, None)
+
+            await nodes.stop(1, 2, 3)
+            shutil.copytree(nodes.data(3) / QUORUM_DATA, nodes.data(1) / QUORUM_DATA, dirs_exist_ok=True)
+            for node_id in (1, 2, 3):
+                nodes.write(node_id, nodes.bootstrap(1, 2, 3))
+            await nodes.start(1, 2, 3)
+            await nodes.until_served(1, 2, 3)
+            assert all(has(nodes, node_id, "/kept") for node_id in (1, 2, 3))
+            await nodes.running[3].quorum.remove_voter(2)
+            await until(lambda: voters(nodes, 1) == {1, 3})
 
     asyncio.run(scenario())
 

@@ -123,3 +123,25 @@ def test_tls_with_certificates(tmp_path: Path) -> None:
                 assert await is_turned_away(address, context) is is_refused
 
     asyncio.run(scenario())
+
+
+def test_tokens_over_tls(tmp_path: Path) -> None:
+    module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
+    lines = (
+        "listener.security.protocol.map=CONTROLLER:SASL_SSL",
+        f"ssl.keystore.location={write_pem(tmp_path / 'node.pem', 'CN=node')}",
+        f"ssl.truststore.location={write_trust(tmp_path / 'trust.pem')}",
+        "sasl.mechanism.controller.protocol=OAUTHBEARER\nsasl.enabled.mechanisms=OAUTHBEARER",
+        f'listener.name.controller.oauthbearer.sasl.jaas.config={module} required unsecuredLoginStringClaim_sub="n";',
+        AUTHORIZER,
+        "super.users=User:n",
+    )
+
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2)) as nodes:
+            for node_id in (1, 2):
+                nodes.write(node_id, nodes.voters(1, 2), *lines)
+            await nodes.start(1, 2)
+            assert [voter.node_id for voter in (await nodes.running[1].quorum.describe()).voters] == [1, 2]
+
+    asyncio.run(scenario())

@@ -15,12 +15,13 @@ from tests.support.console.visitor import Visitor
 from tests.support.waiting import wait_until
 
 
-def processes_in(directory):
+def processes_in(directory, argument=b""):
     """The demo and all its descendants have the directory in TMPDIR."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if f"TMPDIR={directory}".encode() in (process / "environ").read_bytes():
+            is_ours = f"TMPDIR={directory}".encode() in (process / "environ").read_bytes()
+            if is_ours and argument in (process / "cmdline").read_bytes():
                 found.append(int(process.name))
     return found
 
@@ -99,9 +100,7 @@ def test_what_is_missing_is_named_and_the_rest_runs(tmp_path, tmp_path_factory):
 @pytest.mark.parametrize("victim", ["demo", "broker"])
 def test_nothing_stays_after_a_kill_during_the_start(tmp_path, victim):
     def brokers():
-        return [
-            pid for pid in processes_in(tmp_path) if b"--zookeeper-port" in Path(f"/proc/{pid}/cmdline").read_bytes()
-        ]
+        return processes_in(tmp_path, b"--zookeeper-port")
 
     with demo(tmp_path, "--no-database") as process:
         wait_until(brokers, "the broker is starting")

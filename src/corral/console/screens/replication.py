@@ -50,12 +50,14 @@ def _target(settings: dict[str, Any]) -> str:
 
 
 def _place(server: Any) -> str:
-    """Where a database is, for people."""
+    """Where a database or a source of topics is, for people."""
     if isinstance(server, str):
         return server
     if not isinstance(server, dict):
         return ""
-    return str(server.get("socket") or f"{server.get('host', '127.0.0.1')}:{server.get('port', 3306)}")
+    return str(
+        server.get("brokers") or server.get("socket") or f"{server.get('host', '127.0.0.1')}:{server.get('port', 3306)}"
+    )
 
 
 async def _list(call: Call) -> object:

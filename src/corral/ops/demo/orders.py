@@ -94,7 +94,7 @@ class OrderTable:
         )
 
     def add(self, orders: Sequence[Order], status: str) -> None:
-        """Store new orders. The server numbers none, so a row that a user has inserted may take the place of one."""
+        """Store new orders. A user may have inserted a row with the same id, which then stays."""
         rows = [(*order, status) for order in orders]
         self._cursor.executemany("INSERT IGNORE INTO orders VALUES (%s, %s, %s, %s, %s, %s)", rows)
 

@@ -84,7 +84,7 @@ export async function showAcls(context) {
           acl.is_prefix && [" ", h("span.chip", "prefix")],
         ],
       },
-      { title: "Host", cell: (acl) => acl.host },
+      { title: "Host", cell: (acl) => (acl.host === "*" ? h("span.faint", "any host") : acl.host) },
     ],
     create: { title: "New ACL", run: () => addAcl(address, operations, context.topic) },
     actions: [{ title: "Delete", run: drop }],

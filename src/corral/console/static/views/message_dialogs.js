@@ -100,6 +100,14 @@ export function writeMessage(context, message, schemas) {
   const value = partEditor("value", message, schemas.value_schema);
   const headers = headerEditor(message.headers ?? []);
   const partition = h("input", { type: "number", min: 0, placeholder: "the key decides", value: message.partition });
+  // The partition of the original is that of its key.
+  key.element.addEventListener(
+    "input",
+    () => {
+      if (partition.value === String(message.partition)) partition.value = "";
+    },
+    { once: true },
+  );
   const send = () => {
     const wanted = { partition: partition.value === "" ? null : Number(partition.value), headers: headers.read() };
     return post(

@@ -23,12 +23,12 @@ async function openList(context) {
   const place = h("div");
   const columns = [
     { title: "Task", cell: (task) => [h("b.inline", task.name), task.group && h("span.faint", ` in ${task.group}`)] },
-    { title: "From", cell: (task) => task.source },
-    { title: "To", cell: (task) => task.target },
+    { title: "From", cell: (task) => task.source, wide: true },
+    { title: "To", cell: (task) => task.target, wide: true },
     { title: "State", cell: (task) => [taskState(task.state), task.report.reason && h(".faint", task.report.reason)] },
     { title: "Lag", cell: (task) => taskLag(task), number: true },
     { title: "Rows/s", cell: (task) => rowRate(task), number: true },
-    { title: "Run by", cell: (task) => task.workers[0] || "–" },
+    { title: "Run by", cell: (task) => task.workers[0] || "–", wide: true },
   ];
   const load = async () => {
     const { tasks, alarms, now_ms } = await get(path`${context.cluster}/replication`);

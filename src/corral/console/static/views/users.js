@@ -43,7 +43,11 @@ async function open(context) {
     );
   /** @param {User} user */
   const acls = (user) =>
-    h("a", { href: `${context.link("", "acls")}?${new URLSearchParams({ search: `User:${user.name}` })}` }, "Show");
+    h(
+      "a",
+      { href: `${context.link("", "acls")}?${new URLSearchParams({ search: `User:${user.name}` })}` },
+      "Show ACLs",
+    );
   const list = await listing(context, {
     what: "users",
     load: async () => {

@@ -11,6 +11,7 @@ from corral.kafka.log.config import LISTED_IF_SET, TOPIC_KEYS, ConfigType, LogCo
 from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
 from corral.kafka.server.config.known_keys import Scope, known_keys
+from corral.kafka.server.config.node_reading import NODE_DEFAULTS
 from corral.system.settings.redaction import redact_text
 
 
@@ -135,6 +136,11 @@ def _synonyms(configs: TopicConfigs, names: list[str]) -> Iterator[DescribeConfi
     """
     defaults = {name: key.default for name in names if (key := known_keys().get(name)) and key.default is not None}
     static = configs.static
+    if "zookeeper.connect" not in static:
+        # A node of Kafka 4 has its other defaults among the settings of its file.
+        of_node = {name: text for name, text in NODE_DEFAULTS.items() if static.get(name) == text and name in names}
+        defaults |= of_node
+        static = {name: text for name, text in static.items() if name not in of_node} if of_node else static
     if "node.id" in names and "broker.id" in static:
         static = {**static, "node.id": static["broker.id"]}
     places: list[tuple[Mapping[str, str], Source]] = [

@@ -17,6 +17,7 @@ from corral.kafka.protocol.messages import (
     data,
     groups,
     offsets,
+    quorum,
     security,
     share_groups,
     share_state,
@@ -40,6 +41,7 @@ from corral.kafka.server.handlers.log_offsets import LogOffsetHandlers
 from corral.kafka.server.handlers.markers import MarkerHandlers
 from corral.kafka.server.handlers.metadata import MetadataHandlers
 from corral.kafka.server.handlers.offsets import OffsetHandlers
+from corral.kafka.server.handlers.quorum import QuorumHandlers
 from corral.kafka.server.handlers.quotas import QuotaHandlers
 from corral.kafka.server.handlers.sasl import SaslHandlers
 from corral.kafka.server.handlers.security import ScramHandlers
@@ -69,6 +71,13 @@ HANDLERS: Final[Mapping[type, Mapping[type[Message], Callable[[Any, Request], Aw
         cluster.MetadataRequest: MetadataHandlers.describe_topics,
         cluster.DescribeTopicPartitionsRequest: MetadataHandlers.describe_partitions,
         cluster.DescribeClusterRequest: MetadataHandlers.describe_cluster,
+    },
+    QuorumHandlers: {
+        quorum.DescribeQuorumRequest: QuorumHandlers.describe,
+        quorum.AddRaftVoterRequest: QuorumHandlers.add_voter,
+        quorum.RemoveRaftVoterRequest: QuorumHandlers.remove_voter,
+        quorum.UnregisterBrokerRequest: QuorumHandlers.unregister_broker,
+        quorum.UnregisterControllerRequest: QuorumHandlers.unregister_controller,
     },
     LogOffsetHandlers: {
         data.ListOffsetsRequest: LogOffsetHandlers.list_offsets,

@@ -96,6 +96,11 @@ def _plan(reporter: Reporter, config: BrokerConfig, node: NodeSettings, options:
     if running and not options.is_dry_run:
         raise OpsError(f"{running}. Stop the whole cluster first")
     conversion = convert(log.image)
+    if node.voters and node.voters.keys() != {node_id for node_id, _, _ in voters}:
+        conversion.blockers.append(
+            "controller.quorum.voters names other voters than the metadata log. Replace it by "
+            "controller.quorum.bootstrap.servers"
+        )
     if running:
         conversion.notes.append(f"{running}. The takeover itself needs a stopped cluster")
     elif log.torn_bytes:

@@ -92,10 +92,13 @@ class KafkaBroker:
 
     def start(self) -> None:
         """Return once it answers."""
-        self._begin()
+        self.launch()
+        self.wait_until_ready()
+
+    def wait_until_ready(self) -> None:
         wait_until(self._answers, "the broker answers", LIMIT_S)
 
-    def _begin(self) -> None:
+    def launch(self) -> None:
         with self._output.open("ab") as output:
             self._process = subprocess.Popen(
                 [*self.within, *self.command, str(self.properties)], stdout=output, stderr=subprocess.STDOUT
@@ -106,7 +109,7 @@ class KafkaBroker:
         if self._process.poll() is not None:
             said = self._output.read_text(errors="replace")[-5000:]
             assert _TOO_EARLY in said, said
-            self._begin()
+            self.launch()
             return False
         try:
             socket.create_connection((self.host, self.port), timeout=1).close()

@@ -1,0 +1,70 @@
+"""Kafka 4's tools say the same about one node before and after Corral takes it over."""
+
+from __future__ import annotations
+
+import re
+import signal
+
+import pytest
+from click.testing import CliRunner
+
+from corral.cli.main import corral
+from tests.support.interop.kafka4_tools import Tools
+from tests.support.interop.kafka_brokers import CORRAL
+from tests.support.interop.kraft_broker import KraftBroker
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.interop
+
+DESCRIBE_TOPIC = "TopicCommand {} --describe --topic t --partition-size-limit-per-response 2"
+BEFORE_UPGRADE = (
+    DESCRIBE_TOPIC,
+    # After the upgrade, Kafka's voters have directory ids.
+    "MetadataQuorumCommand {} describe --status",
+    "MetadataQuorumCommand {} describe --replication",
+    "ConfigCommand {} --entity-type broker-loggers --entity-name 0 --alter --add-config root=WARN",
+)
+UPGRADE = "FeatureCommand {} upgrade --release-version 4.4"
+DESCRIBE_FEATURES = "FeatureCommand {} describe"
+CHANGING = re.compile(r"(Epoch|HighWatermark): +\d+|(?<=\t)\d\d+ *(?=\t)|(?<=LogEndOffset) +")
+
+
+def outputs(tools, server):
+    wait_until(lambda: tools.run(DESCRIBE_TOPIC.format(server)).output.count("Leader: 0") == 5)
+    results = {command: tools.run(command.format(server)) for command in (*BEFORE_UPGRADE, UPGRADE)}
+    wait_until(lambda: "FinalizedVersionLevel: 0" not in tools.run(DESCRIBE_FEATURES.format(server)).output)
+    results[DESCRIBE_FEATURES] = tools.run(DESCRIBE_FEATURES.format(server))
+    assert {result.status for result in results.values()} == {0}, results
+    for refused in "upgrade --release-version 4.0", "upgrade --feature unknown=1":
+        status, output = tools.run(f"FeatureCommand {server} {refused}")
+        assert (status, "Invalid update version" in output) == (1, True), output
+    return {command: CHANGING.sub("N", result.output) for command, result in results.items()}
+
+
+@pytest.mark.timeout(900)
+def test_one_node(tmp_path):
+    with KraftBroker(tmp_path) as node, Tools(tmp_path) as tools:
+        server = f"--bootstrap-server {node.address}"
+
+        def take_over():
+            node.end(signal.SIGTERM)
+            result = CliRunner().invoke(corral, ["takeover", str(node.properties)])
+            assert result.exit_code == 0, result.output
+
+        # Until Corral has started, the way back is to start Apache Kafka again.
+        assert (
+            tools.run(f"TopicCommand {server} --create --topic t --partitions 5 --config retention.ms=-1").status == 0
+        )
+        take_over()
+        node.start()
+        expected = outputs(tools, server)
+        take_over()
+        node.command = CORRAL
+        node.start()
+        for command, output in outputs(tools, server).items():
+            assert output == expected[command], f"Corral:\n{output}Kafka:\n{expected[command]}"
+
+        assert tools.run(f"ClusterTool unregister {server} --id 7").status == 0
+        assert "Broker 0 is running" in tools.run(f"ClusterTool unregister {server} --id 0").output
+        voter = "--controller-id 0 --controller-directory-id AAAAAAAAAAAAAAAAAAAAAA"
+        assert tools.run(f"MetadataQuorumCommand {server} remove-controller {voter}").status == 1

@@ -1,0 +1,287 @@
+"""``corral takeover``, and the first start after it, on directories that the tests build."""
+
+import asyncio
+import shutil
+import socket
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+from click.testing import CliRunner
+
+import corral
+from corral.cli.main import corral as command
+from corral.kafka.kraft import importing
+from corral.kafka.kraft import records as r
+from corral.kafka.kraft.takeover import TAKEOVER_FILE, ZNODES_FILE, Takeover
+from corral.kafka.metadata.config_changes import Change, Operation
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages import quorum
+from corral.kafka.protocol.messages.security import DescribeUserScramCredentialsRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
+from corral.ops.processes.broker_services import make_services
+from corral.system.disk.lock import DirectoryLock
+from corral.system.errors import StorageError
+from corral.testing import Server
+from tests.support.certificates import client_context, write_pem, write_trust
+from tests.support.interop.peers import free_port
+from tests.support.kafka.kraft_logs import (
+    CLUSTER_ID,
+    NO_OPERATION,
+    VERSION,
+    acl,
+    config,
+    file_contents,
+    topic,
+    voters,
+    write_identity,
+    write_segment,
+    write_snapshot,
+)
+from tests.support.kafka.running_broker import KafkaConnection, run
+from tests.support.waiting import until
+
+
+class Node:
+    def __init__(self, directory, node_id=1, roles="broker,controller", ports=None, records=(), more=""):
+        """``ports`` are those of a dynamic quorum. Without them the node is its own static one."""
+        self.logs, self.file = directory / f"logs{node_id}", directory / f"{node_id}.properties"
+        self.controller_port = (ports or {}).get(node_id) or free_port()
+        listeners = {
+            "broker": "PLAINTEXT://127.0.0.1:0",
+            "controller": f"CONTROLLER://127.0.0.1:{self.controller_port}",
+        }
+        controllers = f"controller.quorum.voters={node_id}@127.0.0.1:{self.controller_port}"
+        if ports:
+            controllers = f"controller.quorum.bootstrap.servers={','.join(f'127.0.0.1:{p}' for p in ports.values())}"
+        self.file.write_text(
+            f"process.roles={roles}\nnode.id={node_id}\n{controllers}\ncontroller.listener.names=CONTROLLER\n"
+            f"listeners={','.join(listeners[role] for role in roles.split(','))}\nlog.dirs={self.logs}\n{more}"
+        )
+        write_identity(self.logs, node_id)
+        if records:
+            write_segment(self.logs, [*([voters(ports)] if ports else []), VERSION, *records])
+
+    @asynccontextmanager
+    async def running(self):
+        args = BrokerArguments(self.file)
+        services = make_services(args.read().config, args)
+        await services.start()
+        try:
+            yield services
+        finally:
+            await services.stop()
+
+    def refuses_to_start(self, reason):
+        before = file_contents(self.logs)
+        with pytest.raises(StorageError, match=reason):
+            run(self.running().__aenter__())
+        assert file_contents(self.logs) == before
+
+
+def takeover(*arguments, status=0):
+    words = [str(getattr(argument, "file", argument)) for argument in arguments]
+    result = CliRunner().invoke(command, ["takeover", *words], catch_exceptions=False)
+    assert result.exit_code == status, result.output
+    return result.output
+
+
+def test_a_node_starts_only_after_a_complete_and_current_takeover(tmp_path):
+    node = Node(tmp_path, records=topic("t", isr=[], leader=-1, leader_epoch=4, eligible_leader_replicas=[1]))
+    node.refuses_to_start("run `corral takeover server.properties` on each node")
+    (node.logs / "meta.properties").unlink()
+    node.refuses_to_start("corral takeover")
+    write_identity(node.logs, 1)
+
+    apache_files = file_contents(node.logs)
+    assert "topics: 1, partitions: 1" in takeover("--dry-run", node)
+    assert file_contents(node.logs) == apache_files
+    takeover(node)
+    assert (node.logs / ZNODES_FILE).stat().st_mode & 0o077 == 0
+    (node.logs / TAKEOVER_FILE).unlink()  # as if it was interrupted
+    node.refuses_to_start("corral takeover")
+    takeover(node)
+    assert file_contents(node.logs).items() > apache_files.items()
+
+    write_segment(node.logs, topic("later"), offset=3)
+    node.refuses_to_start("Apache Kafka has run here since")
+    takeover(node)
+
+    async def serve(create=None):
+        async with node.running() as services, await KafkaConnection.open(services) as client:
+            await until(lambda: services.broker.metadata.leader("t", 0) == 1)
+            assert services.broker.metadata.partition("t", 0).leader_epoch > 4
+            assert services.broker.member.cluster_id == CLUSTER_ID
+            if create:
+                await client.create_topic(create)
+            await until(lambda: set(services.broker.metadata.topics) == {"t", "later", "own"})
+
+    run(serve("own"))
+    assert not (node.logs / ZNODES_FILE).exists()
+    assert "already taken over" in takeover(node)
+
+    write_segment(node.logs, [NO_OPERATION], offset=5)
+    assert "both Corral and Apache Kafka have run" in takeover(node, status=1)
+    shutil.rmtree(node.logs / "__cluster_metadata-0")
+    run(serve())
+
+    # Apache's metadata is out of date now, so it must not replace Corral's.
+    shutil.rmtree(node.logs / "__cluster_metadata-1")
+    assert "already taken over" in takeover(node)
+    node.refuses_to_start("has no metadata")
+
+
+def test_omissions_need_consent_and_blockers_have_none(tmp_path):
+    omitting = [*topic("t"), config(16, "all", "metrics", "*"), acl("x", operation=15)]
+    node = Node(tmp_path, records=omitting)
+    assert "not carried over: the client metrics subscription all" in takeover(node, status=1)
+    assert "1 replicas of this node have no log here: t-0" in takeover("--dry-run", node)
+    opened = takeover("--accept-omissions", "--override", "allow.everyone.if.no.acl.found=true", node, status=1)
+    assert "can open its resource to everyone" in opened
+
+    unsafe = Node(tmp_path, 2, records=[config(4, "2", "listener.name.plaintext.sasl.enabled.mechanisms", "PLAIN")])
+    assert "refused: Corral cannot follow the dynamic config" in takeover("--accept-omissions", node, unsafe, status=1)
+    assert Takeover.read(node.logs) is None
+    takeover("--accept-omissions", node)
+    assert Takeover.read(node.logs).end == (1, 5)
+
+
+def test_running_and_wrong_nodes_are_refused(tmp_path):
+    node, other = Node(tmp_path, records=topic("t")), Node(tmp_path, 2, records=[bytes([1, 99, 0, 0])])
+    with DirectoryLock(node.logs, ".lock", keeps_out_java=True):
+        assert "a running node uses" in takeover(node, status=1)
+        assert "needs a stopped cluster" in takeover("--dry-run", node)
+    assert "record type 99" in takeover(node, other, status=1)
+    write_segment(other.logs, [voters({2: other.controller_port, 3: free_port()}), VERSION])
+    assert "names other voters than the metadata log" in takeover(other, status=1)
+    write_segment(other.logs, [VERSION])
+    write_identity(other.logs, 2, "another")
+    assert "different clusters" in takeover(node, other, status=1)
+    write_identity(other.logs, 3)
+    assert "belongs to node 3" in takeover(other, status=1)
+    with socket.create_server(("127.0.0.1", node.controller_port)):
+        assert "not Corral's runs at" in takeover(node, status=1)
+        assert Takeover.read(node.logs) is None
+        takeover("--no-probe", node)
+
+
+def test_a_formatted_node_needs_no_command(tmp_path):
+    ports = {1: free_port()}
+    node = Node(tmp_path, ports=ports)
+    user = r.UserScramCredentialRecord(
+        name="ann", mechanism=1, salt=b"s", stored_key=b"k", server_key=b"v", iterations=1
+    )
+    write_snapshot(node.logs, [voters(ports), VERSION, user], 0, epoch=0)
+
+    async def test():
+        async with node.running() as services, await KafkaConnection.open(services) as client:
+            described = await client.ask(DescribeUserScramCredentialsRequest(users=None), 0)
+            assert [result.user for result in described.results] == ["ann"]
+            assert services.broker.member.cluster_id == CLUSTER_ID
+
+    run(test())
+
+
+def test_the_newest_copy_of_a_majority_is_imported_and_voters_change(tmp_path):
+    ports = {node_id: free_port() for node_id in (1, 2, 3)}
+    common = topic("t", (10,))
+    deposed = Node(tmp_path, 1, "controller", ports, [*common, *topic("uncommitted", (10,), partitions=5)])
+    newest, late = (Node(tmp_path, node_id, "controller", ports, common) for node_id in (2, 3))
+    write_segment(newest.logs, topic("committed", (10,)), offset=4, epoch=2)
+    broker = Node(tmp_path, 10, "broker", ports, common)
+    takeover(deposed, newest, broker)
+    listener = quorum.QuorumListener(name="CONTROLLER", host="127.0.0.1", port=ports[3])
+    wanted = quorum.DescribeQuorumRequestTopic(
+        topic_name="__cluster_metadata", partitions=[quorum.DescribeQuorumRequestPartition()]
+    )
+
+    async def test():
+        async with AsyncExitStack() as stack:
+            await asyncio.gather(*(stack.enter_async_context(node.running()) for node in (deposed, newest)))
+            services = await stack.enter_async_context(broker.running())
+            await until(lambda: services.broker.metadata.leader("committed", 0) == 10)
+            assert set(services.broker.metadata.topics) == {"t", "committed"}
+            await asyncio.to_thread(takeover, late)
+            await stack.enter_async_context(late.running())
+            client = await stack.enter_async_context(await KafkaConnection.open(services))
+
+            async def ask(request):
+                """Elections make requests time out."""
+                while (response := await client.ask(request, 0)).error_code == ErrorCode.REQUEST_TIMED_OUT:
+                    await asyncio.sleep(0.05)
+                return response
+
+            async def members():
+                state = (await ask(quorum.DescribeQuorumRequest(topics=[wanted]))).topics[0].partitions[0]
+                return [voter.replica_id for voter in state.current_voters], state.observers[-1].replica_id
+
+            remove = quorum.RemoveRaftVoterRequest(cluster_id=CLUSTER_ID, voter_id=3)
+            add = quorum.AddRaftVoterRequest(cluster_id=None, voter_id=3, listeners=[listener])
+            unregister = quorum.UnregisterControllerRequest(controller_id=3)
+            assert await members() == ([1, 2, 3], 10)
+            assert (await ask(add)).error_code == ErrorCode.DUPLICATE_VOTER
+            assert (await ask(unregister)).error_code == ErrorCode.INVALID_REQUEST
+            await ask(remove)
+            assert await members() == ([1, 2], 10)
+            assert (await ask(remove)).error_code == ErrorCode.VOTER_NOT_FOUND
+            assert (await ask(unregister)).error_code == 0
+            await ask(add)
+            assert await members() == ([1, 2, 3], 10)
+
+    run(test())
+
+
+def test_an_interrupted_import_is_repeated_and_a_foreign_cluster_refused(tmp_path, monkeypatch):
+    node = Node(tmp_path, records=topic("t", partitions=300))
+    takeover(node)
+    prepared = Takeover.read(node.logs)
+    znodes, batches = prepared.read_znodes(), importing._batches
+
+    def interrupted(znodes):
+        yield next(batches(znodes))
+        raise InterruptedError
+
+    async def test(address):
+        async with corral.connect(f"{address}/foreign") as zookeeper:
+            await zookeeper.ensure("/cluster")
+            await zookeeper.create("/cluster/id", b'{"id":"%s"}' % CLUSTER_ID.encode())
+            with pytest.raises(StorageError, match="started without KRaft's metadata"):
+                await importing.finish_takeover(zookeeper, prepared)
+        async with corral.connect(address) as zookeeper:
+            with monkeypatch.context() as patch, pytest.raises(InterruptedError):  # noqa: PT012
+                patch.setattr(importing, "_batches", interrupted)
+                await importing.finish_takeover(zookeeper, prepared)
+            assert await zookeeper.exists("/brokers/topics/t") is not None
+            assert await zookeeper.exists("/cluster/id") is None
+            empty_node = asyncio.create_task(importing.finish_takeover(zookeeper, None))
+            await importing.finish_takeover(zookeeper, prepared)
+            await empty_node
+            assert {path: (await zookeeper.get(path)).data for path in znodes} == znodes
+
+    with Server() as server:
+        run(test(server.address))
+
+
+def test_dynamic_passwords_need_no_encoder_secret(tmp_path):
+    old, new = (write_pem(tmp_path / f"{name}.pem", f"CN={name}") for name in ("old", "new"))
+    prefix = "listener.name.plaintext.ssl"
+    more = (
+        "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT\ninter.broker.listener.name=PLAINTEXT\n"
+        f"ssl.keystore.type=PEM\nssl.keystore.location={old}\n"
+        f"ssl.truststore.type=PEM\nssl.truststore.location={write_trust(tmp_path / 'trust.pem')}\n"
+    )
+    stored = [config(4, "1", f"{prefix}.keystore.location", str(new)), config(4, "1", f"{prefix}.key.password", "p")]
+    node = Node(tmp_path, records=stored, more=more)
+    takeover(node)
+
+    async def test():
+        async with node.running() as services:
+            context = client_context(tmp_path)
+            _, writer = await asyncio.open_connection("127.0.0.1", services.broker.port, ssl=context)
+            assert writer.get_extra_info("peercert")["subject"][-1] == (("commonName", "new"),)
+            writer.transport.abort()
+            change = Change(f"{prefix}.key.password", Operation.SET, "q")
+            assert (
+                services.broker.dynamic_configs.change("brokers/1", [change], is_replacement=False)[change.name] == "q"
+            )
+
+    run(test())

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from corral.timeline.changes import read_images
 from corral.timeline.decoding import UnreadableError, as_json, decode_json
@@ -19,7 +19,11 @@ if TYPE_CHECKING:
 
 _SEPARATOR: Final = "\x1e"
 """JSON text cannot contain it."""
+_PIECE: Final = 1024
+"""Records in one text. DuckDB splits texts of this size three times as fast as one text with all."""
 _DEFAULTS: Final = {"message": "record", "kafka": "NULL", "weight": "1", "row_key": "''"}
+
+T = TypeVar("T")
 
 
 class Message(Protocol):
@@ -92,11 +96,12 @@ class Loader:
         empty = len(messages) - len(values)
         if self._decoder is not decode_json:
             return Loaded(empty, size, self.decode(messages, positions))
-        text = _join_if_text(values)
-        if text is None:
+        texts = [
             # Only the damaged messages take the way through Python: two parsers could read the others differently.
-            text = _SEPARATOR.join([_join_if_text([value]) or "" for value in values])
-        self._fill(messages, text, positions, {} if not empty else {"message": positions})
+            _join_if_text(piece) or _SEPARATOR.join([_join_if_text([value]) or "" for value in piece])
+            for piece in _divide(values)
+        ]
+        self._fill(messages, texts, positions, {} if not empty else {"message": positions})
         return Loaded(empty, size, [])
 
     def decode(self, messages: Sequence[Message], positions: Sequence[int]) -> list[Problem]:
@@ -126,30 +131,36 @@ class Loader:
             texts += map(as_json, records)
             places += [position] * len(records)
         # Half of a surrogate pair, which JSON can write, is not text for others.
-        text = _SEPARATOR.join(texts).encode("utf-8", "replace").decode()
+        pieces = [_SEPARATOR.join(piece).encode("utf-8", "replace").decode() for piece in _divide(texts)]
         columns: dict[str, Iterable[object]] = {"message": places}
         if images:
             columns |= {"weight": (image.weight for image in images), "row_key": (image.key for image in images)}
-        self._fill(messages, text, places, columns)
+        self._fill(messages, pieces, places, columns)
         return problems
 
     def _fill(
-        self, messages: Sequence[Message], text: str, positions: Sequence[int], columns: dict[str, Iterable[object]]
+        self,
+        messages: Sequence[Message],
+        pieces: list[str],
+        positions: Sequence[int],
+        columns: dict[str, Iterable[object]],
     ) -> None:
-        """Each column travels as one text, which is much faster than a list. Missing columns get their defaults."""
+        """Values travel as joined texts, which is much faster than a list. Missing columns get their defaults."""
         if self._kafka_fields:
             columns["kafka"] = (self._kafka_text(messages[position]) for position in positions)
-        texts = {"value": text} | {name: _SEPARATOR.join(map(str, values)) for name, values in columns.items()}
-        split = ", ".join(
-            f"unnest(string_split(${number}, chr({ord(_SEPARATOR)}))) AS {name}" for number, name in enumerate(texts, 1)
-        )
+        texts = {"value": pieces} | {
+            name: [_SEPARATOR.join(piece) for piece in _divide(list(map(str, values)))]
+            for name, values in columns.items()
+        }
+        joined = ", ".join(f"unnest(${number}::VARCHAR[]) AS {name}" for number, name in enumerate(texts, 1))
+        split = ", ".join(f"unnest(string_split({name}, chr({ord(_SEPARATOR)}))) AS {name}" for name in texts)
         selected = {name: name if name in texts else default for name, default in _DEFAULTS.items()}
         self._connection.execute(
             "CREATE OR REPLACE TEMP TABLE messages AS SELECT row_number() OVER () - 1 AS record, "
             f"TRY_CAST({selected['message']} AS INTEGER) AS message, value, "
             f"CAST({selected['kafka']} AS VARCHAR) AS kafka, "
             f"TRY_CAST({selected['weight']} AS INTEGER) AS weight, {selected['row_key']} AS row_key "
-            f"FROM (SELECT {split}) WHERE {bool(positions)}",
+            f"FROM (SELECT {split} FROM (SELECT {joined}))",
             list(texts.values()),
         )
 
@@ -187,6 +198,10 @@ class Loader:
             except (UnreadableError, IndexError):
                 return None
         return data.decode("utf-8", "replace")
+
+
+def _divide(values: Sequence[T]) -> Iterator[Sequence[T]]:
+    return (values[start : start + _PIECE] for start in range(0, len(values), _PIECE))
 
 
 def _join_if_text(values: Sequence[bytes]) -> str | None:

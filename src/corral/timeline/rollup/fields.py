@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from corral.timeline.specification.model import Path, Specification, Transform
 
 _IS_OBJECT: Final = (
-    "(starts_with(value, '{') OR starts_with(ltrim(value, chr(32) || chr(9) || chr(10) || chr(13)), '{'))"
+    "CASE WHEN starts_with(value, '{') THEN true "
+    "ELSE starts_with(ltrim(value, chr(32) || chr(9) || chr(10) || chr(13)), '{') END"
 )
 READABLE: Final = f"({_IS_OBJECT} AND json_valid(value))"
 """Whether the text of a message is a JSON object."""
@@ -138,7 +139,7 @@ class FieldTable:
                     sources.append((matches, "'ARRAY'"))
                     continue
                 texts.append(written)
-                value = f"texts[{len(texts)}]"
+                value = f"text{len(texts)}"
                 if name in typed:
                     types.append(written)
                     sources.append((value, f"types[{len(types)}]"))
@@ -150,21 +151,22 @@ class FieldTable:
             sources = sources or [("CAST(NULL AS VARCHAR)", "''")]
             of_source = " ".join(f"WHEN {value} IS NOT NULL THEN {kind}" for value, kind in sources)
             columns.append(f"coalesce({', '.join(value for value, _ in sources)}) AS {field.text}")
-            columns.append(f"CASE {of_source} END AS {field.kind}")
+            columns.append(f"{sources[0][1] if len(sources) == 1 else f'CASE {of_source} END'} AS {field.kind}")
         kinds = [
             f"{field.text}, {kind_of(*field, has_numbers_as_text=self._given.has_numbers_as_text)} AS {field.kind}"
             for field in self.raw.values()
         ]
         # The path to the whole record is there so that the list is not empty.
-        extracted = (
-            f"CASE WHEN {_IS_OBJECT} THEN TRY(json_extract_string(value, [{', '.join(texts) or text('$')}])) END"
-        )
-        json_types = f"CASE WHEN {_IS_OBJECT} THEN TRY(json_type(value, [{', '.join(types)}])) END" if types else "NULL"
+        extracted = f"TRY(json_extract_string(object, [{', '.join(texts) or text('$')}]))"
+        json_types = f"TRY(json_type(object, [{', '.join(types)}]))" if types else "NULL"
+        # Elements of lists are slow to get, so each is taken once.
+        elements = ["texts IS NOT NULL AS readable", *(f"texts[{n}] AS text{n}" for n in range(1, len(texts) + 1))]
         kept = ["record", "message", "weight", "row_key", "readable"]
         self._connection.execute(
             f"CREATE OR REPLACE TEMP TABLE fields AS SELECT {', '.join(kept + kinds)} "
-            f"FROM (SELECT {', '.join(kept + columns)} FROM (SELECT *, texts IS NOT NULL AS readable "
-            f"FROM (SELECT *, {extracted} AS texts, {json_types} AS types FROM messages)))"
+            f"FROM (SELECT {', '.join(kept + columns)} FROM (SELECT *, {', '.join(elements)} "
+            f"FROM (SELECT *, {extracted} AS texts, {json_types} AS types "
+            f"FROM (SELECT *, CASE WHEN {_IS_OBJECT} THEN value END AS object FROM messages))))"
         )
 
     def add_transforms(self, transforms: Sequence[Transform]) -> None:

@@ -57,7 +57,8 @@ def kind_of(text: str, json_type: str, *, has_numbers_as_text: bool) -> str:
         rf"WHEN regexp_full_match({text}, '\[(({_NUMBER}|null),?)*\]') THEN '{Kind.DOUBLES}' ELSE '{Kind.STRINGS}' END"
     )
     return (
-        f"CASE WHEN {text} IS NULL THEN '{Kind.NULL}' ELSE CASE {json_type} WHEN 'VARCHAR' THEN {of_string} "
+        f"CASE WHEN {text} IS NULL THEN '{Kind.NULL}' WHEN {json_type} IS NULL THEN '{Kind.STRING}' "
+        f"ELSE CASE {json_type} WHEN 'VARCHAR' THEN {of_string} "
         f"WHEN 'BIGINT' THEN '{Kind.LONG}' WHEN 'DOUBLE' THEN '{Kind.DOUBLE}' "
         f"WHEN 'UBIGINT' THEN CASE WHEN {fits} THEN '{Kind.LONG}' ELSE '{Kind.DOUBLE}' END "
         f"WHEN 'BOOLEAN' THEN '{Kind.BOOLEAN}' WHEN 'OBJECT' THEN '{Kind.OBJECT}' WHEN 'ARRAY' THEN {of_array} "

@@ -33,6 +33,7 @@ _USUAL_WITH_OFFSET: Final = (
     "%Y%m%dT%H%M%S%z",
 )
 """Those of log files, mail, HTTP and Java."""
+_FULL_TIME: Final = r"[12]\d{3}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?"
 _WITH_REGION: Final = r"'^(\d{4}-[\d-]+[T ][\d:.]+) ([A-Za-z]+/[\w/+-]+)$'"
 
 
@@ -48,6 +49,24 @@ def read_time(text: str, format_: str, zone: str | None) -> str:
         return _of_number(text, format_, zone)
     if format_ not in ("auto", "iso", "guess"):
         return _if_digits(text, parse_time(text, to_strftime(format_), zone))
+    return f"coalesce({_read_common_forms(text, format_, zone)}, {_read_any_form(text, format_, zone)})"
+
+
+def _read_common_forms(text: str, format_: str, zone: str | None) -> str:
+    """A shortcut: it gives the result of :func:`_read_any_form`, or null."""
+    cases = []
+    if format_ != "iso":
+        # The first digit keeps out hexadecimal numbers, which the cast accepts.
+        cases.append(
+            f"WHEN strlen({text}) = 13 AND {text} >= '1' AND TRY_CAST({text} AS BIGINT) BETWEEN {10**12} AND {10**13 - 1} "
+            f"THEN epoch_ms(TRY_CAST({text} AS BIGINT))"
+        )
+    utc = f"TRY_CAST({text} AS TIMESTAMP)"
+    cases.append(f"WHEN regexp_full_match({text}, '{_FULL_TIME}{'Z' if zone else 'Z?'}') THEN {utc}")
+    return f"CASE {' '.join(cases)} END"
+
+
+def _read_any_form(text: str, format_: str, zone: str | None) -> str:
     # Most times are read by the first of these. The others run for the rest only.
     local, region = (f"regexp_extract({text}, {_WITH_REGION}, {group})" for group in (1, 2))
     ways = [parse_time(text, None, zone), f"TRY({to_utc(f'TRY_CAST({local} AS TIMESTAMP)', region)})"]
@@ -106,5 +125,9 @@ def _of_number(text: str, unit: str, zone: str | None) -> str:
         number = f"TRY_CAST({text} AS BIGINT)"
         return f"CASE WHEN {number} BETWEEN -253370764800000 AND 253370764800000 THEN epoch_ms({number}) END"
     micros = f"TRY(CAST(floor(CAST({text} AS DECIMAL(38, 6)) * {_MICROSECONDS[unit]}) AS BIGINT))"
+    if unit != "nano":
+        # Wide decimals are very slow.
+        whole = f"TRY(CAST({text} AS BIGINT) * {_MICROSECONDS[unit]})"
+        micros = f"CASE WHEN regexp_full_match({text}, '[0-9]{{1,18}}') THEN {whole} ELSE {micros} END"
     time = f"CASE WHEN {micros} BETWEEN -253370764800000000 AND 253370764800000000 THEN make_timestamp({micros}) END"
     return to_utc(time, f"'{zone}'") if unit == "days" and zone is not None else time

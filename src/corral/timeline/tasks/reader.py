@@ -20,7 +20,7 @@ from corral.timeline.errors import TimelineError
 from corral.timeline.tasks.sharing import EVERYTHING, Share
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Mapping
+    from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
     from threading import Event
 
     from confluent_kafka import Message
@@ -246,15 +246,23 @@ class Reader:
                 events = [message for message in found if message.error()]
                 found = [message for message in found if not message.error()]
             messages += found
-            # Of each partition the last one counts. Loops in C, because this runs for each record.
-            places = zip(map(Message.topic, found), map(Message.partition, found), strict=True)
-            for place, offset in dict(zip(places, map(Message.offset, found), strict=True)).items():
-                self.positions[place] = max(self.positions[place], offset + 1)  # type: ignore[index, operator]
+            for last in self._last_of_each_partition(found):
+                place = last.topic() or "", last.partition() or 0
+                self.positions[place] = max(self.positions[place], (last.offset() or 0) + 1)
             # After the records, so that a gap is measured from the last one.
             self._take_events(events)
         if not self._verify({place[0] for place, position in self.positions.items() if position != before[place]}):
             messages, self.positions, self._ends, self._missed = [], before, {}, 0
         return Gathered(messages, self.offsets(), self._has_all, self._lag(), dict(self.identities), self._missed)
+
+    def _last_of_each_partition(self, messages: list[Message]) -> Iterable[Message]:
+        """The loops are in C, because they run for each record."""
+        from confluent_kafka import Message
+
+        keys: Iterable[object] = map(Message.partition, messages)
+        if len(self._given.topics) != 1:
+            keys = zip(map(Message.topic, messages), keys, strict=True)
+        return dict(zip(keys, messages, strict=True)).values()
 
     def _take_events(self, events: list[Message]) -> None:
         """Handle what is not a record."""

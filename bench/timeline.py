@@ -1,35 +1,40 @@
 """Topics by time: how fast records are rolled up, and queries beside the same rows without aggregation.
 
-    python -m bench.timeline ingest [--records 2000000]
+    python -m bench.timeline ingest [--records 5000000] [--case sums]
+    python -m bench.timeline commits [--commits 1000]
     python -m bench.timeline rows DIR [--millions 100]
     python -m bench.timeline queries DIR [--runs 20]
 
-``ingest`` starts a broker, fills a topic with records in JSON, and measures `corral timeline run --once`. ``rows``
-writes events of a week as Parquet files, and rolls them up by minute with sketches by hour. ``queries`` asks both the
-same, in DuckDB with the same settings.
+``ingest`` starts a broker, fills a topic with records in JSON, and measures `corral timeline run --once`, with the
+start of the process. ``commits`` measures commits to an Iceberg table, while a task's merges go on. ``rows`` writes
+events of a week as Parquet files, and rolls them up by minute with sketches by hour. ``queries`` asks both the same, in
+DuckDB with the same settings.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import resource
 import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from pathlib import Path
 
 import click
 
 from corral.testing import Broker
+from corral.timeline import datasources
 from corral.timeline.catalog import Catalog
 from corral.timeline.columns import SQL_TYPES, TIME
 from corral.timeline.engine import connect
+from corral.timeline.iceberg.link import Link
 from corral.timeline.rollup.grouping import group
 from corral.timeline.specification.short import read_short
 from corral.timeline.storage import DataSet
+from corral.timeline.tasks.upkeep import Upkeep
 
 DAYS = 7
 SPECIFICATION = {
@@ -44,6 +49,15 @@ SPECIFICATION = {
         "users": "distinct(user)",
         "durations": "quantiles(duration)",
     },
+}
+SUMS = SPECIFICATION | {"measures": {name: SPECIFICATION["measures"][name] for name in ("events", "bytes", "slowest")}}
+EVERY_RECORD = {"topic": "events", "time": "at", "dimensions": "all", "rollup": False}
+# The specification and the options of each case of ``ingest``.
+CASES = {
+    "sums": (SUMS, []),
+    "sketches": (SPECIFICATION, []),
+    "iceberg-sums": (SUMS, ["--iceberg"]),
+    "iceberg-records": (EVERY_RECORD, ["--iceberg"]),
 }
 USERS = "finalize(combine_aggr(to_aggregate_state(users, 'approx_count_distinct', ['VARCHAR'])))"
 P99 = "finalize(combine_aggr(to_aggregate_state(durations, 'approx_quantile', ['DOUBLE', 'FLOAT'], [NULL, 0.99])))"
@@ -150,49 +164,81 @@ def queries(directory: Path, runs: int, raw_runs: int) -> None:
             click.echo(f"{name:36}{median:9.1f}{slow:9.1f}{median_raw:18.1f}{slow_raw:9.1f}")
 
 
-@main.command()
-@click.option("--records", default=2_000_000, show_default=True)
-def ingest(records: int) -> None:
-    """Roll up a topic that is full."""
+def fill_topic(servers: str, records: int) -> None:
+    """Write the events of one day to the topic ``events``."""
     from confluent_kafka import Producer
 
-    with Broker(in_process=False) as broker, tempfile.TemporaryDirectory() as folder:
-        producer = Producer(
-            {
-                "bootstrap.servers": broker.address,
-                "compression.type": "lz4",
-                "linger.ms": 50,
-                "queue.buffering.max.messages": 1_000_000,
-            }
+    producer = Producer({"bootstrap.servers": servers, "compression.type": "lz4", "linger.ms": 50})
+    for number in range(records):
+        value = (
+            f'{{"at":{1767225600000 + number * 86400000 // records},"region":"region-{number % 20}",'
+            f'"status":"{200 if number % 19 else 500}","user":{number * 7919 % 100000},"size":{number % 10000},'
+            f'"duration":{number % 997 / 7:.3f},"page":"/page/{number % 1000}"}}'
         )
-        for number in range(records):
-            value = (
-                f'{{"at":{1767225600000 + number * 86400000 // records},"region":"region-{number % 20}",'
-                f'"status":"{200 if number % 19 else 500}","user":{number * 7919 % 100000},"size":{number % 10000},'
-                f'"duration":{number % 997 / 7:.3f},"page":"/page/{number % 1000}"}}'
-            )
-            while True:
-                try:
-                    producer.produce("events", value)
-                    break
-                except BufferError:
-                    producer.poll(0.1)
-        producer.flush()
-        sums = {name: text for name, text in SPECIFICATION["measures"].items() if name not in ("users", "durations")}
-        for name, measures in (("sums", sums), ("sums and sketches", SPECIFICATION["measures"])):
-            file = Path(folder) / "events.json"
-            file.write_text(json.dumps(SPECIFICATION | {"measures": measures, "servers": str(broker.address)}))
-            before = resource.getrusage(resource.RUSAGE_CHILDREN)
-            started_s = time.monotonic()
-            command = [sys.executable, "-m", "corral", "timeline", "run", str(file), "--once"]
-            subprocess.run([*command, "--data-dir", str(Path(folder) / name)], check=True, stdout=subprocess.DEVNULL)
-            elapsed_s = time.monotonic() - started_s
-            after = resource.getrusage(resource.RUSAGE_CHILDREN)
-            cpu_s = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-            click.echo(
-                f"{name}: {records / elapsed_s:,.0f} records a second, {records / cpu_s:,.0f} for each second of a "
-                f"processor, {after.ru_maxrss >> 10} MB of memory at most, on {os.cpu_count()} processors"
-            )
+        producer.produce("events", value)
+        if number % 50_000 == 0:
+            producer.flush()
+    producer.flush()
+
+
+def measure_task(case: str, servers: str, records: int) -> None:
+    """Let a process read the whole topic, and print its rate and its memory."""
+    specification, options = CASES[case]
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder) / "events.json"
+        file.write_text(json.dumps(specification | {"servers": servers}))
+        command = [sys.executable, "-m", "corral", "timeline", "run", str(file), "--once", "--data-dir", folder]
+        started_s = time.monotonic()
+        with subprocess.Popen([*command, *options], stdout=subprocess.DEVNULL) as process:
+            usage = os.wait4(process.pid, 0)[2]
+        elapsed_s = time.monotonic() - started_s
+        stored = Catalog(Path(folder)).manifest("events").counters["processed"]
+    if stored != records:
+        raise click.ClickException(f"{case}: {stored:,} of {records:,} records were stored")
+    click.echo(
+        f"{case}: {records / elapsed_s:,.0f} records a second, {records / (usage.ru_utime + usage.ru_stime):,.0f} for "
+        f"each second of a processor, {usage.ru_maxrss >> 10} MB of memory at most, on {os.cpu_count()} processors"
+    )
+
+
+@main.command()
+@click.option("--records", default=5_000_000, show_default=True)
+@click.option("--case", "cases", type=click.Choice(list(CASES)), multiple=True, help="[default: all]")
+def ingest(records: int, cases: tuple[str, ...]) -> None:
+    """Roll up a topic that is full."""
+    with Broker(in_process=False) as broker:
+        fill_topic(str(broker.address), records)
+        for case in cases or CASES:
+            measure_task(case, str(broker.address), records)
+
+
+@main.command()
+@click.option("--commits", "count", default=1000, show_default=True)
+def commits(count: int) -> None:
+    """Commit a file again and again. Each tenth of the commits is a day of data."""
+    with tempfile.TemporaryDirectory() as folder, connect(threads=1) as connection:
+        home = Path(folder)
+        given = read_short(SUMS, home)
+        datasources.create_if_missing(home, "events", given.columns(), given.given, Link())
+        with datasources.open_writer(home, "events") as writer:
+            upkeep = Upkeep(writer, given, threading.Event())
+            for day in range(10):
+                connection.execute(
+                    f"CREATE OR REPLACE TABLE rows AS SELECT TIMESTAMP '2026-01-01' + INTERVAL '{day} days' AS {TIME}, "
+                    "range::VARCHAR AS region, '200' AS status, 1 AS events, 1 AS bytes, 1.0 AS slowest FROM range(20)"
+                )
+                times = []
+                for number in range(day * count // 10, (day + 1) * count // 10):
+                    started_s = time.process_time()
+                    writer.commit(writer.write(connection, "rows"), after={"events": {0: number}})
+                    times.append((time.process_time() - started_s) * 1000)
+                    if number % 3 == 0:
+                        upkeep.run(connection, number * 10_000)
+                size = Path(writer.manifest.table.metadata_location).stat().st_size
+                click.echo(
+                    f"up to commit {number + 1}: median {statistics.median(times):.1f} ms of a processor, "
+                    f"{size / 1000:.1f} kB of metadata, {len(writer.manifest.segments)} data files"
+                )
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from pyiceberg.manifest import ManifestContent, ManifestWriterV2
 from pyiceberg.types import LongType
 
 from corral.cli.timeline.command import timeline
+from corral.console.screens.timeline_source import open_source
 from corral.system.errors import DirectoryInUseError, StorageError
 from corral.timeline import datasources
 from corral.timeline.catalog import Catalog
@@ -23,6 +24,7 @@ from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.database import Database
 from corral.timeline.engine import connect
 from corral.timeline.errors import ConflictError
+from corral.timeline.http.server import TimelineServer
 from corral.timeline.iceberg import convert
 from corral.timeline.iceberg.link import Link
 from corral.timeline.specification.short import read_short
@@ -91,6 +93,18 @@ def test_rows_are_read_by_corral_and_by_pyiceberg(tmp_path, tmp_path_factory, lo
     location = Path(load().location())
     run(tmp_path, "delete", "visits", "--yes")
     assert (Catalog(tmp_path).names(), location.exists()) == ([], False)
+
+
+def test_the_server_and_the_console_read_a_table(tmp_path):
+    query = {"queryType": "timeseries", "dataSource": "visits", "granularity": "all", "intervals": ["2026/2027"]}
+    query["aggregations"] = [{"type": "longSum", "name": "n", "fieldName": "n"}]
+    with create(tmp_path) as writer, TimelineServer(tmp_path, port=0) as server:
+        for total in (12, 24):
+            add_rows(writer, ROWS)
+            for place in (str(tmp_path), server.url):
+                with open_source(place) as source:
+                    assert source.names() == ["visits"]
+                    assert source.ask(query)[0]["result"] == {"n": total}
 
 
 def test_records_that_two_writers_have_read_count_once(tmp_path):

@@ -40,6 +40,7 @@ def write_segments(
     *,
     types: Mapping[str, str] | None = None,
     options: Sequence[str] = (),
+    is_sorted: bool = True,
 ) -> Iterator[Segment]:
     """Write a file for each ``unit`` of time that has rows. The files are not synced.
 
@@ -51,12 +52,14 @@ def write_segments(
         path_for: Gives the path of the file for a start and an end in milliseconds.
         types: The types in the files, if they are not the stored types.
         options: Further options of COPY.
+        is_sorted: Whether to sort the rows by time and dimensions.
     """
     if unit not in SEGMENT_UNITS:
         raise ValueError(f"{unit!r} is not one of {', '.join(SEGMENT_UNITS)}")
     types = types or stored_types(columns)
     selected = ", ".join(f"CAST({quote(name)} AS {kind}) AS {quote(name)}" for name, kind in types.items())
-    order = ", ".join(quote(column.name) for column in columns if column.merge is None)
+    keys = ", ".join(quote(column.name) for column in columns if column.merge is None)
+    order = f"ORDER BY {keys}" if is_sorted else ""
     # The writer keeps a group in memory, and a sketch takes a thousand values there.
     group_size = _SKETCHES if any(column.merge is Merge.STATE for column in columns) else _ROWS
     settings = ", ".join(["FORMAT parquet", "COMPRESSION zstd", f"ROW_GROUP_SIZE {group_size}", *options])
@@ -68,7 +71,7 @@ def write_segments(
         path = path_for(start_ms, end_ms)
         try:
             [(rows,)] = connection.execute(
-                f"COPY (SELECT {selected} FROM {source} WHERE {TIME} >= $1 AND {TIME} < $2 ORDER BY {order}) "
+                f"COPY (SELECT {selected} FROM {source} WHERE {TIME} >= $1 AND {TIME} < $2 {order}) "
                 f"TO {text(str(path))} ({settings})",
                 [start, end],
             ).fetchall()

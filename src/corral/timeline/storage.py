@@ -112,13 +112,15 @@ class DataSet(Writer):
         *,
         unit: str = "day",
         columns: Sequence[Column] | None = None,
+        is_sorted: bool = True,
     ) -> list[Segment]:
         def path_for(start_ms: int, _end_ms: int) -> Path:
             file = f"{datetime.fromtimestamp(start_ms / 1000, UTC):%Y-%m-%dT%H}-{self.new_file_name('.parquet')}"
             self._uncommitted.add(file)
             return self.directory / file
 
-        segments = list(write_segments(connection, source, unit, columns or self.manifest.columns, path_for))
+        columns = columns or self.manifest.columns
+        segments = list(write_segments(connection, source, unit, columns, path_for, is_sorted=is_sorted))
         for segment in segments:
             self._sync(self.directory / segment.file)
         if segments:

@@ -66,12 +66,14 @@ class Writer(ABC):
         *,
         unit: str = "day",
         columns: Sequence[Column] | None = None,
+        is_sorted: bool = True,
     ) -> list[Segment]:
         """Write the rows of a table into new durable files, one for each ``unit`` of time.
 
         ``source`` is the name of a table or view of ``connection`` as SQL writes it. It must have the columns that
         :func:`~corral.timeline.columns.stored_types` lists. The rows count after :meth:`commit`. ``columns`` are those
-        that the datasource will have then, if that changes them.
+        that the datasource will have then, if that changes them. Sorted files are smaller, but sorting needs memory
+        for all rows.
         """
 
     def commit(

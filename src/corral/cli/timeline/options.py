@@ -77,9 +77,11 @@ def task_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option("--threads", type=click.IntRange(1), help="Threads of a task.  [default: one for each processor]")
     @functools.wraps(command)
     def with_limits(every: float, memory: str, threads: int | None, **arguments: Any) -> None:
+        from corral.timeline.tasks.runner import collecting_rarely
         from corral.timeline.tasks.task import Limits
 
-        command(limits=Limits(memory, threads, every), **arguments)
+        with collecting_rarely():
+            command(limits=Limits(memory, threads, every), **arguments)
 
     return with_limits
 

@@ -9,6 +9,8 @@ from urllib.parse import unquote
 
 from fsspec import AbstractFileSystem
 
+from corral.system.settings.redaction import redact_text
+
 if TYPE_CHECKING:
     import duckdb
     from pyiceberg.io import FileIO
@@ -27,7 +29,11 @@ class _TableFiles(AbstractFileSystem):
         if mode != "rb":
             raise PermissionError(f"{path} can only be read")
         uuid, _size, location = path.split("/")[-3:]
-        return FILE_IOS[uuid].new_input(unquote(location)).open()
+        try:
+            return FILE_IOS[uuid].new_input(unquote(location)).open()
+        except OSError as error:
+            # DuckDB would put PyArrow's traceback into its message.
+            raise OSError(f"cannot open '{unquote(location)}': {redact_text(str(error))}") from None
 
     def info(self, path: str, **_: Any) -> dict[str, Any]:
         return {"name": path, "size": int(path.split("/")[-2]), "type": "file"}

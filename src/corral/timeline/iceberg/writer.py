@@ -128,6 +128,7 @@ class IcebergWriter(Writer):
         *,
         unit: str = "day",
         columns: Sequence[Column] | None = None,
+        is_sorted: bool = True,
     ) -> list[Segment]:
         columns = self.manifest.columns if columns is None else columns
         self.refresh()
@@ -135,14 +136,22 @@ class IcebergWriter(Writer):
         self._add_columns(columns)
         # Another writer may have added or widened columns.
         stored = {column.name: column for column in self.manifest.columns}
-        written = self._write(
-            connection, source, unit, [stored[each.name] for each in columns], self._version.state.schema
-        )
+        columns = [stored[column.name] for column in columns]
+        written = self._write(connection, source, unit, columns, self._version.state.schema, is_sorted=is_sorted)
+        # Files of refused commits are forgotten here, and deleted by a sweep.
+        self._pending = {file: each for file, each in self._pending.items() if self._is_valid(file)}
         self._pending |= {each.segment.file: each for each in written}
         return [each.segment for each in written]
 
     def _write(
-        self, connection: duckdb.DuckDBPyConnection, source: str, unit: str, columns: Sequence[Column], schema: Schema
+        self,
+        connection: duckdb.DuckDBPyConnection,
+        source: str,
+        unit: str,
+        columns: Sequence[Column],
+        schema: Schema,
+        *,
+        is_sorted: bool = False,
     ) -> list[_Pending]:
         table, types = self._version.table, file_types(columns)
         schema = Schema(*(field for field in schema.fields if field.name in types))
@@ -153,7 +162,9 @@ class IcebergWriter(Writer):
 
         written = []
         options = [field_ids_option(schema)]
-        for local in write_segments(connection, source, unit, columns, path_for, types=types, options=options):
+        for local in write_segments(
+            connection, source, unit, columns, path_for, types=types, options=options, is_sorted=is_sorted
+        ):
             path = self.work_directory / local.file
             segment = local._replace(file=f"{table.location()}/data/{local.file}")
             with self._table.explained():

@@ -21,7 +21,7 @@ _SEPARATOR: Final = "\x1e"
 """JSON text cannot contain it."""
 _PIECE: Final = 1024
 """Records in one text. DuckDB splits texts of this size three times as fast as one text with all."""
-_DEFAULTS: Final = {"message": "record", "kafka": "NULL", "weight": "1", "row_key": "''"}
+_DEFAULTS: Final = {"message": "record", "kafka": "NULL", "weight": "1", "row_key": "NULL::VARCHAR"}
 
 T = TypeVar("T")
 

@@ -16,7 +16,7 @@ from corral.timeline.expressions.filters import translate_filter
 from corral.timeline.expressions.language import translate
 from corral.timeline.expressions.scope import Literals, Value, ValueType
 from corral.timeline.expressions.values import as_string
-from corral.timeline.rollup.kinds import ARRAY_KINDS, KIND_OF_TYPE, Kind, is_array, kind_of, value_of
+from corral.timeline.rollup.kinds import ARRAY_KINDS, KIND_OF_TYPE, Kind, is_array, kind_of, kind_of_text, value_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
@@ -101,7 +101,7 @@ def _camel_case(name: str) -> str:
 
 
 class FieldTable:
-    """The table ``fields``: the columns of ``messages``, ``readable``, and two columns for each field."""
+    """The table ``fields``: the columns of ``messages``, ``readable``, and the text and kind of each field."""
 
     def __init__(
         self,
@@ -110,12 +110,20 @@ class FieldTable:
         paths: Mapping[str, Sequence[Path]],
         *,
         typed: Collection[str],
+        listed: Collection[str],
         kafka: Collection[str],
     ) -> None:
-        """Only the ``typed`` fields get their exact kind, which needs a second parse. Others get it for arrays only."""
+        """Only the ``typed`` fields get their exact kind, which needs a second parse.
+
+        The ``listed`` ones get it for arrays only. All other values are strings.
+        """
         self._given = given
         self._connection = connection
-        self.raw = {name: Field(f"f{index}", f"k{index}") for index, name in enumerate(paths)}
+        self._with_kinds = {*typed, *listed}
+        self.raw = {
+            name: Field(f"f{index}", f"k{index}" if name in self._with_kinds else kind_of_text(f"f{index}"))
+            for index, name in enumerate(paths)
+        }
         """The fields of the records."""
         self.fields = dict(self.raw)
         """With the transforms, which hide fields of the same name."""
@@ -151,10 +159,13 @@ class FieldTable:
             sources = sources or [("CAST(NULL AS VARCHAR)", "''")]
             of_source = " ".join(f"WHEN {value} IS NOT NULL THEN {kind}" for value, kind in sources)
             columns.append(f"coalesce({', '.join(value for value, _ in sources)}) AS {field.text}")
-            columns.append(f"{sources[0][1] if len(sources) == 1 else f'CASE {of_source} END'} AS {field.kind}")
+            if name in self._with_kinds:
+                columns.append(f"{sources[0][1] if len(sources) == 1 else f'CASE {of_source} END'} AS {field.kind}")
         kinds = [
             f"{field.text}, {kind_of(*field, has_numbers_as_text=self._given.has_numbers_as_text)} AS {field.kind}"
-            for field in self.raw.values()
+            if name in self._with_kinds
+            else field.text
+            for name, field in self.raw.items()
         ]
         # The path to the whole record is there so that the list is not empty.
         extracted = f"TRY(json_extract_string(object, [{', '.join(texts) or text('$')}]))"

@@ -66,6 +66,11 @@ def kind_of(text: str, json_type: str, *, has_numbers_as_text: bool) -> str:
     )
 
 
+def kind_of_text(text: str) -> str:
+    """SQL for the kind of a value that is only used as text."""
+    return f"CASE WHEN {text} IS NULL THEN '{Kind.NULL}' ELSE '{Kind.STRING}' END"
+
+
 def is_array(kind: str) -> str:
     """SQL that tests the SQL of a kind."""
     return f"{kind} IN ({', '.join(repr(str(each)) for each in ARRAY_KINDS)})"

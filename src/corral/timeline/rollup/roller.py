@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, quote, stored_types
+from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, Merge, quote, stored_types
 from corral.timeline.decoding import make_decoder
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.manifest import FieldReport
@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 
 _PROBLEMS_MAX: Final = 1000
 """Of one batch, with their reasons. All are counted."""
+_SKETCHES_AT_ONCE: Final = 25_000
+"""Records. Each may need a sketch of its own, which takes 16 kB."""
+_PLAIN: Final = (Function.COUNT, Function.SUM, Function.MIN, Function.MAX)
 _ROW: Final = " row"
 """The column with the number of a record. A field cannot have this name by accident."""
 
@@ -69,6 +72,7 @@ class Roller:
         self._given = specification
         self._connection = connection
         self.columns = tuple(columns)
+        self.has_sketches = any(measure.column.merge is Merge.STATE for measure in specification.measures)
         self.report = FieldReport()
         """Which fields of the specification records have had."""
         self._dimensions = Dimensions(specification)
@@ -76,7 +80,7 @@ class Roller:
         self._in_expressions = {*in_transforms, *in_filters}
         named = [specification.time.field, *(column.name for column in specification.dimensions), *in_filters]
         for measure in specification.measures:
-            named += [measure.field or TIME, measure.time]
+            named += filter(None, [measure.field, None if measure.time == TIME else measure.time])
         computed = {transform.name for transform in specification.transforms} - {TIME}
         self._names = list(dict.fromkeys([*(name for name in named if name not in computed), *in_transforms]))
         """The fields that the specification reads from records."""
@@ -136,8 +140,11 @@ class Roller:
         else:
             # The names of the time and of the inputs of measures begin with a space.
             selected = ", ".join([TIME, f"record AS {quote(_ROW)}", "COLUMNS('^ ')", *names])
-            execute(f"CREATE OR REPLACE TEMP VIEW used AS SELECT {selected} FROM records WHERE {is_used}")
-            execute(f"INSERT INTO pending BY NAME {self._select_rows('used', dimensions)}")
+            for part in self._divide_records():
+                execute(
+                    f"CREATE OR REPLACE TEMP VIEW used AS SELECT {selected} FROM records WHERE {is_used} AND {part}"
+                )
+                execute(f"INSERT INTO pending BY NAME {self._select_rows('used', dimensions)}")
         totals = dict(execute(f"SELECT outcome, count(*) FROM {counted} GROUP BY outcome").fetchall())
         thrown, processed, partly, wrong, unreadable = (totals.get(outcome, 0) for outcome in _Outcome)
         problems, left = [], []
@@ -152,6 +159,13 @@ class Roller:
             left = [row[0] for row in rows]
         return Counts(processed, 0, partly, thrown, wrong), problems, left
 
+    def _divide_records(self) -> list[str]:
+        """Conditions for the parts of a batch that are aggregated at once."""
+        if not self.has_sketches:
+            return ["true"]
+        [(count,)] = self._connection.execute("SELECT count(*) FROM records").fetchall()
+        return [f"record // {_SKETCHES_AT_ONCE} = {part}" for part in range(count // _SKETCHES_AT_ONCE + 1)]
+
     def _select_records(self) -> tuple[str, list[str]]:
         """The SELECT for the batch, and the names of its dimensions. Columns are added and widened on the way."""
         given = self._given
@@ -159,9 +173,9 @@ class Roller:
         found = [name for names in spellings.values() for name in names]
         paths = {name: paths_of(given, name) for name in [*self._names, *found]}
         typed = [column.name for column in given.dimensions if column.is_auto or column.type is ColumnType.JSON]
-        table = FieldTable(
-            given, self._connection, paths, typed={*self._in_expressions, *found, *typed}, kafka=self._kafka
-        )
+        typed += [*self._in_expressions, *found]
+        dimensions_named = [column.name for column in given.dimensions]
+        table = FieldTable(given, self._connection, paths, typed=typed, listed=dimensions_named, kafka=self._kafka)
         table.add_transforms([each for each in given.transforms if each.name == given.time.field != TIME])
         time_field = table.fields[given.time.field]
         table.time = Value(time_from(time_field, given.time), ValueType.TIME)
@@ -237,9 +251,14 @@ class Roller:
         given = self._given
         values: dict[str, str] = {}
         sketches: dict[str, str] = {}
+        # One record needs no aggregation for these.
+        is_copied = not given.is_rolled_up and all(measure.function in _PLAIN for measure in given.measures)
         for index, measure in enumerate(given.measures):
             value, name = quote(input_of(index)), measure.name
-            if measure.function is Function.COUNT:
+            if is_copied:
+                is_count = measure.function is Function.COUNT
+                values[name] = f"CAST({value} IS NOT NULL AS BIGINT)" if is_count else as_stored(value, measure.type)
+            elif measure.function is Function.COUNT:
                 values[name] = f"count({value})"
             elif measure.function is Function.DISTINCT:
                 sketches[name] = f"CAST(approx_count_distinct({value}) EXPORT_STATE AS {SQL_TYPES[measure.type]})"
@@ -249,6 +268,9 @@ class Roller:
                 values |= first_or_last(measure.column, value, quote(time_of(index)))
             else:
                 values[name] = as_stored(f"{measure.function}({value})", measure.type)
+        if is_copied:
+            selected = [TIME, *map(quote, keys), *(f"{sql} AS {quote(name)}" for name, sql in values.items())]
+            return f"SELECT {', '.join(selected)} FROM {source}"
         if not given.is_rolled_up:
             return f"SELECT * EXCLUDE ({quote(_ROW)}) FROM ({group(source, [*keys, _ROW], values, sketches)})"
         return group(source, keys, values, sketches, given.sketch_step)

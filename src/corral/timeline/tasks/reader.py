@@ -38,7 +38,7 @@ _LOOK_S: Final = 30.0
 """How often to look for new topics and partitions."""
 _WAIT_S: Final = 0.1
 _STOP_S: Final = 5.0
-_AT_ONCE: Final = 10_000
+_AT_ONCE: Final = 2_000
 
 T = TypeVar("T")
 
@@ -81,7 +81,12 @@ class Reader:
         self._given = specification
         self._stopped = stopped
         self._address = properties.bootstrap_servers
-        own = {"group.id": f"corral-timeline-{specification.name}", "queued.max.messages.kbytes": 32 << 10}
+        own = {
+            "group.id": f"corral-timeline-{specification.name}",
+            "queued.max.messages.kbytes": 32 << 10,
+            # By default a full queue stops fetching for a second, in which a task could read several batches.
+            "fetch.queue.backoff.ms": 10,
+        }
         needed = {"enable.auto.commit": False, "enable.partition.eof": True, "auto.offset.reset": "error"}
         self._consumer = make_consumer(properties, own, needed)
         self._client = KafkaClient(properties, "corral-timeline", timeout_s=_STOP_S, retry_s=0)

@@ -52,11 +52,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("corral.timeline")
 
 _BATCH_RECORDS: Final = 100_000
-_BATCH_SKETCHES: Final = 25_000
-"""Records in a batch, if the task has sketches: each record may need one of its own, which takes 16 kB."""
 _BATCH_BYTES: Final = 32 << 20
 _BATCH_S: Final = 1.0
-_PENDING_ROWS: Final = 1_000_000
+_PENDING_ROWS: Final = 500_000
 _PENDING_SKETCHES: Final = 50_000
 """Rows that wait in memory, if they have sketches, which are larger."""
 _UPKEEP_S: Final = 30.0
@@ -267,8 +265,7 @@ class Task:
     def _work(self, run: _Run, share: Share, current_share: Callable[[], Share]) -> bool:
         data_set, connection, roller, reader, progress = run
         given = self.specification
-        has_sketches = any(measure.type in ("distinct", "quantiles") for measure in given.measures)
-        rows_max = _PENDING_SKETCHES if has_sketches else _PENDING_ROWS
+        rows_max = _PENDING_SKETCHES if roller.has_sketches else _PENDING_ROWS
         progress.offsets, progress.identities = reader.offsets(), dict(reader.identities)
         stored = data_set.manifest
         upkeep = Upkeep(data_set, given, self._stopped)
@@ -277,7 +274,7 @@ class Task:
             self._store(run)
         gather = partial(
             reader.gather,
-            records=_BATCH_SKETCHES if has_sketches else _BATCH_RECORDS,
+            records=_BATCH_RECORDS,
             size=_BATCH_BYTES,
             seconds=min(_BATCH_S, self._limits.commit_s),
             until_end=not self._follows,
@@ -351,7 +348,9 @@ class Task:
         data_set, connection, roller, reader, progress = run
         given = self.specification
         roller.merge_pending()
-        written = data_set.write(connection, "pending", unit=given.unit, columns=roller.columns)
+        written = data_set.write(
+            connection, "pending", unit=given.unit, columns=roller.columns, is_sorted=given.is_rolled_up
+        )
         if self._failures:
             # Before the offsets change, so that no reason is lost. After a crash some are there twice, and shown once.
             problems.keep(data_set.directory, self._failures, given.errors_kept)

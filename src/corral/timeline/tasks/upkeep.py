@@ -85,13 +85,17 @@ def merge_files(
     """Replace files of one interval by one."""
     columns = data_set.manifest.columns
     rows = data_set.select(connection, group)
-    connection.execute(f"CREATE OR REPLACE TABLE small_files AS {rows}")
+    # Single records stream from the old files to the new one.
+    kind = "TABLE" if given.is_rolled_up else "VIEW"
+    connection.execute(f"CREATE OR REPLACE {kind} small_files AS {rows}")
     try:
         merge_rows(connection, "small_files", columns, given)
-        written = data_set.write(connection, "small_files", unit=given.unit, columns=columns)
+        written = data_set.write(
+            connection, "small_files", unit=given.unit, columns=columns, is_sorted=given.is_rolled_up
+        )
         data_set.commit(add=written, remove=[segment.file for segment in group])
     finally:
-        connection.execute("DROP TABLE small_files")
+        connection.execute(f"DROP {kind} small_files")
 
 
 def remove_old(data_set: Writer, given: Specification, now_ms: int) -> int:

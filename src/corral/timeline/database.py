@@ -36,6 +36,8 @@ MEMORY_LIMIT: Final = "1GiB"
 _TABLE_FUNCTIONS: Final = frozenset(["unnest", "range", "generate_series"])
 """Table functions that read nothing. Others can open files."""
 _KIND: Final = re.compile(r"^[A-Z][A-Za-z ]+ Error: ")
+_TRACEBACK: Final = re.compile(r"Traceback \(most recent call last\):\n(?:  .*\n)*\w+: ")
+"""DuckDB adds it to the errors of a file system in Python."""
 _FILE: Final = re.compile(r"\.parquet['\"]")
 _MISSING_FILE: Final = "No files found"
 
@@ -120,7 +122,7 @@ def _milliseconds(seconds: float) -> int:
 
 def _first_part(error: duckdb.Error) -> str:
     """The message without its kind, and without the place in a statement that its author may not know."""
-    return _KIND.sub("", str(error).split("\n\n", 1)[0])
+    return _TRACEBACK.sub("", _KIND.sub("", str(error).split("\n\n", 1)[0]))
 
 
 class Result:

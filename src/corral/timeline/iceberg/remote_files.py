@@ -32,7 +32,6 @@ class _TableFiles(AbstractFileSystem):
         try:
             return FILE_IOS[uuid].new_input(unquote(location)).open()
         except OSError as error:
-            # DuckDB would put PyArrow's traceback into its message.
             raise OSError(f"cannot open '{unquote(location)}': {redact_text(str(error))}") from None
 
     def info(self, path: str, **_: Any) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from corral.timeline.columns import Column, ColumnType, stored_types, widest_type
-from corral.timeline.rollup.fields import READABLE, Field, FieldTable
+from corral.timeline.rollup.fields import OBJECT, Field, FieldTable
 from corral.timeline.rollup.kinds import Kind
 
 if TYPE_CHECKING:
@@ -95,8 +95,7 @@ class Dimensions:
 def _list_keys(connection: duckdb.DuckDBPyConnection) -> list[str]:
     """The top-level keys of the records in ``messages``, in the order in which they first appear."""
     rows = connection.execute(
-        f"SELECT CASE WHEN {READABLE} THEN json_keys(value) END AS keys FROM messages "
-        "GROUP BY keys ORDER BY min(record)"
+        f"SELECT TRY(json_keys({OBJECT})) AS keys FROM messages GROUP BY keys ORDER BY min(record)"
     ).fetchall()
     return list(dict.fromkeys(key for (keys,) in rows for key in keys or () if key and "\0" not in key))
 

@@ -27,6 +27,8 @@ _IS_OBJECT: Final = (
     "CASE WHEN starts_with(value, '{') THEN true "
     "ELSE starts_with(ltrim(value, chr(32) || chr(9) || chr(10) || chr(13)), '{') END"
 )
+OBJECT: Final = f"CASE WHEN {_IS_OBJECT} THEN value END"
+"""The text of a message if it begins like a JSON object."""
 READABLE: Final = f"({_IS_OBJECT} AND json_valid(value))"
 """Whether the text of a message is a JSON object."""
 _BOOLEANS: Final = {
@@ -177,7 +179,7 @@ class FieldTable:
             f"CREATE OR REPLACE TEMP TABLE fields AS SELECT {', '.join(kept + kinds)} "
             f"FROM (SELECT {', '.join(kept + columns)} FROM (SELECT *, {', '.join(elements)} "
             f"FROM (SELECT *, {extracted} AS texts, {json_types} AS types "
-            f"FROM (SELECT *, CASE WHEN {_IS_OBJECT} THEN value END AS object FROM messages))))"
+            f"FROM (SELECT *, {OBJECT} AS object FROM messages))))"
         )
 
     def add_transforms(self, transforms: Sequence[Transform]) -> None:

@@ -287,4 +287,5 @@ class Roller:
 
     def clear(self) -> None:
         """Forget the pending rows."""
-        self._connection.execute("TRUNCATE pending")
+        # TRUNCATE would only mark them as deleted, and keep their memory.
+        self._connection.execute("CREATE OR REPLACE TABLE pending AS FROM pending LIMIT 0")

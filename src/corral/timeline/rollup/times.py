@@ -57,10 +57,9 @@ def _read_common_forms(text: str, format_: str, zone: str | None) -> str:
     cases = []
     if format_ != "iso":
         # The first digit keeps out hexadecimal numbers, which the cast accepts.
-        cases.append(
-            f"WHEN strlen({text}) = 13 AND {text} >= '1' AND TRY_CAST({text} AS BIGINT) BETWEEN {10**12} AND {10**13 - 1} "
-            f"THEN epoch_ms(TRY_CAST({text} AS BIGINT))"
-        )
+        number = f"TRY_CAST({text} AS BIGINT)"
+        is_millis = f"strlen({text}) = 13 AND {text} >= '1' AND {number} BETWEEN {10**12} AND {10**13 - 1}"
+        cases.append(f"WHEN {is_millis} THEN epoch_ms({number})")
     utc = f"TRY_CAST({text} AS TIMESTAMP)"
     cases.append(f"WHEN regexp_full_match({text}, '{_FULL_TIME}{'Z' if zone else 'Z?'}') THEN {utc}")
     return f"CASE {' '.join(cases)} END"

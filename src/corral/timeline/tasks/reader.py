@@ -84,6 +84,7 @@ class Reader:
         own = {
             "group.id": f"corral-timeline-{specification.name}",
             "queued.max.messages.kbytes": 32 << 10,
+            "queued.min.messages": 50_000,
             # By default a full queue stops fetching for a second, in which a task could read several batches.
             "fetch.queue.backoff.ms": 10,
         }

@@ -41,32 +41,58 @@ static void assign_header(const RecordBatch *batch) {
     }
 }
 
+static bool takes_leaders_append(PyObject *log, int64_t leader_epoch, SegmentPlan *plan) {
+    return takes_plain_appends(log) && latest_epoch(log) == leader_epoch && plan_segment(active_segment(log), plan);
+}
+
+/* `PartitionLog._store` */
+static Outcome store(PyObject *log, PyObject *producer, RecordBatch *batch, SegmentPlan *plan) {
+    PyObject *segment = active_segment(log);
+    batch->base_offset = int_in(log, in_log.end_offset);
+    batch->leader_epoch = (int32_t)latest_epoch(log);
+    if (!plan_batch(log, segment, batch, plan)) return DECLINED;
+    uint8_t sent_header[BATCH_HEADER_BYTES];
+    memcpy(sent_header, batch->data, BATCH_HEADER_BYTES);
+    assign_header(batch);
+    Outcome outcome = write_segment(segment, batch->data, batch->size);
+    if (outcome != HANDLED) {
+        memcpy(batch->data, sent_header, BATCH_HEADER_BYTES);
+        return outcome;
+    }
+    if (keep_last_write(segment, batch->data, batch->size) < 0) return RAISED;
+    if (note_batch(log, segment, producer, batch) < 0) return RAISED;
+    return add_to(log, in_log.written_batches, 1) < 0 ? RAISED : HANDLED;
+}
+
 Outcome append_as_leader(PyObject *log, RecordBatch batch, int64_t leader_epoch, int64_t now_ms, PyObject *budget,
                          Appended *appended) {
-    PyObject *segment = active_segment(log), *producer = NULL;
+    PyObject *producer = NULL;
     SegmentPlan plan;
-    if (!takes_plain_appends(log) || latest_epoch(log) != leader_epoch || !plan_segment(segment, &plan))
-        return DECLINED;
+    if (!takes_leaders_append(log, leader_epoch, &plan)) return DECLINED;
     if (batch.producer_id >= 0) {
         if (!(producer = find_producer(log, &batch))) return PyErr_Occurred() ? RAISED : DECLINED;
         if (!is_next_batch(producer, &batch)) return DECLINED;
     }
     Outcome outcome = admit_batch(SLOT(log, in_log.rules), &batch, now_ms, budget);
-    if (outcome != HANDLED) return outcome;
-    batch.base_offset = int_in(log, in_log.end_offset);
-    batch.leader_epoch = (int32_t)leader_epoch;
-    if (!plan_batch(log, segment, &batch, &plan)) return DECLINED;
-
-    uint8_t sent_header[BATCH_HEADER_BYTES];
-    memcpy(sent_header, batch.data, BATCH_HEADER_BYTES);
-    assign_header(&batch);
-    if ((outcome = write_segment(segment, batch.data, batch.size)) != HANDLED) {
-        memcpy(batch.data, sent_header, BATCH_HEADER_BYTES);
-        return outcome;
-    }
-    if (note_batch(log, segment, producer, &batch) < 0 || add_to(log, in_log.written_batches, 1) < 0) return RAISED;
+    if (outcome == HANDLED) outcome = store(log, producer, &batch, &plan);
     *appended = (Appended){batch.base_offset, batch.attributes & BATCH_LOG_APPEND_TIME ? batch.max_timestamp : -1};
-    return HANDLED;
+    return outcome;
+}
+
+/* For committed offsets, states of transactions, and commit markers. */
+static Outcome append_for_coordinator(PyObject *log, RecordBatch batch, int64_t leader_epoch, bool must_raise_epoch,
+                                      Appended *appended) {
+    PyObject *producer = NULL;
+    SegmentPlan plan;
+    if (!takes_leaders_append(log, leader_epoch, &plan) || !admit_coordinators_batch(SLOT(log, in_log.rules), &batch))
+        return DECLINED;
+    if (batch.producer_id >= 0) {
+        if (!(producer = find_producer(log, &batch))) return PyErr_Occurred() ? RAISED : DECLINED;
+        if (batch.attributes & BATCH_CONTROL && !is_valid_commit(producer, &batch, must_raise_epoch)) return DECLINED;
+    }
+    Outcome outcome = store(log, producer, &batch, &plan);
+    *appended = (Appended){batch.base_offset, -1};
+    return outcome;
 }
 
 static bool has_right_timestamp(const RecordBatch *batch) {
@@ -88,7 +114,7 @@ static Outcome check_replicated(PyObject *log, PyObject *segment, uint8_t *at, u
         if (!read_batch(at, end - at, &batch)) return DECLINED;
         if (batch.base_offset < next_offset || batch.base_offset > INT64_MAX / 2 || batch.last_offset_delta < 0)
             return DECLINED;
-        if (batch.attributes & ~(BATCH_CODEC_MASK | BATCH_LOG_APPEND_TIME | BATCH_TRANSACTIONAL)) return DECLINED;
+        if (batch.attributes & BATCH_CONTROL && read_commit_marker(&batch) < 0) return DECLINED;
         if (batch.leader_epoch > latest_epoch(log) || !plan_batch(log, segment, &batch, &plan)) return DECLINED;
         if (batch.producer_id >= 0 && !find_producer(log, &batch)) return PyErr_Occurred() ? RAISED : DECLINED;
         if (!has_right_checksum(&batch) || (trusts_headers && !has_right_timestamp(&batch))) return DECLINED;
@@ -115,22 +141,28 @@ static PyObject *append(PyObject *module, PyObject *args) {
     (void)module;
     PyObject *log, *memory, *budget;
     long long leader_epoch, now_ms;
-    if (!PyArg_ParseTuple(args, "OOLLO", &log, &memory, &leader_epoch, &now_ms, &budget)) return NULL;
+    int is_of_client, transaction_version;
+    if (!PyArg_ParseTuple(args, "OOLLpiO", &log, &memory, &leader_epoch, &now_ms, &is_of_client, &transaction_version,
+                          &budget))
+        return NULL;
     Py_buffer data;
     if (PyObject_GetBuffer(memory, &data, PyBUF_SIMPLE) < 0) return NULL;
     RecordBatch batch;
     Appended appended;
     Outcome outcome = DECLINED;
     if (!data.readonly && read_batch(data.buf, data.len, &batch) && batch.size == data.len)
-        outcome = append_as_leader(log, batch, leader_epoch, now_ms, budget, &appended);
+        outcome = is_of_client ? append_as_leader(log, batch, leader_epoch, now_ms, budget, &appended)
+                               : append_for_coordinator(log, batch, leader_epoch, transaction_version >= 2, &appended);
     PyBuffer_Release(&data);
-    if (outcome == DECLINED) Py_RETURN_NONE;
-    return outcome == RAISED ? NULL : TUPLE(INT(appended.base_offset), INT(appended.append_time_ms));
+    if (outcome != HANDLED) return outcome == RAISED ? NULL : Py_NewRef(Py_None);
+    return NAMED_TUPLE(broker.appended, INT(appended.base_offset), INT(appended.base_offset + batch.last_offset_delta),
+                       INT(appended.append_time_ms), Py_NewRef(Py_False));
 }
 
 static PyMethodDef methods[] = {
     {"append", append, METH_VARARGS,
-     "Append a client's batch to a log. Returns its first offset and its append time, or None if Python has to do it."},
+     "append(log, batch, leader_epoch, now_ms, is_of_client, transaction_version, budget): None if Python has to do "
+     "it."},
     {NULL},
 };
 

@@ -1,7 +1,7 @@
 /* Appends to the log of a partition; see `corral/kafka/log/partition_log.py`.
  *
  * It takes batches that change nothing but the end of the active segment. Python takes batches to refuse, duplicates,
- * the first batch of a segment, an epoch or a producer, control batches, logs with `flush.messages`, and disks that
+ * the first batch of a segment, an epoch or a producer, abort markers, logs with `flush.messages`, and disks that
  * fail.
  */
 #ifndef CORRAL_APPEND_H

@@ -4,8 +4,9 @@ static Outcome find_decision(PyObject *authorizer, PyObject *connection, Action 
     PyObject *state =
         TUPLE(PyObject_GetAttr(authorizer, names.decisions), PyObject_GetAttr(authorizer, names.logs_everything));
     if (!state) return RAISED;
-    PyObject *key = TUPLE(PyObject_GetAttr(connection, names.principal),
-                          PyObject_GetAttr(connection, names.client_host), INT(action), Py_NewRef(resource_name));
+    PyObject *key =
+        TUPLE(Py_NewRef(SLOT(connection, in_kafka_connection.principal)),
+              Py_NewRef(SLOT(connection, in_kafka_connection.client_host)), INT(action), Py_NewRef(resource_name));
     bool is_allowed = look_up(FIELD(state, 0), key) == Py_True && FIELD(state, 1) == Py_False;
     Py_DECREF(state);
     return is_allowed ? HANDLED : PyErr_Occurred() ? RAISED : DECLINED;

@@ -11,4 +11,7 @@ static inline bool is_copied_topic(PyObject *rules) { return PyUnicode_GET_LENGT
  * timestamp in `batch`, but does not change its bytes. */
 Outcome admit_batch(PyObject *rules, RecordBatch *batch, int64_t now_ms, PyObject *budget);
 
+/* The same for a coordinator's batch, whose records are not parsed. */
+bool admit_coordinators_batch(PyObject *rules, const RecordBatch *batch);
+
 #endif

@@ -17,11 +17,11 @@ SegmentSlots in_segment = {{"_file"},         {"_filesystem"}, {"_first_timestam
                            {"checked_times"}, {"files"},       {"has_aborted"},      {"offset_index"},
                            {"size"},          {"time_index"}};
 IndexFileSlots in_index = {{"_last"}, {"_recent"}, {"_saved"}, {"count"}};
-OpenFileSlots in_file = {{"descriptor"}};
+OpenFileSlots in_file = {{"descriptor"}, {"last_write"}, {"last_write_position"}};
 OpenFilesSlots in_files = {{"_segments"}, {"newest"}};
 LeaderEpochsSlots in_epochs = {{"_epochs"}};
 ProducersSlots in_producers = {{"_by_id"}, {"_ended"}, {"_open"}};
-ProducerSlots in_producer = {{"batches"}, {"epoch"}, {"last_timestamp"}, {"transaction_start"}};
+ProducerSlots in_producer = {{"batches"}, {"coordinator_epoch"}, {"epoch"}, {"last_timestamp"}, {"transaction_start"}};
 BudgetSlots in_budget = {{"decompressed_bytes"}, {"left_ns"}};
 PartitionSlots in_partition = {{"_broker_id"}, {"_coming"},     {"_end_watchers"}, {"_unreplicated"},
                                {"_watchers"},  {"followers"},   {"has_resigned"},  {"index"},
@@ -34,7 +34,18 @@ FollowerSlots in_follower = {{"broker_epoch"}, {"caught_up_ms"}, {"end_offset"},
 FetcherSlots in_fetcher = {{"_changed"}, {"_names"}, {"_partitions"}, {"_pauses_ms"}, {"lags"}};
 RateSlots in_rate = {{"_sums"}, {"_total"}, {"_window_ms"}, {"_windows"}};
 TopicTrafficSlots in_traffic = {{"bytes_out"}, {"fetch_requests"}, {"replication_bytes_out"}};
-FetchSessionSlots in_fetch_session = {{"due"}, {"is_follower"}, {"is_woken"}, {"positions"}, {"request"}, {"woken"}};
+FetchSessionSlots in_fetch_session = {{"due"},           {"epoch"},   {"is_follower"}, {"is_woken"}, {"positions"},
+                                      {"replica_epoch"}, {"request"}, {"session_id"},  {"used_ms"},  {"woken"}};
+FetchSlots in_fetch = {{"_answer"},  {"_context"}, {"_head"},    {"_reader"}, {"_request"},
+                       {"_session"}, {"_turn"},    {"_version"}, {"_wait_ms"}};
+ConnectionSlots in_kafka_connection = {{"_is_handling"}, {"_outgoing"},     {"_output"},           {"_own"},
+                                       {"_pending"},     {"client_host"},   {"client_id"},         {"is_closed"},
+                                       {"principal"},    {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
+PendingResponseSlots in_response = {{"begun_ns"}, {"connection"}, {"handled_ns"},  {"is_produce"},
+                                    {"on_lost"},  {"parts"},      {"throttle_ms"}, {"times"}};
+RequestTimesSlots in_times = {{"local"}, {"remote"}, {"total"}, {"versions"}};
+DurationsSlots in_durations = {{"_buckets"}, {"count"}, {"total_ns"}};
+TimeoutsSlots in_timeouts = {{"_loop"}, {"_queues"}};
 PositionSlots in_position = {{"has_moved"},   {"is_idle"}, {"known"}, {"partition"},
                              {"reads_store"}, {"session"}, {"wanted"}};
 FetchReaderSlots in_fetch_reader = {{"_connection"}, {"_context"}, {"_request"}, {"_version"},
@@ -52,12 +63,20 @@ static const struct {
     Slot *slots;
     size_t slot_count;
 } wanted[] = {
+    {"Appended", &broker.appended},
     {"BatchRules", NULL, SLOTS(in_rules)},
     {"Budget", NULL, SLOTS(in_budget)},
     {"CLUSTER_NAME", &broker.cluster_name},
+    {"CONSUMER", &broker.consumer},
     {"Clock", &broker.clock},
+    {"Connection", NULL, SLOTS(in_kafka_connection)},
+    {"Durations", NULL, SLOTS(in_durations)},
+    {"EndedTransaction", &broker.ended_transaction},
+    {"FETCHED_BYTES", &broker.fetched_bytes},
+    {"FOLLOWER", &broker.follower},
+    {"Fetch", &broker.fetch, SLOTS(in_fetch)},
     {"FetchData", &broker.fetch_data},
-    {"FetchReader", NULL, SLOTS(in_fetch_reader)},
+    {"FetchReader", &broker.fetch_reader, SLOTS(in_fetch_reader)},
     {"FetchSession", NULL, SLOTS(in_fetch_session)},
     {"FetchedPartition", &broker.fetched_partition},
     {"FetchedRecords", &broker.fetched_records},
@@ -65,6 +84,7 @@ static const struct {
     {"FileSystem", &broker.file_system},
     {"Follower", NULL, SLOTS(in_follower)},
     {"Followers", NULL, SLOTS(in_followers)},
+    {"HANDLING_TIME", &broker.handling_time},
     {"INTERNAL_TOPICS", &broker.internal_topics},
     {"IndexFile", NULL, SLOTS(in_index)},
     {"LargestTimestamp", &broker.largest_timestamp},
@@ -75,16 +95,20 @@ static const struct {
     {"NO_UUID", &broker.no_uuid},
     {"OpenFile", NULL, SLOTS(in_file)},
     {"OpenFiles", NULL, SLOTS(in_files)},
+    {"PRODUCE", &broker.produce},
     {"PRODUCED_BYTES", &broker.produced_bytes},
     {"Partition", NULL, SLOTS(in_partition)},
     {"PartitionLog", NULL, SLOTS(in_log)},
+    {"PendingResponse", &broker.pending_response, SLOTS(in_response)},
     {"Position", &broker.position, SLOTS(in_position)},
     {"Producer", NULL, SLOTS(in_producer)},
     {"Producers", NULL, SLOTS(in_producers)},
     {"Rate", &broker.rate, SLOTS(in_rate)},
+    {"RequestTimes", NULL, SLOTS(in_times)},
     {"Segment", NULL, SLOTS(in_segment)},
     {"Segments", NULL, SLOTS(in_segments)},
     {"Slice", &broker.slice},
+    {"Timeouts", NULL, SLOTS(in_timeouts)},
     {"TopicTraffic", NULL, SLOTS(in_traffic)},
     {"Unacknowledged", &broker.unacknowledged},
     {"Unfinished", &broker.unfinished},
@@ -92,7 +116,11 @@ static const struct {
     {"WrittenBatch", &broker.written_batch},
     {"append_in_python", &broker.append_in_python},
     {"decompress", &broker.decompress},
+    {"finish_produce", &broker.finish_produce},
     {"keepable_descriptors", &broker.keepable_descriptors},
+    {"look_again", &broker.look_again},
+    {"open_session", &broker.open_session},
+    {"perf_counter_ns", &broker.perf_counter_ns},
 };
 
 static int use_object(const char *name, PyObject *object) {
@@ -140,6 +168,19 @@ PyObject *look_up(PyObject *dict, PyObject *key) {
     PyObject *value = key ? PyDict_GetItemWithError(dict, key) : NULL;
     Py_XDECREF(key);
     return value;
+}
+
+PyObject *get_path(PyObject *object, PyObject *first, PyObject *second) {
+    PyObject *between = PyObject_GetAttr(object, first);
+    PyObject *value = between ? PyObject_GetAttr(between, second) : NULL;
+    Py_XDECREF(between);
+    return value;
+}
+
+int is_true_at(PyObject *object, PyObject *first, PyObject *second) {
+    PyObject *value = get_path(object, first, second);
+    bool is_true = value == Py_True;
+    return drop_result(value) < 0 ? -1 : is_true;
 }
 
 int append_taken(PyObject *list, PyObject *item) {
@@ -195,30 +236,43 @@ static PyMethodDef methods[] = {
 int add_broker_objects(PyObject *module) {
     /* In the order of `BrokerNames`. */
     static const char *const texts[] = {"_decisions",
+                                        "_kinds",
+                                        "_lose",
                                         "_names",
                                         "_rates",
+                                        "_sessions",
+                                        "_topics",
                                         "acknowledged_end",
-                                        "advance_high_watermark",
+                                        "append",
                                         "authorizer",
                                         "batch_work",
                                         "budget",
-                                        "client_host",
-                                        "client_id",
+                                        "call_soon",
                                         "clock",
+                                        "fetch_max_bytes",
+                                        "fetch_sessions",
+                                        "followers_ms",
                                         "is_active",
+                                        "is_limited",
+                                        "leader",
                                         "logs_everything",
+                                        "loop",
                                         "monotonic_ms",
                                         "move_to_end",
                                         "partition_changed",
                                         "popleft",
-                                        "principal",
                                         "pwrite",
-                                        "raw_client_id",
                                         "read_partition",
                                         "replicas",
+                                        "replication_quotas",
+                                        "request_times",
+                                        "send",
                                         "spend",
                                         "throttling",
+                                        "time",
+                                        "timeouts",
                                         "topics",
+                                        "traffic",
                                         "wake",
                                         "wall_ms"};
     _Static_assert(sizeof texts / sizeof *texts == sizeof names / sizeof(PyObject *), "each name needs a text");

@@ -50,7 +50,7 @@ typedef struct {
 extern IndexFileSlots in_index;
 
 typedef struct {
-    Slot descriptor;
+    Slot descriptor, last_write, last_write_position;
 } OpenFileSlots;
 extern OpenFileSlots in_file;
 
@@ -70,7 +70,7 @@ typedef struct {
 extern ProducersSlots in_producers;
 
 typedef struct {
-    Slot batches, epoch, last_timestamp, transaction_start;
+    Slot batches, coordinator_epoch, epoch, last_timestamp, transaction_start;
 } ProducerSlots;
 extern ProducerSlots in_producer;
 
@@ -111,9 +111,40 @@ typedef struct {
 extern TopicTrafficSlots in_traffic;
 
 typedef struct {
-    Slot due, is_follower, is_woken, positions, request, woken;
+    Slot due, epoch, is_follower, is_woken, positions, replica_epoch, request, session_id, used_ms, woken;
 } FetchSessionSlots;
 extern FetchSessionSlots in_fetch_session;
+
+typedef struct {
+    Slot answer, context, head, reader, request, session, turn, version, wait_ms;
+} FetchSlots;
+extern FetchSlots in_fetch;
+
+typedef struct {
+    Slot is_handling, outgoing, output, own, pending, client_host, client_id, is_closed, principal, raw_client_id,
+        request_bytes_max, was_active;
+} ConnectionSlots;
+extern ConnectionSlots in_kafka_connection;
+
+typedef struct {
+    Slot begun_ns, connection, handled_ns, is_produce, on_lost, parts, throttle_ms, times;
+} PendingResponseSlots;
+extern PendingResponseSlots in_response;
+
+typedef struct {
+    Slot local, remote, total, versions;
+} RequestTimesSlots;
+extern RequestTimesSlots in_times;
+
+typedef struct {
+    Slot buckets, count, total_ns;
+} DurationsSlots;
+extern DurationsSlots in_durations;
+
+typedef struct {
+    Slot loop, queues;
+} TimeoutsSlots;
+extern TimeoutsSlots in_timeouts;
 
 typedef struct {
     Slot has_moved, is_idle, known, partition, reads_store, session, wanted;
@@ -129,19 +160,22 @@ extern FetchReaderSlots in_fetch_reader;
 enum { SLICE_FILE, SLICE_POSITION, SLICE_SIZE };
 
 typedef struct {
-    PyTypeObject *clock, *fetch_data, *fetched_partition, *fetched_records, *file_system, *largest_timestamp, *position,
-        *rate, *slice, *unacknowledged, *unfinished, *wanted, *written_batch;
-    PyObject *cluster_name, *internal_topics, *nothing, *no_error, *no_uuid, *produced_bytes, *append_in_python,
-        *decompress, *keepable_descriptors;
+    PyTypeObject *appended, *clock, *ended_transaction, *fetch, *fetch_data, *fetch_reader, *fetched_partition,
+        *fetched_records, *file_system, *largest_timestamp, *pending_response, *position, *rate, *slice,
+        *unacknowledged, *unfinished, *wanted, *written_batch;
+    PyObject *cluster_name, *consumer, *fetched_bytes, *follower, *handling_time, *produce, *internal_topics, *nothing,
+        *no_error, *no_uuid, *produced_bytes, *append_in_python, *decompress, *finish_produce, *keepable_descriptors,
+        *look_again, *open_session, *perf_counter_ns;
 } BrokerObjects;
 extern BrokerObjects broker;
 
 /* Names of attributes and methods, interned. */
 typedef struct {
-    PyObject *decisions, *topic_names, *rates, *acknowledged_end, *advance_high_watermark, *authorizer, *batch_work,
-        *budget, *client_host, *client_id, *clock, *is_active, *logs_everything, *monotonic_ms, *move_to_end,
-        *partition_changed, *popleft, *principal, *pwrite, *raw_client_id, *read_partition, *replicas, *spend,
-        *throttling, *topics, *wake, *wall_ms;
+    PyObject *decisions, *kinds, *lose, *topic_names, *rates, *sessions, *counted_topics, *acknowledged_end, *append,
+        *authorizer, *batch_work, *budget, *call_soon, *clock, *fetch_max_bytes, *fetch_sessions, *followers_ms,
+        *is_active, *is_limited, *leader, *logs_everything, *loop, *monotonic_ms, *move_to_end, *partition_changed,
+        *popleft, *pwrite, *read_partition, *replicas, *replication_quotas, *request_times, *send, *spend, *throttling,
+        *time, *timeouts, *topics, *traffic, *wake, *wall_ms;
 } BrokerNames;
 extern BrokerNames names;
 
@@ -177,6 +211,12 @@ PyObject *take_named_tuple(PyTypeObject *type, PyObject **items, Py_ssize_t coun
 
 /* The value for a key, whose reference is taken. Borrowed; NULL if there is none, or with an exception. */
 PyObject *look_up(PyObject *dict, PyObject *key);
+
+/* `object.first.second`, a new reference. */
+PyObject *get_path(PyObject *object, PyObject *first, PyObject *second);
+
+/* Whether `object.first.second` is True. -1 with an exception. */
+int is_true_at(PyObject *object, PyObject *first, PyObject *second);
 
 /* Appends an item to a list and takes its reference. Returns -1 with an exception. */
 int append_taken(PyObject *list, PyObject *item);

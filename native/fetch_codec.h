@@ -5,7 +5,7 @@
 #include "broker_objects.h"
 #include "wire.h"
 
-enum { FETCH_FLEXIBLE_SINCE = 12, FETCH_TOPIC_IDS_SINCE = 13 };
+enum { FETCH_FLEXIBLE_SINCE = 12, FETCH_TOPIC_IDS_SINCE = 13, FETCH_ELEMENTS_MAX = 100000 };
 
 /* `FetchData` */
 enum {
@@ -72,5 +72,12 @@ static inline void write_topic_key(WireWriter *writer, PyObject *name, PyObject 
     else
         write_str(writer, name);
 }
+
+/* The body of a request as `FetchData`; None if Python has to read it. */
+PyObject *parse_fetch_request(WireReader *reader, int version);
+
+/* The parts of a response. `partitions` is a list or a tuple of `FetchedPartition`. */
+PyObject *make_fetch_response(PyObject *head, PyObject *partitions, int version, int64_t throttle_ms, int error_code,
+                              int32_t session_id);
 
 #endif

@@ -1,8 +1,5 @@
-/* Reads the partitions of a Fetch request; see `corral/kafka/server/fetch/reader.py`.
- *
- * It takes consumers and in-sync followers that read the tail of a log, or have nothing to read. For each other
- * partition it calls `FetchReader.read_partition`.
- */
+#include "fetch_reader.h"
+
 #include "append.h"
 #include "authorization.h"
 #include "fetch_codec.h"
@@ -197,12 +194,27 @@ static int read_position(Reading *reading, PyObject *position) {
     return drop_result(PyObject_CallMethodOneArg(reading->reader, names.read_partition, position));
 }
 
-static PyObject *read_partitions(PyObject *module, PyObject *const *args, Py_ssize_t count) {
-    (void)module;
-    if (!has_arguments("read_partitions", count, 2)) return NULL;
-    PyObject *reader = args[0], *request = SLOT(reader, in_fetch_reader.request),
-             *positions = PySequence_Tuple(args[1]);
-    if (!positions) return NULL;
+PyObject *new_fetch_reader(PyObject *context, PyObject *connection, PyObject *request, PyObject *version) {
+    PyObject *bytes_max = PyObject_GetAttr(context, names.fetch_max_bytes);
+    if (!bytes_max) return NULL;
+    int64_t left = Py_MIN(int_of(bytes_max), int_field(request, REQUEST_BYTES_MAX));
+    Py_DECREF(bytes_max);
+    PyObject *reader = broker.fetch_reader->tp_alloc(broker.fetch_reader, 0);
+    if (!reader) return NULL;
+    set_slot(reader, in_fetch_reader.context, Py_NewRef(context));
+    set_slot(reader, in_fetch_reader.connection, Py_NewRef(connection));
+    set_slot(reader, in_fetch_reader.request, Py_NewRef(request));
+    set_slot(reader, in_fetch_reader.version, Py_NewRef(version));
+    set_flag(reader, in_fetch_reader.is_complete, false);
+    set_number(reader, in_fetch_reader.size, 0);
+    if (set_number(reader, in_fetch_reader.left, left) < 0 ||
+        set_slot(reader, in_fetch_reader.results, PyList_New(0)) < 0)
+        Py_CLEAR(reader);
+    return reader;
+}
+
+int read_positions(PyObject *reader, PyObject *positions) {
+    PyObject *request = SLOT(reader, in_fetch_reader.request);
     Reading reading = {
         .reader = reader,
         .context = SLOT(reader, in_fetch_reader.context),
@@ -212,11 +224,18 @@ static PyObject *read_partitions(PyObject *module, PyObject *const *args, Py_ssi
         .keepable_descriptors = -1,
     };
     int status = 0;
-    for (Py_ssize_t i = 0; !status && i < PyTuple_GET_SIZE(positions); i++)
-        status = read_position(&reading, FIELD(positions, i));
-    Py_DECREF(positions);
+    for (Py_ssize_t i = 0; !status && i < PyList_GET_SIZE(positions); i++)
+        status = read_position(&reading, PyList_GET_ITEM(positions, i));
     Py_XDECREF(reading.authorized);
     Py_XDECREF(reading.now_ms);
+    return status;
+}
+
+static PyObject *read_partitions(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    (void)module;
+    PyObject *positions = has_arguments("read_partitions", count, 2) ? PySequence_List(args[1]) : NULL;
+    int status = positions ? read_positions(args[0], positions) : -1;
+    Py_XDECREF(positions);
     return status < 0 ? NULL : Py_NewRef(Py_None);
 }
 

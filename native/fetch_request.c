@@ -10,7 +10,7 @@ enum {
     REPLICA_STATE_SINCE = 15,
     REPLICA_STATE_TAG = 1,
     REPLICA_STATE_BYTES = 12,
-    ELEMENTS_MAX = 100000,
+    LAST_VERSION = 18,
 };
 
 /* Reads one partition of a topic, given as its name and its id. */
@@ -84,6 +84,17 @@ static PyObject *read_body(WireReader *reader, int version) {
                        forgotten ? span_to_str(rack) : NULL);
 }
 
+PyObject *parse_fetch_request(WireReader *reader, int version) {
+    if (version < FIRST_VERSION || version > LAST_VERSION) Py_RETURN_NONE;
+    PyObject *request = read_body(reader, version);
+    if (!request && PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) {
+        PyErr_Clear();
+        Py_RETURN_NONE;
+    }
+    if (request && reader->has_failed) Py_SETREF(request, Py_NewRef(Py_None));
+    return request;
+}
+
 static PyObject *read_fetch_request(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
     if (!has_arguments("read_fetch_request", count, 3)) return NULL;
@@ -91,15 +102,9 @@ static PyObject *read_fetch_request(PyObject *module, PyObject *const *args, Py_
     int version = (int)PyLong_AsLong(args[2]);
     Py_buffer data;
     if (PyErr_Occurred() || PyObject_GetBuffer(args[0], &data, PyBUF_SIMPLE) < 0) return NULL;
-    WireReader reader = start_reading(&data, position, ELEMENTS_MAX, version >= FETCH_FLEXIBLE_SINCE);
-    if (version < FIRST_VERSION) fail_reading(&reader);
-    PyObject *request = read_body(&reader, version);
+    WireReader reader = start_reading(&data, position, FETCH_ELEMENTS_MAX, version >= FETCH_FLEXIBLE_SINCE);
+    PyObject *request = parse_fetch_request(&reader, version);
     PyBuffer_Release(&data);
-    if (!request && PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) {
-        PyErr_Clear();
-        Py_RETURN_NONE;
-    }
-    if (request && reader.has_failed) Py_SETREF(request, Py_NewRef(Py_None));
     return request;
 }
 

@@ -4,9 +4,7 @@
  * of their own, for `sendfile`.
  */
 #include "fetch_codec.h"
-
-/* After Python.h, which selects the features of libc. */
-#include <unistd.h>
+#include "segment.h"
 
 enum {
     THROTTLE_SINCE = 1,
@@ -47,8 +45,7 @@ static bool copy_slice(Response *response, PyObject *slice, int64_t size) {
     uint8_t *at = write_space(&response->writer, (Py_ssize_t)size);
     if (!at) return false;
     response->copied_bytes += size;
-    if (pread((int)int_in(file, in_file.descriptor), at, (size_t)size, int_field(slice, SLICE_POSITION)) == size)
-        return true;
+    if (read_slice(slice, at)) return true;
     response->writer.output.size -= size;
     return false;
 }
@@ -125,14 +122,8 @@ static void write_topics(Response *response, PyObject **partitions, Py_ssize_t c
     }
 }
 
-static PyObject *build_fetch_response(PyObject *module, PyObject *const *args, Py_ssize_t count) {
-    (void)module;
-    if (!has_arguments("build_fetch_response", count, 6)) return NULL;
-    PyObject *head = args[0], *partitions = args[1];
-    int version = (int)int_of(args[2]);
-    int64_t throttle_ms = int_of(args[3]), error_code = int_of(args[4]), session_id = int_of(args[5]);
-    if (!PyBytes_Check(head) || !(PyList_Check(partitions) || PyTuple_Check(partitions)))
-        return PyErr_Format(PyExc_TypeError, "build_fetch_response needs bytes, and a list or a tuple");
+PyObject *make_fetch_response(PyObject *head, PyObject *partitions, int version, int64_t throttle_ms, int error_code,
+                              int32_t session_id) {
     Response response = {version, {.is_flexible = version >= FETCH_FLEXIBLE_SINCE}, PyList_New(0)};
     if (!response.parts) return NULL;
     WireWriter *writer = &response.writer;
@@ -156,8 +147,20 @@ static PyObject *build_fetch_response(PyObject *module, PyObject *const *args, P
     return response.parts;
 }
 
+static PyObject *build_fetch_response(PyObject *module, PyObject *args) {
+    (void)module;
+    PyObject *head, *partitions;
+    int version, error_code, session_id;
+    long long throttle_ms;
+    if (!PyArg_ParseTuple(args, "SOiLii", &head, &partitions, &version, &throttle_ms, &error_code, &session_id))
+        return NULL;
+    if (!PyList_Check(partitions) && !PyTuple_Check(partitions))
+        return PyErr_Format(PyExc_TypeError, "the partitions must be a list or a tuple");
+    return make_fetch_response(head, partitions, version, throttle_ms, error_code, session_id);
+}
+
 static PyMethodDef methods[] = {
-    {"build_fetch_response", FASTCALL(build_fetch_response),
+    {"build_fetch_response", build_fetch_response, METH_VARARGS,
      "build_fetch_response(head, partitions, version, throttle_ms, error_code, session_id): the parts of a response."},
     {NULL},
 };

@@ -45,7 +45,16 @@ int find_slots(PyObject *type, Slot *slots, size_t count);
 #define SLOT(object, slot) (*(PyObject **)((char *)(object) + (slot).offset))
 
 /* A number that is known to fit. `PyLong_AsLongLong` takes several times as long for those above 30 bits. */
-static inline int64_t int_of(PyObject *number) { return (int64_t)PyLong_AsUnsignedLongLongMask(number); }
+static inline int64_t int_of(PyObject *number) {
+#if PY_VERSION_HEX >= 0x030C0000
+    if (PyLong_CheckExact(number) && PyUnstable_Long_IsCompact((PyLongObject *)number))
+        return PyUnstable_Long_CompactValue((PyLongObject *)number);
+#else
+    if (PyLong_CheckExact(number) && Py_ABS(Py_SIZE(number)) <= 1)
+        return Py_SIZE(number) * (int64_t)((PyLongObject *)number)->ob_digit[0];
+#endif
+    return (int64_t)PyLong_AsUnsignedLongLongMask(number);
+}
 
 /* The number in a slot; `missing` if it is None or not set. */
 static inline int64_t number_in(PyObject *object, Slot slot, int64_t missing) {
@@ -75,6 +84,7 @@ int add_append(PyObject *module);
 int add_broker_objects(PyObject *module);
 int add_clients(PyObject *module);
 int add_disk(PyObject *module);
+int add_fetch(PyObject *module);
 int add_fetch_reader(PyObject *module);
 int add_fetch_request(PyObject *module);
 int add_fetch_response(PyObject *module);
@@ -84,6 +94,7 @@ int add_flush(PyObject *module);
 int add_forwarding(PyObject *module);
 int add_key_offsets(PyObject *module);
 int add_packets(PyObject *module);
+int add_partition(PyObject *module);
 int add_prepare(PyObject *module);
 int add_produce(PyObject *module);
 int add_quotas(PyObject *module);

@@ -1,6 +1,7 @@
 #include "partition.h"
 
 #include "fetch_sessions.h"
+#include "producer_state.h"
 
 enum { WAIT_OFFSET, WAIT_DONE }; /* an item of `Partition._unreplicated` */
 
@@ -63,9 +64,8 @@ static int acknowledge(PyObject *waiting, int64_t end_offset) {
 
 /* `PartitionLog.advance_high_watermark` */
 static int set_high_watermark(PyObject *log, PyObject *offset) {
-    if (PyList_GET_SIZE(SLOT(SLOT(log, in_log.producers), in_producers.ended)))
-        return drop_result(PyObject_CallMethodOneArg(log, names.advance_high_watermark, offset));
-    return set_slot(log, in_log.high_watermark, Py_NewRef(offset));
+    set_slot(log, in_log.high_watermark, Py_NewRef(offset));
+    return forget_replicated_transactions(log, int_of(offset));
 }
 
 int raise_high_watermark(PyObject *partition, PyObject *offset) {
@@ -118,3 +118,15 @@ int note_follower_fetched(PyObject *partition, PyObject *follower, PyObject *off
     set_slot(follower, in_follower.fetched_ms, Py_NewRef(now_ms));
     return update_high_watermark(partition);
 }
+
+static PyObject *appended(PyObject *module, PyObject *partition) {
+    (void)module;
+    return note_appended(partition) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+static PyMethodDef methods[] = {
+    {"note_appended", appended, METH_O, "note_appended(partition): Partition.appended, without flush.messages."},
+    {NULL},
+};
+
+int add_partition(PyObject *module) { return PyModule_AddFunctions(module, methods); }

@@ -9,6 +9,7 @@
 #include "produce_codec.h"
 #include "producer_state.h"
 #include "quotas.h"
+#include "request_metrics.h"
 
 enum {
     ALL_REPLICAS = -1,
@@ -21,8 +22,7 @@ enum { APPENDED_FIRST_OFFSET = 0, APPENDED_TIME = 2 }; /* in Python's `Appended`
 typedef struct {
     PyObject *context, *connection, *data; /* borrowed */
     uint8_t *data_start;
-    PyObject *replicas, *budget, *throttling, *raw_client_id;
-    bool has_quotas;
+    PyObject *replicas, *budget, *times, *begun_ns;
     int64_t now_ms;
     Span topic_key; /* the last topic that the client may write to, as its request has named it */
     TopicReplicas topic;
@@ -32,26 +32,16 @@ typedef struct {
     PyObject *refusal; /* the partition that has refused a batch, and its exception */
 } Run;
 
-/* `object.first.second` */
-static PyObject *get_path(PyObject *object, PyObject *first, PyObject *second) {
-    PyObject *between = PyObject_GetAttr(object, first);
-    PyObject *value = between ? PyObject_GetAttr(between, second) : NULL;
-    Py_XDECREF(between);
-    return value;
-}
-
 static int begin_run(Run *run) {
+    if (!(run->begun_ns = read_timer())) return -1;
     if (!(run->replicas = PyObject_GetAttr(run->context, names.replicas))) return -1;
-    if (!(run->throttling = PyObject_GetAttr(run->context, names.throttling))) return -1;
     if (!(run->budget = get_path(run->context, names.batch_work, names.budget))) return -1;
-    if (!(run->raw_client_id = PyObject_GetAttr(run->connection, names.raw_client_id))) return -1;
-    PyObject *is_active = PyObject_GetAttr(run->throttling, names.is_active);
-    run->has_quotas = is_active == Py_True;
-    return drop_result(is_active) < 0 ? -1 : read_wall_ms(run->context, &run->now_ms);
+    if (!(run->times = find_request_times(run->context, broker.produce))) return -1;
+    return read_wall_ms(run->context, &run->now_ms);
 }
 
 static void end_run(Run *run) {
-    PyObject *owned[] = {run->replicas, run->budget, run->throttling, run->raw_client_id, run->waits, run->refusal};
+    PyObject *owned[] = {run->replicas, run->budget, run->times, run->begun_ns, run->waits, run->refusal};
     for (size_t i = 0; i < sizeof owned / sizeof *owned; i++) Py_XDECREF(owned[i]);
     release_topic(&run->topic);
     drop_output(&run->responses.output);
@@ -78,7 +68,7 @@ static Outcome enter_topic(Run *run, Span key, bool is_id) {
 /* Finds the replica for a partition of a request. `*partition` is borrowed. */
 static Outcome find_replica(Run *run, const ProduceRequest *request, int index, PyObject **partition) {
     const ProducePartition *entry = &request->partitions[index];
-    Outcome outcome = enter_topic(run, entry->topic, request->version >= PRODUCE_TOPIC_IDS_SINCE);
+    Outcome outcome = enter_topic(run, entry->topic, request->header.version >= PRODUCE_TOPIC_IDS_SINCE);
     if (outcome != HANDLED) return outcome;
     *partition = look_up(run->topic.partitions, INT(entry->index));
     return *partition ? HANDLED : PyErr_Occurred() ? RAISED : DECLINED;
@@ -112,7 +102,8 @@ static Outcome check_transaction(Run *run, const ProduceRequest *request) {
         Outcome outcome = find_replica(run, request, i, &partition);
         if (outcome != HANDLED) return outcome;
         PyObject *producer = find_producer(SLOT(partition, in_partition.log), &batch);
-        if (!producer || !has_open_transaction(producer)) return PyErr_Occurred() ? RAISED : DECLINED;
+        if (!producer || !has_epoch_of(producer, &batch) || !has_open_transaction(producer))
+            return PyErr_Occurred() ? RAISED : DECLINED;
     }
     return has_id ? authorize_transactional_id(run, request->transactional_id) : HANDLED;
 }
@@ -120,7 +111,8 @@ static Outcome check_transaction(Run *run, const ProduceRequest *request) {
 /* `Produce._find_partition`: whether a replica may take a batch. */
 static Outcome check_partition(PyObject *partition, const ProduceRequest *request, const RecordBatch *batch) {
     PyObject *log = SLOT(partition, in_partition.log);
-    if (request->version < PRODUCE_ZSTD_SINCE && (batch->attributes & BATCH_CODEC_MASK) == CODEC_ZSTD) return DECLINED;
+    if (request->header.version < PRODUCE_ZSTD_SINCE && (batch->attributes & BATCH_CODEC_MASK) == CODEC_ZSTD)
+        return DECLINED;
     if (!is_leader(partition) || (request->acks == ALL_REPLICAS && !has_enough_replicas(partition))) return DECLINED;
     return is_copied_topic(SLOT(log, in_log.rules)) ? DECLINED : HANDLED;
 }
@@ -129,8 +121,8 @@ static Outcome check_partition(PyObject *partition, const ProduceRequest *reques
 static Outcome append_in_python(Run *run, PyObject *partition, const ProduceRequest *request, ProducePartition *entry) {
     Py_ssize_t start = entry->records.data - run->data_start;
     PyObject *args = TUPLE(Py_NewRef(partition), PySequence_GetSlice(run->data, start, start + entry->records.size),
-                           INT(run->now_ms), INT(request->version), PyBool_FromLong(request->transactional_id.size > 0),
-                           Py_NewRef(run->budget));
+                           INT(run->now_ms), INT(request->header.version),
+                           PyBool_FromLong(request->transactional_id.size > 0), Py_NewRef(run->budget));
     PyObject *result = args ? PyObject_Call(broker.append_in_python, args, NULL) : NULL;
     Py_XDECREF(args);
     if (!result) return RAISED;
@@ -218,20 +210,9 @@ static PyObject *make_unacknowledged(Run *run, ProduceRequest *request, int64_t 
                        INT(request->timeout_ms), INT(throttle_ms));
 }
 
-static int64_t charge_bytes(Run *run, Py_ssize_t size) {
-    if (!run->has_quotas) return 0;
-    PyObject *client =
-        TUPLE(PyObject_GetAttr(run->connection, names.principal), PyObject_GetAttr(run->connection, names.client_id));
-    if (!client) return -1;
-    int64_t throttle_ms =
-        charge_quota(run->throttling, broker.produced_bytes, FIELD(client, 0), FIELD(client, 1), (double)size);
-    Py_DECREF(client);
-    return throttle_ms;
-}
-
 /* Handles a request. `*rest` is set to what Python has to do for it, if it has no response yet. */
 static Outcome handle_request(Run *run, ProduceRequest *request, Py_ssize_t size, PyObject **rest) {
-    if (!spans_equal(request->client_id, span_of_bytes(run->raw_client_id))) return DECLINED;
+    if (!has_known_client_id(run->connection, &request->header)) return DECLINED;
     if (request->acks < ALL_REPLICAS || request->acks > 1) return DECLINED;
     Outcome outcome = check_transaction(run, request);
     if (outcome != HANDLED) return outcome;
@@ -241,57 +222,83 @@ static Outcome handle_request(Run *run, ProduceRequest *request, Py_ssize_t size
         if (!count && !run->refusal) return DECLINED;
         return (*rest = make_unfinished(run, request, count)) ? HANDLED : RAISED;
     }
-    int64_t throttle_ms = charge_bytes(run, size);
+    int64_t throttle_ms = charge_quota(run->context, run->connection, broker.produced_bytes, (double)size);
     if (throttle_ms < 0) return RAISED;
     if (run->waits || throttle_ms) return (*rest = make_unacknowledged(run, request, throttle_ms)) ? HANDLED : RAISED;
     if (request->acks) write_produce_response(&run->responses, request, 0);
     return run->responses.has_failed ? RAISED : HANDLED;
 }
 
-static PyObject *handle_frames(Run *run, Py_ssize_t position, Py_ssize_t end, int64_t size_max) {
+/* Sends the responses of the requests that were completed. Returns -1 with an exception. */
+static int send_completed(Run *run, int version, int64_t count) {
+    if (run->responses.output.size) {
+        PyObject *responses = take_written(&run->responses);
+        int status = responses ? send_in_order(run->connection, responses) : -1;
+        Py_XDECREF(responses);
+        if (status < 0) return -1;
+    }
+    int64_t duration_ns = elapsed_ns(run->begun_ns);
+    if (duration_ns < 0 || count_requests(run->times, version, count) < 0) return -1;
+    return note_durations(run->times, duration_ns, 0, count);
+}
+
+/* Lets Python finish the request in `data[start:end]`. Returns -1 with an exception. */
+static int finish_in_python(Run *run, PyObject *rest, int version, Py_ssize_t start, Py_ssize_t end) {
+    if (count_requests(run->times, version, 1) < 0) return -1;
+    PyObject *response = expect_response(run->connection, true, run->times, run->begun_ns);
+    if (!response) return -1;
+    PyObject *args = TUPLE(Py_NewRef(run->context), response, PySequence_GetSlice(run->data, start, end), INT(version),
+                           Py_NewRef(rest));
+    int status =
+        args && drop_result(PyObject_Call(broker.finish_produce, args, NULL)) == 0 ? note_handled(response) : -1;
+    Py_XDECREF(args);
+    return status;
+}
+
+/* Returns the position of the first request that was not handled; -1 with an exception. */
+static Py_ssize_t handle_frames(Run *run, const Py_ssize_t first, Py_ssize_t end) {
+    int64_t size_max = Py_MIN(int_in(run->connection, in_kafka_connection.request_bytes_max), REQUEST_BYTES_MAX);
     ProduceRequest request;
     PyObject *rest = NULL;
+    Py_ssize_t position = first, last_start = 0;
     int64_t completed = 0;
     int version = -1;
     while (!rest && end - position >= FRAME_SIZE_BYTES) {
+        Py_ssize_t start = position + FRAME_SIZE_BYTES;
         int64_t size = get32(run->data_start + position);
-        if (size > end - position - FRAME_SIZE_BYTES || size > Py_MIN(size_max, REQUEST_BYTES_MAX)) break;
-        Span frame = {run->data_start + position + FRAME_SIZE_BYTES, (Py_ssize_t)size};
-        if (!read_produce_request(frame, &request) || (completed && request.version != version)) break;
-        Outcome outcome = handle_request(run, &request, frame.size, &rest);
-        if (outcome == RAISED) return NULL;
+        if (size > end - start || size > size_max) break;
+        if (!read_produce_request((Span){run->data_start + start, (Py_ssize_t)size}, &request)) break;
+        if (completed && request.header.version != version) break;
+        Outcome outcome = handle_request(run, &request, (Py_ssize_t)size, &rest);
+        if (outcome == RAISED) return -1;
         if (outcome == DECLINED) break;
-        version = request.version;
+        version = request.header.version;
         if (!rest) completed++;
-        if (!rest || !Py_IS_TYPE(rest, broker.unfinished)) position += FRAME_SIZE_BYTES + frame.size;
+        last_start = start;
+        position = start + (Py_ssize_t)size;
     }
-    return TUPLE(INT(position), take_written(&run->responses), INT(completed), INT(version),
-                 rest ? rest : Py_NewRef(Py_None));
+    bool has_failed = (completed && send_completed(run, version, completed) < 0) ||
+                      (rest && finish_in_python(run, rest, version, last_start, position) < 0) ||
+                      (position > first && charge_handling_time(run->context, run->connection, run->begun_ns) < 0);
+    Py_XDECREF(rest);
+    return has_failed ? -1 : position;
 }
 
 static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (!has_arguments("produce", count, 6)) return NULL;
-    Py_ssize_t position = PyLong_AsSsize_t(args[3]), end = PyLong_AsSsize_t(args[4]);
-    int64_t size_max = PyLong_AsLongLong(args[5]);
+    if (!has_arguments("produce", count, 5)) return NULL;
+    Py_ssize_t position, end;
     Py_buffer data;
-    if (PyErr_Occurred() || PyObject_GetBuffer(args[2], &data, PyBUF_WRITABLE) < 0) return NULL;
+    if (get_received(args + 2, PyBUF_WRITABLE, &data, &position, &end) < 0) return NULL;
     Run run = {.context = args[0], .connection = args[1], .data = args[2], .data_start = data.buf};
-    PyObject *result = NULL;
-    if (position < 0 || position > end || end > data.len)
-        PyErr_SetString(PyExc_ValueError, "position and end must be within the data");
-    else if (begin_run(&run) == 0)
-        result = handle_frames(&run, position, end, size_max);
+    position = begin_run(&run) < 0 ? -1 : handle_frames(&run, position, end);
     end_run(&run);
     PyBuffer_Release(&data);
-    return result;
+    return position < 0 ? NULL : INT(position);
 }
 
 static PyMethodDef methods[] = {
-    {"produce", FASTCALL(produce),
-     "produce(context, connection, data, position, end, request_bytes_max): handle Produce requests. Returns the "
-     "position "
-     "after them, the responses, the number and the version of the completed requests, and what is left of the last."},
+    {"produce", FASTCALL(produce), "produce(context, connection, data, position, end): see Service.produce_run."},
     {NULL},
 };
 

@@ -12,12 +12,9 @@ enum {
 
 bool read_produce_request(Span frame, ProduceRequest *request) {
     WireReader reader = {frame.data, frame.data + frame.size, ELEMENTS_MAX};
-    if (read_int16(&reader) != API_KEY) return false;
-    int version = request->version = read_int16(&reader);
-    if (version < FIRST_VERSION || version > LAST_VERSION) return false;
-    request->correlation_id = read_int32(&reader);
-    request->client_id = read_string(&reader); /* never compact */
-    request->client_id.size = Py_MAX(request->client_id.size, 0);
+    request->header = read_request_header(&reader);
+    int version = request->header.version;
+    if (request->header.api_key != API_KEY || version < FIRST_VERSION || version > LAST_VERSION) return false;
     reader.is_flexible = version >= FLEXIBLE_SINCE;
     skip_tags(&reader);
 
@@ -66,9 +63,9 @@ static void write_result(WireWriter *writer, const ProducePartition *partition, 
 
 void write_produce_response(WireWriter *writer, ProduceRequest *request, int64_t throttle_ms) {
     Py_ssize_t start = writer->output.size;
-    writer->is_flexible = request->version >= FLEXIBLE_SINCE;
+    writer->is_flexible = request->header.version >= FLEXIBLE_SINCE;
     write_int32(writer, 0); /* size */
-    write_int32(writer, request->correlation_id);
+    write_int32(writer, request->header.correlation_id);
     write_no_tags(writer);
 
     int topics = 0;
@@ -76,14 +73,14 @@ void write_produce_response(WireWriter *writer, ProduceRequest *request, int64_t
     write_length(writer, topics);
     for (int i = 0; i < request->partition_count;) {
         int end = end_of_topic(request, i);
-        if (request->version >= PRODUCE_TOPIC_IDS_SINCE)
+        if (request->header.version >= PRODUCE_TOPIC_IDS_SINCE)
             write_span(writer, request->partitions[i].topic);
         else
             write_string(writer, request->partitions[i].topic);
         write_length(writer, end - i);
         for (; i < end; i++) {
             request->partitions[i].result_position = writer->output.size - start;
-            write_result(writer, &request->partitions[i], request->version);
+            write_result(writer, &request->partitions[i], request->header.version);
         }
         write_no_tags(writer);
     }

@@ -3,7 +3,7 @@
 #define CORRAL_PRODUCE_CODEC_H
 
 #include "append.h"
-#include "wire.h"
+#include "connection.h"
 
 enum {
     PRODUCE_ZSTD_SINCE = 7,
@@ -23,9 +23,8 @@ typedef struct {
 } ProducePartition;
 
 typedef struct {
-    int version;
-    int32_t correlation_id;
-    Span client_id, transactional_id;
+    RequestHeader header;
+    Span transactional_id;
     Py_ssize_t body_position;
     int acks;
     int32_t timeout_ms;

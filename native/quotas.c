@@ -1,5 +1,7 @@
 #include "quotas.h"
 
+#include "request_metrics.h"
+
 enum { QUOTA_LIMIT, QUOTA_RATE };  /* a value of `Throttling._rates` */
 enum { WINDOW_START, WINDOW_SUM }; /* an item of `Rate._sums` */
 
@@ -41,7 +43,9 @@ static Outcome charge_below_limit(PyObject *throttling, PyObject *client, double
     return add_to_window(FIELD(quota, QUOTA_RATE), amount, PyFloat_AsDouble(FIELD(quota, QUOTA_LIMIT)), now_ms);
 }
 
-int64_t charge_quota(PyObject *throttling, PyObject *key, PyObject *principal, PyObject *client_id, double amount) {
+static int64_t charge_client(PyObject *throttling, PyObject *connection, PyObject *key, double amount) {
+    PyObject *principal = SLOT(connection, in_kafka_connection.principal),
+             *client_id = SLOT(connection, in_kafka_connection.client_id);
     PyObject *client = PyTuple_Pack(3, key, principal, client_id);
     Outcome outcome = client ? charge_below_limit(throttling, client, amount) : RAISED;
     Py_XDECREF(client);
@@ -50,6 +54,25 @@ int64_t charge_quota(PyObject *throttling, PyObject *key, PyObject *principal, P
     int64_t result = throttle_ms ? PyLong_AsLongLong(throttle_ms) : -1;
     Py_XDECREF(throttle_ms);
     return result;
+}
+
+int64_t charge_quota(PyObject *context, PyObject *connection, PyObject *key, double amount) {
+    int has_quotas = is_true_at(context, names.throttling, names.is_active);
+    if (has_quotas <= 0) return has_quotas;
+    PyObject *throttling = PyObject_GetAttr(context, names.throttling);
+    int64_t throttle_ms = throttling ? charge_client(throttling, connection, key, amount) : -1;
+    Py_XDECREF(throttling);
+    return throttle_ms;
+}
+
+int charge_handling_time(PyObject *context, PyObject *connection, PyObject *begun_ns) {
+    int has_quotas = is_true_at(context, names.throttling, names.is_active);
+    if (has_quotas <= 0) return has_quotas;
+    int64_t duration_ns = elapsed_ns(begun_ns);
+    double percent_s = (double)duration_ns / 1e7;
+    int64_t throttle_ms = duration_ns < 0 ? -1 : charge_quota(context, connection, broker.handling_time, percent_s);
+    if (throttle_ms <= 0) return (int)throttle_ms;
+    return drop_result(PyObject_CallMethod(connection, "mute_for", "L", (long long)throttle_ms));
 }
 
 static PyObject *charge(PyObject *module, PyObject *const *args, Py_ssize_t count) {

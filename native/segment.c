@@ -1,5 +1,6 @@
 #include "segment.h"
 
+#include <string.h>
 #include <unistd.h>
 
 enum {
@@ -7,6 +8,7 @@ enum {
     TIME_ENTRY_BYTES = 12,
     INDEX_MEMORY_ENTRIES = 128,
     READ_ENDS_MAX = 8,
+    KEPT_WRITE_BYTES = 4 << 10,
     LONG_WRITE_BYTES = 64 << 10,
 };
 
@@ -85,6 +87,22 @@ Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
     ssize_t written = pwrite(descriptor, data, (size_t)size, position);
     if (thread) PyEval_RestoreThread(thread);
     return written == size ? HANDLED : DECLINED;
+}
+
+int keep_last_write(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
+    PyObject *file = SLOT(segment, in_segment.file);
+    if (size > KEPT_WRITE_BYTES) return 0;
+    if (set_slot(file, in_file.last_write, PyBytes_FromStringAndSize((const char *)data, size)) < 0) return -1;
+    return set_slot(file, in_file.last_write_position, Py_NewRef(SLOT(segment, in_segment.size)));
+}
+
+bool read_slice(PyObject *slice, uint8_t *out) {
+    PyObject *file = FIELD(slice, SLICE_FILE), *last_write = SLOT(file, in_file.last_write);
+    int64_t position = int_field(slice, SLICE_POSITION), size = int_field(slice, SLICE_SIZE);
+    if (size != PyBytes_GET_SIZE(last_write) || position != int_in(file, in_file.last_write_position))
+        return pread((int)int_in(file, in_file.descriptor), out, (size_t)size, position) == size;
+    memcpy(out, PyBytes_AS_STRING(last_write), (size_t)size);
+    return true;
 }
 
 /* `IndexFile.append`, without saving. */

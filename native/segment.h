@@ -21,6 +21,12 @@ bool plan_batch(PyObject *log, PyObject *segment, const RecordBatch *batch, Segm
 /* Writes at the end of the file. If that fails, Python writes again at the same position, and finds the reason. */
 Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size);
 
+/* Keeps a small write in memory: consumers and followers are about to read it. Returns -1 with an exception. */
+int keep_last_write(PyObject *segment, const uint8_t *data, Py_ssize_t size);
+
+/* Copies a `Slice` to memory. Returns false if the disk fails. */
+bool read_slice(PyObject *slice, uint8_t *out);
+
 /* `Segment.note`, for a batch that was planned and written. Returns -1 with an exception. */
 int note_in_segment(PyObject *log, PyObject *segment, const RecordBatch *batch);
 

@@ -1,29 +1,38 @@
-/* Counts what Fetch requests read; see `Traffic.fetched` in `corral/kafka/server/metrics/traffic.py`. */
+#include "traffic.h"
+
 #include "fetch_codec.h"
 
-static PyObject *count_fetched(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+static int count_result(PyObject *traffic, PyObject *topics, PyObject *result, bool is_follower) {
+    PyObject *fetched = FIELD(result, RESULT_FETCHED);
+    PyObject *partition = SLOT(FIELD(result, RESULT_POSITION), in_position.partition);
+    if (partition == Py_None) return 0;
+    PyObject *topic = PyDict_GetItem(topics, SLOT(partition, in_partition.topic));
+    if (!topic || int_field(fetched, FETCHED_ERROR_CODE))
+        return drop_result(PyObject_CallMethod(traffic, "_count_fetched", "OOi", partition, fetched, is_follower));
+    if (add_to(topic, in_traffic.fetch_requests, 1) < 0) return -1;
+    return add_to(topic, is_follower ? in_traffic.replication_bytes_out : in_traffic.bytes_out, fetched_bytes(fetched));
+}
+
+int count_fetched(PyObject *traffic, PyObject *results, bool is_follower) {
+    PyObject *topics = PyObject_GetAttr(traffic, names.counted_topics);
+    int status = topics ? 0 : -1;
+    for (Py_ssize_t i = 0; !status && i < PyList_GET_SIZE(results); i++)
+        status = count_result(traffic, topics, PyList_GET_ITEM(results, i), is_follower);
+    Py_XDECREF(topics);
+    return status;
+}
+
+static PyObject *count_for_python(PyObject *module, PyObject *args) {
     (void)module;
-    if (!has_arguments("count_fetched", count, 3) || PyList_Size(args[1]) < 0) return NULL;
-    PyObject *topics = args[0], *results = args[1], *others = PyList_New(0);
-    Slot bytes_out = args[2] == Py_True ? in_traffic.replication_bytes_out : in_traffic.bytes_out;
-    for (Py_ssize_t i = 0; others && i < PyList_GET_SIZE(results); i++) {
-        PyObject *result = PyList_GET_ITEM(results, i), *fetched = FIELD(result, RESULT_FETCHED);
-        PyObject *partition = SLOT(FIELD(result, RESULT_POSITION), in_position.partition);
-        PyObject *topic = partition == Py_None ? NULL : PyDict_GetItem(topics, SLOT(partition, in_partition.topic));
-        bool has_failed;
-        if (!topic || int_field(fetched, FETCHED_ERROR_CODE))
-            has_failed = PyList_Append(others, result) < 0;
-        else
-            has_failed =
-                add_to(topic, in_traffic.fetch_requests, 1) < 0 || add_to(topic, bytes_out, fetched_bytes(fetched)) < 0;
-        if (has_failed) Py_CLEAR(others);
-    }
-    return others;
+    PyObject *traffic, *results;
+    int is_follower;
+    if (!PyArg_ParseTuple(args, "OO!p", &traffic, &PyList_Type, &results, &is_follower)) return NULL;
+    return count_fetched(traffic, results, is_follower) < 0 ? NULL : Py_NewRef(Py_None);
 }
 
 static PyMethodDef methods[] = {
-    {"count_fetched", FASTCALL(count_fetched),
-     "count_fetched(topics, results, is_follower): count results. Returns those with an error or of a new topic."},
+    {"count_fetched", count_for_python, METH_VARARGS,
+     "count_fetched(traffic, results, is_follower): see Traffic.fetched."},
     {NULL},
 };
 

@@ -65,7 +65,7 @@ def test_the_fast_path_takes_a_batch_without_a_largest_timestamp(tmp_path: Path,
     log = partition_log.PartitionLog.open(tmp_path, now_ms=0)
     log.append(data, leader_epoch=0, now_ms=0)
     assert NATIVE is not None
-    assert NATIVE.append(log, bytearray(data), 0, 0, partition_log.Budget()) == (3, -1)
+    assert NATIVE.append(log, bytearray(data), 0, 0, True, 0, partition_log.Budget()).first_offset == 3
 
 
 def test_batches_that_are_parsed_without_the_gil(tmp_path: Path) -> None:

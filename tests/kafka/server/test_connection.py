@@ -17,7 +17,7 @@ import uvloop
 from corral.kafka.log.files import OpenFile
 from corral.kafka.log.results import Slice
 from corral.kafka.server.config.model import NetworkSettings
-from corral.kafka.server.network.connection import Connection, PendingResponse
+from corral.kafka.server.network.connection import Connection, PendingResponse, never_fetch, never_produce
 from corral.kafka.server.network.connections import Connections
 from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers
 from corral.system.clock import Clock
@@ -59,8 +59,8 @@ class Service:
         self.requests.append(request)
         self.handler(answer, request)
 
-    def produce_run(self, connection: Connection, data: memoryview, position: int, end: int) -> int:
-        return position
+    produce_run = staticmethod(never_produce)
+    try_fetch = staticmethod(never_fetch)
 
 
 class Client:

@@ -16,10 +16,10 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.quotas import throttling
 from corral.kafka.records import summary
 from corral.kafka.records.budget import Budget
-from corral.kafka.replication import fetch_messages, fetcher
+from corral.kafka.replication import fetch_messages, fetcher, partition
 from corral.kafka.security.acls import AclTable
 from corral.kafka.security.authorizer import Authorizer, AuthorizerSettings
-from corral.kafka.server.fetch import codec, reader, sessions
+from corral.kafka.server.fetch import codec, handler, reader, sessions
 from corral.kafka.server.handlers.table import VERSIONS
 from corral.kafka.server.metrics import traffic
 from corral.kafka.server.network.connection import Connection
@@ -27,7 +27,7 @@ from corral.kafka.server.network.receive_buffers import ReceiveBuffers
 from corral.kafka.server.produce import native as produce
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.server.requests.dispatch import Dispatcher
-from tests.support.kafka.replica_cluster import Answer
+from tests.support.kafka.replica_cluster import Requester
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 def use_python(patch: pytest.MonkeyPatch) -> None:
     """Let the data path of all brokers in this process run without the C extension."""
-    for module in (codec, fetch_messages, fetcher, produce, reader, sessions, throttling, traffic):
+    for module in (codec, fetch_messages, fetcher, handler, partition, produce, reader, sessions, throttling, traffic):
         patch.setattr(module, "_native", None)
     patch.setattr(partition_log, "_append", None)
     patch.setattr(summary, "_summarize", summary.summarize_in_python)
@@ -66,8 +66,8 @@ class Coordinator:
     def partition_of(self, transactional_id: str) -> int:
         return 0
 
-    def verify_partition(self, transactional_id: str, producer: Any, partition: tuple[str, int]) -> ErrorCode:
-        return ErrorCode.INVALID_TXN_STATE if partition in self.excluded else ErrorCode.NONE
+    def verify_partition(self, transactional_id: str, producer: Any, key: tuple[str, int]) -> ErrorCode:
+        return ErrorCode.INVALID_TXN_STATE if key in self.excluded else ErrorCode.NONE
 
     def add_partitions(
         self, transactional_id: str, producer: Any, partitions: Any, done: Any, *_: Any, **__: Any
@@ -87,7 +87,7 @@ class Server:
         parts = self.broker
         if has_authorizer:
             settings = AuthorizerSettings(
-                super_users=frozenset({Answer.connection.principal}), allow_everyone_if_no_acl_found=True
+                super_users=frozenset({Requester.principal}), allow_everyone_if_no_acl_found=True
             )
             parts.authorizer = Authorizer(settings, self.acls)
         parts.metadata = SimpleNamespace(
@@ -122,6 +122,7 @@ class Server:
         )
         self.handle = dispatcher.handle
         self.produce_run = dispatcher.produce_run
+        self.try_fetch = dispatcher.try_fetch
 
     def disconnected(self, connection: Connection) -> None:
         pass

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+import struct
 from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
 from pathlib import Path
@@ -36,16 +37,19 @@ from corral.kafka.replication.quotas import ReplicationQuotas, ReplicationQuotaS
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE, ReplicationSettings
 from corral.kafka.server.config.model import BrokerConfig
-from corral.kafka.server.fetch.handler import fetch
+from corral.kafka.server.fetch.handler import bind_try_fetch, fetch
 from corral.kafka.server.fetch.sessions import FetchSessions
 from corral.kafka.server.handlers.delete_records import DeleteRecordsHandlers
 from corral.kafka.server.handlers.log_offsets import LogOffsetHandlers
 from corral.kafka.server.metrics.requests import RequestMetrics
 from corral.kafka.server.metrics.traffic import Traffic
+from corral.kafka.server.network.connection import Connection, PendingResponse
+from corral.kafka.server.timeouts import Timeouts
 from tests.support.zookeeper.in_process import ManualClock
 
 TOPIC_ID = bytes(range(16))
 FETCH_VERSION = 17
+FETCH_HEADER = struct.pack(">hhihb", FetchRequest.API_KEY, FETCH_VERSION, 0, 0, 0)
 LIST_VERSION = 9
 
 
@@ -113,6 +117,7 @@ class Broker:
         self.metadata = cluster.metadata
         self.authorizer = None
         self.tiers = None
+        self.timeouts = Timeouts(self.loop)
         self.throttling = Throttling(self.clock, 11, 1)
         self.fetch_sessions = FetchSessions(1000, self.clock, Random(broker_id))
         self.isr_requests = SimpleNamespace(submit=partial(cluster.ask_for_isr, broker_id))
@@ -177,7 +182,12 @@ class Broker:
 
     def handle(self, request: bytes, done: Callable[[bytes], None]) -> None:
         """Answer a Fetch request, now or later."""
-        fetch(self, Answer(done), memoryview(request), 0, FETCH_VERSION, b"")  # type: ignore[arg-type]
+        connection = Requester(done).connection
+        frame = memoryview(FETCH_HEADER + request)
+        if not bind_try_fetch(self)(connection, frame, 0, len(frame)):
+            answer = PendingResponse(connection, is_produce=False)
+            connection._pending.append(answer)
+            fetch(self, answer, frame, len(FETCH_HEADER), FETCH_VERSION, bytes(5))
 
     def fetch(self, offset: int, index: int = 0, **fields: Any) -> list[FetchPartitionData]:
         """Ask as a consumer. The answers that come, now or later, are in the list."""
@@ -213,21 +223,26 @@ class Broker:
             each.log.release()
 
 
-class Answer:
-    """Puts the parts of a Fetch response together."""
+class Requester:
+    """The broker's side of a connection for one Fetch request. It puts the parts of the response together."""
 
-    on_lost = None
-    connection = SimpleNamespace(principal="User:broker", client_host="", client_id="")
+    principal = "User:broker"
+    buffers = None
+    request_bytes_max = 0
 
     def __init__(self, done: Callable[[bytes], None]) -> None:
         self._done = done
+        self.connection: Any = Connection(self, "PLAINTEXT")
+        self.connection.principal = self.principal
+        self.connection._output = self
 
-    def send(self, parts: Iterable[Any], throttle_ms: int = 0) -> None:
+    def send(self, parts: Iterable[Any]) -> None:
         data = b"".join(
             each.file.read(each.position, each.size) if isinstance(each, Slice) else bytes(each) for each in parts
         )
         assert int.from_bytes(data[:4]) == len(data) - 4
-        self._done(data)
+        # Without the header of the response.
+        self._done(data[:4] + data[9:])
 
 
 class Link:

@@ -58,11 +58,14 @@ class OpenFile:
     its files, without a number being reused for another file in the middle of a response.
     """
 
-    __slots__ = ("_filesystem", "descriptor", "path")
+    __slots__ = ("_filesystem", "descriptor", "last_write", "last_write_position", "path")
 
     def __init__(self, filesystem: FileSystem, path: Path) -> None:
         self.path = path
         self.descriptor = -1
+        self.last_write = b""
+        """A small batch that the C extension has written, so that Fetch responses need not read it from the file."""
+        self.last_write_position = 0
         self._filesystem = filesystem
         try:
             self.descriptor = filesystem.open(path)

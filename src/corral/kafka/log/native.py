@@ -8,8 +8,8 @@ from corral.kafka.log.config import LogConfig
 from corral.kafka.log.files import OpenFile, OpenFiles, keepable_descriptors
 from corral.kafka.log.indexes import IndexFile
 from corral.kafka.log.leader_epochs import LeaderEpochs
-from corral.kafka.log.producer_state.producers import Producer, Producers, WrittenBatch
-from corral.kafka.log.results import NOTHING, Slice
+from corral.kafka.log.producer_state.producers import EndedTransaction, Producer, Producers, WrittenBatch
+from corral.kafka.log.results import NOTHING, Appended, Slice
 from corral.kafka.log.segment import LargestTimestamp, Segment
 from corral.kafka.log.segments import Segments
 from corral.kafka.log.validation import BatchRules, decompress_records
@@ -24,14 +24,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-def bind_log(log_class: type) -> Callable[..., tuple[int, int] | None] | None:
+def bind_log(log_class: type) -> Callable[..., Appended | None] | None:
     """The C function that appends a batch, or None without the extension."""
     if NATIVE is None:
         return None
     NATIVE.use_broker_objects(
+        Appended=Appended,
         BatchRules=BatchRules,
         Budget=Budget,
         Clock=Clock,
+        EndedTransaction=EndedTransaction,
         FileSystem=FileSystem,
         IndexFile=IndexFile,
         LargestTimestamp=LargestTimestamp,
@@ -50,7 +52,7 @@ def bind_log(log_class: type) -> Callable[..., tuple[int, int] | None] | None:
         decompress=_decompress,
         keepable_descriptors=keepable_descriptors,
     )
-    return cast("Callable[..., tuple[int, int] | None]", NATIVE.append)
+    return cast("Callable[..., Appended | None]", NATIVE.append)
 
 
 def _decompress(codec: int, body: Data, budget: Budget) -> Data | None:

@@ -250,10 +250,10 @@ class PartitionLog:
         above it.
         """
         budget = budget or Budget()
-        if _append is not None and origin is _CLIENT:
-            written = _append(self, batch, leader_epoch, now_ms, budget)
-            if written is not None:
-                return Appended(written[0], self.end_offset - 1, written[1], False)
+        if _append is not None:
+            appended = _append(self, batch, leader_epoch, now_ms, origin is _CLIENT, transaction_version, budget)
+            if appended is not None:
+                return appended
         admitted = self._rules.admit(batch, origin, now_ms, budget)
         return self.append_admitted(admitted, leader_epoch, now_ms, origin, transaction_version)
 
@@ -624,6 +624,7 @@ class PartitionLog:
 
     def _truncate_to(self, offset: int, reason: str) -> None:
         end = self._segments.cut(offset, self._config.file_delete_delay_ms)
+        self._segments.active.file().last_write = b""
         # Consumers may have read records below the high watermark.
         level = logging.WARNING if end < self.high_watermark else logging.INFO
         log.log(

@@ -99,4 +99,6 @@ class Throttling:
 _native: Final = NATIVE
 """See ``native/quotas.c``."""
 if _native is not None:
-    _native.use_broker_objects(Clock=Clock, PRODUCED_BYTES=PRODUCED_BYTES, Rate=Rate)
+    _native.use_broker_objects(
+        Clock=Clock, FETCHED_BYTES=FETCHED_BYTES, HANDLING_TIME=HANDLING_TIME, PRODUCED_BYTES=PRODUCED_BYTES, Rate=Rate
+    )

@@ -274,6 +274,9 @@ class Partition:
 
     def appended(self) -> None:
         """The leader has written a batch: tell those who wait for it."""
+        if _native is not None and not self.log.waits_for_disk:
+            _native.note_appended(self)
+            return
         if self.followers is None or not self.followers.hold_up:
             self._update_high_watermark()
         if self._end_watchers:
@@ -485,5 +488,7 @@ def _answer(producers: deque[tuple[int, Done]], end_offset: int) -> None:
         producers.popleft()[1](ErrorCode.NONE)
 
 
-if NATIVE is not None:
-    NATIVE.use_broker_objects(Follower=Follower, Followers=Followers, NO_ERROR=ErrorCode.NONE, Partition=Partition)
+_native: Final = NATIVE
+"""See ``native/partition.c``."""
+if _native is not None:
+    _native.use_broker_objects(Follower=Follower, Followers=Followers, NO_ERROR=ErrorCode.NONE, Partition=Partition)

@@ -8,7 +8,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
@@ -16,7 +15,6 @@ from corral import client
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.server.broker import Broker
 from corral.kafka.server.config.reading import read
-from corral.kafka.server.fetch.reader import FetchReader
 from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
@@ -94,29 +92,19 @@ def describe(address: str) -> dict[str, ConfigEntry]:
     return admin.describe_configs([resource])[resource].result(PATIENCE_S)
 
 
-def test_consumers_read_in_their_rack_and_replication_can_be_throttled(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    served: set[int] = set()
-
-    def read_and_note(reader: FetchReader, positions: Any) -> None:
-        read(reader, positions)
-        for position, result in reader.results:
-            if result.records.size and position.partition.topic == "t" and not position.session.is_follower:
-                served.add(reader._context.replicas.broker_id)
-
-    read = FetchReader.read
-    monkeypatch.setattr(FetchReader, "read", read_and_note)
+def test_consumers_read_in_their_rack_and_replication_can_be_throttled(tmp_path: Path) -> None:
+    def sent_bytes(broker: Any) -> int:
+        return broker.traffic.by_topic()[0].bytes_out
 
     async def test() -> None:
         async with brokers(tmp_path) as running:
             address = f"127.0.0.1:{running[1].port}"
             await asyncio.to_thread(write, address)
             for broker_id in running:
-                served.clear()
+                before = {key: sent_bytes(broker) for key, broker in running.items()}
                 values = await asyncio.to_thread(read_all, address, f"rack-{broker_id}")
                 assert values == [b"%d" % value for value in range(100)]
-                assert served == {broker_id}
+                assert {key for key, broker in running.items() if sent_bytes(broker) > before[key]} == {broker_id}
             quota = running[1].replication_quotas.leader
             assert not quota.is_limited
             assert RATE not in await asyncio.to_thread(describe, address)

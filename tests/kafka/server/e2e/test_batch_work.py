@@ -142,6 +142,7 @@ def test_a_large_fetch_misses_no_record_that_arrives_between_its_turns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wait_ms: int
 ) -> None:
     monkeypatch.setattr(fetch, "_TURN_PARTITIONS", 2)
+    monkeypatch.setattr(fetch, "_native", None)
     real = FetchReader.read
     written = []
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
+
+from corral.kafka.server.timeouts import Timeouts
 
 if TYPE_CHECKING:
     import asyncio
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
     from corral.system.clock import Clock
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class FetchContext:
     """See the module."""
 
@@ -38,3 +40,7 @@ class FetchContext:
     tiers: Tiers | None
     traffic: Traffic
     fetch_max_bytes: int
+    timeouts: Timeouts = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.timeouts = Timeouts(self.loop)

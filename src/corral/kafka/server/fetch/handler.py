@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.errors import ErrorCode
@@ -11,6 +12,8 @@ from corral.kafka.server.fetch.consumers import refuse
 from corral.kafka.server.fetch.followers import charge_quota
 from corral.kafka.server.fetch.reader import FetchReader, may_follow
 from corral.kafka.server.metrics.requests import CONSUMER, FOLLOWER
+from corral.kafka.server.network.connection import never_fetch
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     import asyncio
@@ -19,7 +22,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.fetch.codec import FetchData
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import FetchSession, Position
-    from corral.kafka.server.network.connection import PendingResponse
+    from corral.kafka.server.network.connection import PendingResponse, TryFetch
 
 _TURN_PARTITIONS: Final = 500
 """Partitions that one request reads in a turn of the event loop. Each takes 10 to 30 µs."""
@@ -42,28 +45,41 @@ def fetch(
         refused = [refuse(wanted, code, aborted=()) for wanted in request.partitions]
         answer.send(fetch_codec.build_response(head, refused, version, error_code=0 if refused else code))
         return
+    session = _open_session(context, answer, request, version, head)
+    if session is not None:
+        Fetch(context, answer, version, head, request, session).start()
+
+
+def bind_try_fetch(context: FetchContext) -> TryFetch:
+    """See :attr:`~corral.kafka.server.network.connection.Service.try_fetch`."""
+    return never_fetch if _native is None else partial(_native.fetch, context)
+
+
+def _open_session(
+    context: FetchContext, answer: PendingResponse, request: FetchData, version: int, head: bytes
+) -> FetchSession | None:
+    """The session of a request. None if the request has got an error."""
     code, session = context.fetch_sessions.open(request)
     if session is None:
         answer.send(fetch_codec.build_response(head, (), version, error_code=code))
-        return
-    if session.request is not None:
+    elif session.request is not None:
         session.request.give_way()
-    _Fetch(context, answer, version, head, request, session).start()
+    return session
 
 
-class _Fetch:
+class Fetch:
     """One request, until it is answered."""
 
     __slots__ = (
         "_answer",
         "_context",
         "_head",
-        "_is_reading",
         "_reader",
         "_request",
         "_session",
-        "_timer",
+        "_turn",
         "_version",
+        "_wait_ms",
     )
 
     def __init__(
@@ -81,10 +97,10 @@ class _Fetch:
         self._head = head
         self._request = request
         self._session = session
-        self._timer: asyncio.TimerHandle | None = None
+        self._wait_ms = 0
+        self._turn: asyncio.TimerHandle | None = None
+        """Set while the request is between two turns of :meth:`_read_in_turns`."""
         session.is_woken = False
-        self._is_reading = False
-        """Whether the request is between two turns of :meth:`_read_in_turns`."""
 
     def start(self) -> None:
         """Answer at once, or wait for records."""
@@ -99,7 +115,8 @@ class _Fetch:
         wait_ms = self._request.max_wait_ms
         if self._context.tiers is not None and any(position.reads_store for position, _ in self._reader.results):
             wait_ms = max(wait_ms, self._context.tiers.settings.remote_fetch_max_wait_ms)
-        self._timer = self._context.loop.call_later(wait_ms / 1000, self._finish)
+        self._wait_ms = wait_ms
+        self._context.timeouts.add(self, wait_ms)
         self._answer.on_lost = self._lose
         session.watch(self._reader.results)
         if session.woken:
@@ -114,7 +131,7 @@ class _Fetch:
     def _look_again(self) -> None:
         """Look at what has changed, and at everything else only if that is enough for an answer."""
         self._session.is_woken = False
-        if self._timer is None or self._is_reading:
+        if self._session.request is not self or self._turn is not None:
             return
         session = self._session
         if len(session.woken) > _TURN_PARTITIONS:
@@ -133,6 +150,11 @@ class _Fetch:
             return
         for position in woken:
             position.watch()
+
+    def time_out(self) -> None:
+        """See :class:`~corral.kafka.server.timeouts.Waiting`."""
+        if self._session.request is self and self._turn is None:
+            self._finish()
 
     def _finish(self) -> None:
         """Stop waiting, and respond with what there is now."""
@@ -163,12 +185,16 @@ class _Fetch:
 
     def _stop(self) -> None:
         """Wait for nothing any more."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-            self._session.request = None
-            if not self._session.session_id:
-                self._session.close()
+        if self._session.request is not self:
+            return
+        self._session.request = None
+        if self._turn is None:
+            self._context.timeouts.remove(self, self._wait_ms)
+        else:
+            self._turn.cancel()
+            self._turn = None
+        if not self._session.session_id:
+            self._session.close()
 
     def _send(self) -> None:
         session = self._session
@@ -207,7 +233,7 @@ class _Fetch:
         return reader.is_complete or reader.size >= self._request.bytes_min or not self._session.positions
 
     def _read_due(self, then: Callable[[], None]) -> None:
-        """Read everything that is due. What a follower has got may end a transaction, whose markers make more due."""
+        """Read everything that is due."""
         self._begin()
         session = self._session
         due = session.due
@@ -215,28 +241,33 @@ class _Fetch:
             session.woken.clear()
             session.request = self
             self._answer.on_lost = self._lose
-            self._is_reading = True
             # Decoding the request has used this turn.
-            self._timer = self._context.loop.call_later(0, self._read_in_turns, list(due), then)
+            self._turn = self._context.loop.call_later(0, self._read_in_turns, list(due), then)
             return
-        looked = 0
-        while looked < len(due):
-            positions = tuple(due)[looked:]
-            looked += len(positions)
-            self._reader.read(positions)
+        self._read_newly_due()
         then()
+
+    def _read_newly_due(self) -> None:
+        """What a follower has got may end a transaction, whose markers make more partitions due."""
+        reader, due = self._reader, self._session.due
+        while len(reader.results) < len(due):
+            reader.read(tuple(due)[len(reader.results) :])
 
     def _read_in_turns(self, positions: list[Position], then: Callable[[], None]) -> None:
         """Read the next positions. They are watched at once, because they may change before the response."""
         done = len(self._reader.results)
         if done < len(positions):
-            self._timer = self._context.loop.call_later(0, self._read_in_turns, positions, then)
-            for position in positions[done : done + _TURN_PARTITIONS]:
-                self._reader.read((position,))
-                position.watch()
+            self._turn = self._context.loop.call_later(0, self._read_in_turns, positions, then)
+            self._reader.read(positions[done : done + _TURN_PARTITIONS])
+            self._session.watch(self._reader.results[done:])
             return
-        self._is_reading = False
         for position in self._session.woken:
             position.is_idle = False
         self._stop()
         then()
+
+
+_native: Final = NATIVE
+"""See ``native/fetch.c``."""
+if _native is not None:
+    _native.use_broker_objects(Fetch=Fetch, look_again=_native.look_again, open_session=_open_session)

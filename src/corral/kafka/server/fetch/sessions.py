@@ -132,15 +132,17 @@ class FetchSession:
             self.request.wake()
 
     def watch(self, results: list[tuple[Position, FetchedPartition]]) -> None:
-        """Wait for changes of the partitions that were read."""
+        """Wait for changes of the partitions that were read. Those with nothing new are not due before that."""
         if _native is not None:
             _native.watch_results(self, results)
             return
-        for position, _ in results:
+        for position, result in results:
             position.watch()
             if self.is_follower and position.is_behind:
                 # What a follower has got may let a coordinator write to partitions that were read before.
                 self.wake(position)
+            elif position.is_idle and position.known == (result.high_watermark, result.log_start_offset):
+                self.due.pop(position, None)
 
     def select(self, results: list[tuple[Position, FetchedPartition]]) -> list[FetchedPartition]:
         """The results that say something new to the client.

@@ -6,6 +6,7 @@ import time
 from typing import Final
 
 from corral.kafka.server.metrics.durations import Durations
+from corral.system.native import NATIVE
 
 CONSUMER: Final = "FetchConsumer"
 FOLLOWER: Final = "FetchFollower"
@@ -53,12 +54,6 @@ class RequestTimes:
         """A request has arrived."""
         self.versions[version] = self.versions.get(version, 0) + 1
 
-    def completed(self, version: int, count: int, duration_ns: int) -> None:
-        """Requests that arrived together got their responses together, without waiting."""
-        self.versions[version] = self.versions.get(version, 0) + count
-        self.total.add(duration_ns, count)
-        self.local.add(duration_ns, count)
-
     def answered(self, begun_ns: int, handled_ns: int, throttle_ms: int) -> None:
         """A request was answered. ``handled_ns`` is the time when its handler returned; 0 if it has not."""
         now_ns = time.perf_counter_ns()
@@ -100,3 +95,15 @@ class RequestMetrics:
             for each in fetches:
                 kinds[FETCH].merge(each)
         return dict(sorted(kinds.items()))
+
+
+if NATIVE is not None:
+    # See ``native/request_metrics.c``.
+    NATIVE.use_broker_objects(
+        CONSUMER=CONSUMER,
+        Durations=Durations,
+        FOLLOWER=FOLLOWER,
+        PRODUCE=PRODUCE,
+        RequestTimes=RequestTimes,
+        perf_counter_ns=time.perf_counter_ns,
+    )

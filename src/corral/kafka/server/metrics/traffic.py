@@ -81,19 +81,21 @@ class Traffic:
     def fetched(self, results: list[tuple[Position, FetchedPartition]], *, is_follower: bool) -> None:
         """A Fetch request was answered with these results."""
         if _native is not None:
-            results = _native.count_fetched(self._topics, results, is_follower)
+            _native.count_fetched(self, results, is_follower)
+            return
         for position, result in results:
-            partition = position.partition
-            if partition is None:
-                continue
-            topic = self._topics.get(partition.topic) or self._topic(partition.topic)
-            topic.fetch_requests += 1
-            if is_follower:
-                topic.replication_bytes_out += result.records.size
-            else:
-                topic.bytes_out += result.records.size
-            if result.error_code and result.error_code not in _EXPECTED:
-                topic.failed_fetch_requests += 1
+            if position.partition is not None:
+                self._count_fetched(position.partition, result, is_follower)
+
+    def _count_fetched(self, partition: Partition, result: FetchedPartition, is_follower: bool) -> None:
+        topic = self._topics.get(partition.topic) or self._topic(partition.topic)
+        topic.fetch_requests += 1
+        if is_follower:
+            topic.replication_bytes_out += result.records.size
+        else:
+            topic.bytes_out += result.records.size
+        if result.error_code and result.error_code not in _EXPECTED:
+            topic.failed_fetch_requests += 1
 
     def refused(self, topic: str, code: int, size: int) -> None:
         """A batch was not written."""

@@ -17,6 +17,7 @@ from corral.kafka.server.network.output import Part, make_output
 from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers, is_worth_keeping
 from corral.kafka.server.requests.request import ANONYMOUS
 from corral.system.disk.open_files import admit_client
+from corral.system.native import NATIVE
 from corral.system.net.resetting import reset
 
 if TYPE_CHECKING:
@@ -37,6 +38,17 @@ _SRVR: Final = int.from_bytes(b"srvr")
 
 Handle: TypeAlias = "Callable[[PendingResponse, memoryview, int, int], None]"
 ProduceRun: TypeAlias = "Callable[[Connection, memoryview, int, int], int]"
+TryFetch: TypeAlias = "Callable[[Connection, memoryview, int, int], bool]"
+
+
+def never_produce(connection: Connection, data: memoryview, position: int, end: int) -> int:
+    """A :attr:`Service.produce_run` that leaves everything to :meth:`Service.handle`."""
+    return position
+
+
+def never_fetch(connection: Connection, data: memoryview, start: int, end: int) -> bool:
+    """A :attr:`Service.try_fetch` that leaves everything to :meth:`Service.handle`."""
+    return False
 
 
 class PendingResponse:
@@ -98,9 +110,43 @@ class Service(Protocol):
         Returns the position of the first request that is left to :meth:`handle`.
         """
 
+    @property
+    def try_fetch(self) -> TryFetch:
+        """Handles the request in ``data[start:end]`` if it is a Fetch that the C extension takes. Returns whether."""
+
 
 class Connection(asyncio.BufferedProtocol):
     """See the module."""
+
+    __slots__ = (
+        "__weakref__",
+        "_buffers",
+        "_end",
+        "_frame_end",
+        "_is_flush_due",
+        "_is_handling",
+        "_is_muted",
+        "_is_paused",
+        "_loop",
+        "_outgoing",
+        "_output",
+        "_own",
+        "_pending",
+        "_service",
+        "_start",
+        "_transport",
+        "_unmuting",
+        "client_host",
+        "client_id",
+        "gate",
+        "is_closed",
+        "listener",
+        "login",
+        "principal",
+        "raw_client_id",
+        "request_bytes_max",
+        "was_active",
+    )
 
     def __init__(self, service: Service, listener: str) -> None:
         self.listener = listener
@@ -287,9 +333,12 @@ class Connection(asyncio.BufferedProtocol):
                     is_waiting = True
                     break
                 handled += 1
-            answer = self.expect_response(is_produce=is_produce)
-            handle = service.handle if self.gate is None else self.gate
-            handle(answer, data, position + _SIZE_BYTES, position + needed)
+            start = position + _SIZE_BYTES
+            if is_produce or self.gate is not None or not service.try_fetch(self, data, start, position + needed):
+                answer = PendingResponse(self, is_produce=is_produce)
+                pending.append(answer)
+                handle = service.handle if self.gate is None else self.gate
+                handle(answer, data, start, position + needed)
             position += needed
             needed = _SIZE_BYTES
         self._is_handling = False
@@ -342,21 +391,6 @@ class Connection(asyncio.BufferedProtocol):
 
     # Answers.
 
-    def expect_response(self, *, is_produce: bool) -> PendingResponse:
-        """Reserve the place of the next response."""
-        answer = PendingResponse(self, is_produce=is_produce)
-        self._pending.append(answer)
-        return answer
-
-    def respond(self, responses: bytes) -> None:
-        """Send the responses to the Produce requests that are being handled, after those of earlier requests."""
-        if not responses:
-            return
-        if self._pending:
-            self.expect_response(is_produce=True).parts = (responses,)
-        else:
-            self._outgoing.append(responses)
-
     def answered(self) -> None:
         """An answer is there: send it unless an earlier one is missing."""
         if self.is_closed:
@@ -388,3 +422,8 @@ class Connection(asyncio.BufferedProtocol):
         parts = self._outgoing
         self._outgoing = []
         self._output.send(parts)
+
+
+if NATIVE is not None:
+    # See ``native/connection.c``.
+    NATIVE.use_broker_objects(Connection=Connection, PendingResponse=PendingResponse)

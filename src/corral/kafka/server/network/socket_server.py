@@ -13,7 +13,15 @@ from corral.kafka.server.config.addresses import ANY_HOSTS
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
 from corral.kafka.server.config.tls import principal_rules_of
 from corral.kafka.server.network.authentication import ListenerAuthentication
-from corral.kafka.server.network.connection import Connection, Handle, PendingResponse, ProduceRun
+from corral.kafka.server.network.connection import (
+    Connection,
+    Handle,
+    PendingResponse,
+    ProduceRun,
+    TryFetch,
+    never_fetch,
+    never_produce,
+)
 from corral.kafka.server.network.listener_security import ListenerSecurity
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
 from corral.system.net.listeners import Listener, close_listeners, listen
@@ -62,8 +70,9 @@ class SocketServer:
         self.security = ListenerSecurity(config)
         self.endpoints: tuple[Endpoint, ...] = ()
         """The addresses that Metadata responses contain, once the ports are bound."""
-        self.produce_run: ProduceRun = lambda _connection, _data, position, _end: position
-        """Handles nothing before :meth:`open_to_clients`."""
+        self.produce_run: ProduceRun = never_produce
+        self.try_fetch: TryFetch = never_fetch
+        """These two handle nothing before :meth:`open_to_clients`."""
         self._network = config.network
         self._machine = machine
         self._limited_log = limited_log
@@ -109,7 +118,7 @@ class SocketServer:
     async def accept(self, dispatcher: Dispatcher, on_disconnect: Callable[[Connection], None]) -> None:
         """Accept connections. Requests that need the cluster's metadata wait for :meth:`open_to_clients`."""
         self.dispatch: Handle = dispatcher.handle
-        self._produce_run: ProduceRun = dispatcher.produce_run
+        self._dispatcher = dispatcher
         self._on_disconnect = on_disconnect
         for name, listener in self._listeners.items():
             await listener.serve(lambda name=name: Connection(self, name), self._handshakes(name))  # type: ignore[misc]
@@ -118,6 +127,7 @@ class SocketServer:
         """Pass requests to ``dispatch`` instead of the dispatcher; all Produce requests only while it wants them."""
         produce_run = self.produce_run
         self.dispatch = dispatch
+        self.try_fetch = never_fetch
         self.produce_run = lambda connection, data, position, end: (
             position if wants_produce() else produce_run(connection, data, position, end)
         )
@@ -126,7 +136,7 @@ class SocketServer:
         """Handle the requests that have waited. ``on_endpoints`` gets the endpoints now, and after each change."""
         early, self._early = self._early or [], None
         self._on_endpoints = on_endpoints
-        self.produce_run = self._produce_run
+        self.produce_run, self.try_fetch = self._dispatcher.produce_run, self._dispatcher.try_fetch
         # advertised.listeners may have changed since the registration began.
         on_endpoints(self.endpoints)
         for answer, data in early:

@@ -10,9 +10,8 @@ from corral.kafka.replication.partition import ALL_REPLICAS, Partition
 from corral.kafka.server.produce.codec import PartitionResult, encode_result
 
 if TYPE_CHECKING:
-    import asyncio
-
     from corral.kafka.server.network.connection import PendingResponse
+    from corral.kafka.server.timeouts import Timeouts
 
 Wait: TypeAlias = tuple[int, Partition, int, int]
 """The index of a result, its partition, the offset that has to be reached, and the leader epoch of the append."""
@@ -31,10 +30,10 @@ class Unacknowledged(NamedTuple):
     throttle_ms: int
 
 
-def respond(loop: asyncio.AbstractEventLoop, answer: PendingResponse, version: int, request: Unacknowledged) -> None:
+def respond(timeouts: Timeouts, answer: PendingResponse, version: int, request: Unacknowledged) -> None:
     """Send the response, now or later."""
     if request.waits:
-        _DelayedResponse(loop, answer, version, request)
+        _DelayedResponse(timeouts, answer, version, request)
     else:
         answer.send((request.response,) if request.response else (), request.throttle_ms)
 
@@ -42,17 +41,16 @@ def respond(loop: asyncio.AbstractEventLoop, answer: PendingResponse, version: i
 class _DelayedResponse:
     """Waits for replicas or for the disk."""
 
-    __slots__ = ("_answer", "_missing", "_request", "_response", "_timer", "_version")
+    __slots__ = ("_answer", "_missing", "_request", "_response", "_timeouts", "_version")
 
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, answer: PendingResponse, version: int, request: Unacknowledged
-    ) -> None:
+    def __init__(self, timeouts: Timeouts, answer: PendingResponse, version: int, request: Unacknowledged) -> None:
         self._answer = answer
         self._version = version
         self._request = request
         self._response = bytearray(request.response)
         self._missing = {wait[0] for wait in request.waits}
-        self._timer = loop.call_later(max(request.timeout_ms, 0) / 1000, self._time_out)
+        self._timeouts = timeouts
+        timeouts.add(self, request.timeout_ms)
         acknowledged = self._acknowledged
         when_safe = Partition.when_replicated if request.acks == ALL_REPLICAS else Partition.when_written
         for index, partition, end_offset, leader_epoch in request.waits:
@@ -70,10 +68,11 @@ class _DelayedResponse:
         if code:
             self._fail(index, code)
         if not missing:
-            self._timer.cancel()
+            self._timeouts.remove(self, self._request.timeout_ms)
             self._answer.send((self._response,), self._request.throttle_ms)
 
-    def _time_out(self) -> None:
+    def time_out(self) -> None:
+        """See :class:`~corral.kafka.server.timeouts.Waiting`."""
         for index in tuple(self._missing):
             self._acknowledged(index, ErrorCode.REQUEST_TIMED_OUT)
 

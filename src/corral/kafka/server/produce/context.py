@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
+
+from corral.kafka.server.timeouts import Timeouts
 
 if TYPE_CHECKING:
     import asyncio
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
     from corral.system.clock import Clock
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ProduceContext:
     """See the module."""
 
@@ -33,3 +35,7 @@ class ProduceContext:
     throttling: Throttling
     traffic: Traffic
     transaction_admission: TransactionAdmission
+    timeouts: Timeouts = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.timeouts = Timeouts(self.loop)

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import time
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.log.errors import AppendError
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.records.budget import OverBudgetError
-from corral.kafka.server.metrics.requests import PRODUCE
+from corral.kafka.server.network.connection import never_produce
 from corral.kafka.server.produce.acknowledgement import Unacknowledged, Wait, respond
 from corral.kafka.server.produce.codec import FLEXIBLE
 from corral.kafka.server.produce.handler import Produce
 from corral.kafka.server.produce.transaction_admission import transaction_version
-from corral.kafka.server.requests.request_quota import charge_handling_time
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
 
@@ -21,7 +20,7 @@ if TYPE_CHECKING:
     from corral.kafka.log.results import Appended
     from corral.kafka.records.budget import Budget
     from corral.kafka.replication.partition import Partition
-    from corral.kafka.server.network.connection import Connection
+    from corral.kafka.server.network.connection import PendingResponse, ProduceRun
     from corral.kafka.server.produce.context import ProduceContext
 
 
@@ -36,39 +35,20 @@ class Unfinished(NamedTuple):
     """Set if the log has refused the next batch."""
 
 
-def produce_run(context: ProduceContext, connection: Connection, data: memoryview, position: int, end: int) -> int:
-    """Handle the Produce requests that follow each other in ``data[position:end]``, with their size fields.
+def bind_produce_run(context: ProduceContext) -> ProduceRun:
+    """See :attr:`~corral.kafka.server.network.connection.Service.produce_run`."""
+    return never_produce if _native is None else partial(_native.produce, context)
 
-    Returns the position of the first request that is left to the dispatcher: ``position`` if nothing was done.
-    """
-    if _native is None:
-        return position
-    begun_ns = time.perf_counter_ns()
-    position, responses, count, version, rest = _native.produce(
-        context, connection, data, position, end, connection.request_bytes_max
-    )
-    if not count and rest is None:
-        return position
-    times = context.request_times[PRODUCE]
-    if count:
-        connection.respond(responses)
-        times.completed(version, count, time.perf_counter_ns() - begun_ns)
-    if rest is not None:
-        answer = connection.expect_response(is_produce=True)
-        answer.times, answer.begun_ns = times, begun_ns
-        times.count(version)
-        if isinstance(rest, Unacknowledged):
-            respond(context.loop, answer, version, rest)
-        else:
-            start = position + 4
-            position = start + int.from_bytes(data[position:start])
-            head = bytes(data[start + 4 : start + 8]) + (b"\0" if version >= FLEXIBLE else b"")
-            request = Produce(context, answer, data[start:position], rest.body_position, version, head)
-            request.take_over(rest.appended, rest.waits, rest.refusal)
-        answer.handled_ns = time.perf_counter_ns()
-    if context.throttling.is_active:
-        charge_handling_time(context.throttling, connection, begun_ns)
-    return position
+
+def _finish(
+    context: ProduceContext, answer: PendingResponse, data: memoryview, version: int, rest: Unacknowledged | Unfinished
+) -> None:
+    """For C: do what is left of the request in ``data``."""
+    if isinstance(rest, Unacknowledged):
+        respond(context.timeouts, answer, version, rest)
+        return
+    head = bytes(data[4:8]) + (b"\0" if version >= FLEXIBLE else b"")
+    Produce(context, answer, data, rest.body_position, version, head).take_over(rest.appended, rest.waits, rest.refusal)
 
 
 def _append_in_python(
@@ -93,4 +73,5 @@ if _native is not None:
         Unacknowledged=Unacknowledged,
         Unfinished=Unfinished,
         append_in_python=_append_in_python,
+        finish_produce=_finish,
     )

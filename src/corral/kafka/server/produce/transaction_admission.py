@@ -38,7 +38,8 @@ ADDS_PARTITIONS: Final = 12
 """Since this version of Produce, the first batch adds its partition to the transaction."""
 _KNOWS_ABORTABLE: Final = 11
 
-_RETRY_S: Final = 0.02
+_FIRST_RETRY_S: Final = 0.002
+"""The pause doubles with each attempt."""
 _RETRY_MAX_S: Final = 0.1
 """How long a partition waits for the end of the transaction before. Then the client has to try again."""
 
@@ -181,13 +182,16 @@ class TransactionAdmission:
         """Add partitions. If the transaction before is just ending, that is worth a moment of waiting."""
         loop = self._loop
         give_up_at = loop.time() + _RETRY_MAX_S
+        pause_s = _FIRST_RETRY_S
 
         def attempt() -> None:
             self._ask(transactional_id, producer, partitions, answered, adds=True)
 
         def answered(codes: Refused) -> None:
+            nonlocal pause_s
             if ErrorCode.CONCURRENT_TRANSACTIONS in codes.values() and loop.time() < give_up_at:
-                loop.call_later(_RETRY_S, attempt)
+                loop.call_later(pause_s, attempt)
+                pause_s *= 2
             else:
                 done(codes)
 

@@ -24,15 +24,15 @@ from corral.kafka.protocol.messages.brokers import (
 from corral.kafka.protocol.messages.cluster import ApiVersion, ApiVersionsResponse
 from corral.kafka.protocol.messages.transactions import WriteTxnMarkersRequest
 from corral.kafka.protocol.primitives import LimitError, ProtocolError, Reader, skip_tags
+from corral.kafka.quotas.throttling import HANDLING_TIME
 from corral.kafka.security.acls import Operation, ResourceType
-from corral.kafka.server.fetch.handler import fetch
+from corral.kafka.server.fetch.handler import bind_try_fetch, fetch
 from corral.kafka.server.metrics.requests import FOLLOWER
 from corral.kafka.server.produce.handler import produce
-from corral.kafka.server.produce.native import produce_run
+from corral.kafka.server.produce.native import bind_produce_run
 from corral.kafka.server.requests.authorization import admit
 from corral.kafka.server.requests.limits import CONTROL_REQUESTS, check_request, elements_max
 from corral.kafka.server.requests.request import Request
-from corral.kafka.server.requests.request_quota import charge_handling_time
 from corral.kafka.server.requests.responding import Responder
 from corral.kafka.server.requests.splitting import find_split, handle_in_pieces
 from corral.system.turns import Turn
@@ -109,7 +109,8 @@ class Dispatcher:
         self._table = table
         self._tasks: set[asyncio.Task[None]] = set()
         self._huge = asyncio.Semaphore(_HUGE_AT_ONCE)
-        self.produce_run = functools.partial(produce_run, produce_context)
+        self.produce_run = bind_produce_run(produce_context)
+        self.try_fetch = bind_try_fetch(fetch_context)
         self.versions = versions
         """The versions that the broker serves, by API key."""
 
@@ -126,7 +127,11 @@ class Dispatcher:
         if answer.parts is None:
             answer.handled_ns = time.perf_counter_ns()
         if throttling.is_active and not self._is_of_broker(answer, data[start + 1]):
-            charge_handling_time(throttling, answer.connection, begun_ns)
+            connection = answer.connection
+            percent_s = (time.perf_counter_ns() - begun_ns) / 1e7
+            throttle_ms = throttling.charge(HANDLING_TIME, connection.principal, connection.client_id, percent_s)
+            if throttle_ms:
+                connection.mute_for(throttle_ms)
 
     def _is_of_broker(self, answer: PendingResponse, key: int) -> bool:
         """Whether another broker has sent a request: quotas for all clients must not slow down replication."""

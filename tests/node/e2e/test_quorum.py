@@ -137,6 +137,23 @@ def test_dynamic_voters_grow_shrink_and_restart(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
+def test_a_killed_node_starts_with_another_address(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2)) as nodes:
+            lines = (nodes.voters(1), "broker.session.timeout.ms=4000")
+            nodes.write(1, *lines, roles="broker,controller")
+            await nodes.start(1)
+            killed = nodes.running.pop(1)
+            killed.crash()
+            await killed._ending
+            nodes.brokers[1] = nodes.brokers[2]
+            nodes.write(1, *lines, roles="broker,controller")
+            await nodes.start(1)
+            assert nodes.running[1].broker.is_started
+
+    asyncio.run(scenario())
+
+
 def test_initial_controllers_and_a_node_of_another_cluster(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Nodes(tmp_path, (1, 2, 3)) as nodes:

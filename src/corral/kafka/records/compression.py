@@ -152,7 +152,7 @@ def decompress_view(codec: int, data: Data, budget: Budget, limit: int = LARGEST
     room = min(limit, budget.left_ns // _OUTPUT_NS)
     try:
         plain = _DECOMPRESSORS[codec](data, room, budget)
-    except (ProtocolError, _cramjam().DecompressionError, zlib.error) as error:
+    except (ProtocolError, _cramjam().DecompressionError, zlib.error) as error:  # type: ignore[misc]
         # The failure may have come at the very end.
         budget.decompressed_bytes += room
         budget.spend(min(room * _OUTPUT_NS, budget.left_ns))

@@ -23,7 +23,7 @@ from corral.kafka.log.checkpoints import read_identities
 from corral.kafka.log.dirs.directory import was_opened
 from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.metadata.internal_topics import OFFSETS, fill_in_share_state
-from corral.kafka.metadata.registration import propose_cluster_id
+from corral.kafka.metadata.registration import DuplicateBrokerError, propose_cluster_id
 from corral.kafka.metadata.znodes import Endpoint
 from corral.kafka.protocol.schema import Message
 from corral.kafka.quotas.throttling import Throttling
@@ -103,6 +103,7 @@ log = logging.getLogger(__name__)
 
 _JOIN_WAIT_MS: Final = 10_000
 """How long a start waits until the controller has announced this broker."""
+_REGISTRATION_RETRY_S: Final = 0.2
 
 
 class Broker:
@@ -404,11 +405,27 @@ class Broker:
         self._log_offsets = LogOffsetHandlers(self.batch_work, self.loop, self.metadata, self.replicas, self.tiers)
         self._offset_search = OffsetSearch(self.links, self._log_offsets, self.metadata, self.node_id)
         await self._serve()
-        await member.join()
+        await self._register()
         await member.topics.wait_until(lambda: self.metadata.is_alive(self.node_id), _JOIN_WAIT_MS)
         await member.peers.settled()
         self._transactions.producer_ids.stock_up()
         self.socket_server.open_to_clients(self.controller.advertise)
+
+    async def _register(self) -> None:
+        """A node that was killed and has new addresses waits until its old session has expired (KIP-631).
+
+        If it ended instead, its controller would end too, and without a quorum no session expires.
+        """
+        patience_ms = 0 if self.config.node is None else 2 * self.config.zookeeper.zookeeper_session_timeout_ms
+        give_up_at_ms = self.clock.monotonic_ms() + patience_ms
+        while True:
+            try:
+                return await self.member.join()
+            except DuplicateBrokerError as error:
+                if self.clock.monotonic_ms() >= give_up_at_ms:
+                    raise
+                self.limited_log.warn("duplicate", "waiting for an earlier session to expire: %s", error)
+            await asyncio.sleep(_REGISTRATION_RETRY_S)
 
     async def _serve(self) -> None:
         """Connect the listeners to the handlers."""

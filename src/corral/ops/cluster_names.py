@@ -49,7 +49,11 @@ def find_addresses(target: Path, service: Service) -> list[str]:
         settings = [entry for path in files[:1] for entry in entries_of_file(path)]
     except (OSError, ConfigError) as error:
         raise OpsError(f"cannot read {target}: {error}") from error
-    return [entry.text for entry in settings if entry.name == "zookeeper.connect"][-1:]
+    texts = {entry.name: entry.text for entry in settings}
+    # The controller listeners of Kafka 4's nodes serve ZooKeeper's protocol.
+    voters = texts.get("controller.quorum.voters") or texts.get("controller.quorum.bootstrap.servers", "")
+    named = texts.get("zookeeper.connect") or ",".join(voter.rpartition("@")[2].strip() for voter in voters.split(","))
+    return [named] if named else []
 
 
 def _ask_hosts(target: Path, service: Service) -> list[str]:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from click.testing import CliRunner, Result
-from confluent_kafka import Consumer, ShareConsumer
+from confluent_kafka import AcknowledgeType, Consumer, ShareConsumer
 
 from corral.cli.main import corral
 from corral.cli.messaging.group import group
@@ -208,6 +208,36 @@ def test_share_groups_are_described_and_moved(broker: Broker) -> None:
     assert (row["state"], row["committed"], row["lag"], row["member"]) == ("empty", 2, 1, None)
     assert run("group delete workers").stdout == "workers: deleted\n"
     assert "there is no group workers" in failure("group describe workers")
+
+
+def test_a_share_groups_lag_leaves_out_what_it_has_finished(broker: Broker) -> None:
+    broker.create_topic("t")
+    run("topic produce t", given=b"a\nb\nc\n")
+    CliRunner().invoke(corral, ["config", "alter", "-g", "jobs", "--set", "share.auto.offset.reset=earliest"])
+    described = ["config", "describe", "-g", "jobs"]
+    wait_until(lambda: "earliest" in CliRunner().invoke(corral, described).stdout, "the config applies", PATIENCE_S)
+    settings = {"bootstrap.servers": broker.address, "group.id": "jobs", "share.acknowledgement.mode": "explicit"}
+    member = ShareConsumer(settings)
+    member.subscribe(["t"])
+    accepted = set()
+
+    def has_accepted_all_but_the_first() -> bool:
+        for message in member.poll(0.1):
+            member.acknowledge(message, AcknowledgeType.ACCEPT if message.offset() else AcknowledgeType.RELEASE)
+            accepted.add(message.offset())
+        return accepted >= {1, 2}
+
+    try:
+        wait_until(has_accepted_all_but_the_first, "the records are delivered", PATIENCE_S)
+        member.commit_sync()
+        assert [row["partitions"] for row in rows("group describe jobs --members")] == [["t-0"]]
+    finally:
+        member.close()
+    wait_until(
+        lambda: [(row["committed"], row["end"], row["lag"]) for row in rows("group describe jobs")] == [(0, 3, 1)],
+        "the lag is 1",
+        PATIENCE_S,
+    )
 
 
 def test_client_properties_of_kafka_tools_are_read(

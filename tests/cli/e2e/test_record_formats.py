@@ -164,9 +164,16 @@ def test_the_topics_limit_stops_at_the_line_that_exceeds_it(broker):
 
 
 def test_options_are_obeyed_or_refused(topic, tmp_path):
-    for options in ("--json -k a", "--csv -K :", "--columns a", "-p 0 --partitioner crc32", "--message A"):
+    for options in (
+        "--json -k a",
+        "--csv -K :",
+        "--columns a",
+        "-p 0 --partitioner crc32",
+        "--encoding hex",
+        "--message A",
+    ):
         topic.produce("a", options, status=2)
-    for options in ("--json --format %s", "--format %z", "--spreadsheet", "-f '%s'", "-e -f"):
+    for options in ("--json --format %s", "--format %z", "--spreadsheet", "-f '%s'", "-e -f", "-t other"):
         topic.run("consume", options, None, 2)
     (tmp_path / "a.csv").write_text('a,b\n"1\n2",3\n')
     assert "use --csv" in topic.produce(None, "a.csv", status=1)

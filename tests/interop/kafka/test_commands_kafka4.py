@@ -52,6 +52,20 @@ def test_topics_groups_and_users(tmp_path):
         run("user create ann", "secret\nsecret\n")
         wait_until(lambda: rows("user list") == [{"user": "ann", "mechanism": "SCRAM-SHA-512", "iterations": 8192}])
         run("user delete ann")
+        for resource, name in (("--all-brokers", "log.retention.ms"), ("--group g", "consumer.session.timeout.ms")):
+            run(f"config alter {resource} --set {name}=50000")
+            line = f"config describe {resource} {name}"
+            wait_until(lambda line=line: "50000" in attempt(line).stdout)
+        run("quota alter --user ann --default client-id --set producer_byte_rate=1000")
+        wait_until(lambda: [row["client_id"] for row in rows("quota list --user ann")] == ["<default>"])
+        run("quota delete --user ann --default client-id")
+
+        # librdkafka can neither write this record nor read the name of its header.
+        exact = {"timestamp": 0, "key": None, "value": "", "headers": [{"name_base64": "/w==", "value": None}]}
+        run("topic create exact -p 1 -c retention.ms=-1")
+        run("topic produce exact --json", json.dumps(exact))
+        assert rows("topic consume exact") == [{"topic": "exact", "partition": 0, "offset": 0, **exact}]
+        assert "is not a topic name" in attempt("topic produce a!b", "a").stderr
         run("topic reassign t --cancel")
         run("cluster status")
         run("topic delete t")

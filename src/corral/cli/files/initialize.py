@@ -5,9 +5,10 @@ from pathlib import Path
 
 import click
 
+from corral.cli.confirmation import confirm, yes_option
 from corral.cli.reporter import TERMINAL
 from corral.ops.datadir.initialize import initialize_directories
-from corral.ops.processes.server_arguments import ServerArguments
+from corral.ops.processes.server_arguments import ServerArguments, data_directories
 
 
 @click.command()
@@ -19,7 +20,8 @@ from corral.ops.processes.server_arguments import ServerArguments
     help="Begin with the data of this snapshot. All servers of an ensemble need the same file.",
 )
 @click.option("--force", is_flag=True, help="Delete existing data. It is lost for good.")
-def initialize(configuration: str | None, myid: int | None, snapshot: Path | None, force: bool) -> None:
+@yes_option
+def initialize(configuration: str | None, myid: int | None, snapshot: Path | None, force: bool, yes: bool) -> None:
     """Create the data directories that ZOO_CFG names, and write the number of the server to `myid`.
 
     The server then creates its database, even with db.autocreate=false.
@@ -28,4 +30,6 @@ def initialize(configuration: str | None, myid: int | None, snapshot: Path | Non
     path = ServerArguments(arguments, None, None, None).file(os.environ)
     if path is None:
         raise click.UsageError("the name of a configuration file is missing")
+    if force:
+        confirm("Delete the data in these directories?", lambda: sorted(set(map(str, data_directories(path)))), yes=yes)
     initialize_directories(TERMINAL, path, myid, snapshot, force=force)

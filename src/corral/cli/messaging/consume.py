@@ -11,7 +11,7 @@ import click
 from corral.cli.combinations import Rule, enforce
 from corral.cli.csv_output import spreadsheet_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
-from corral.cli.messaging.output import counted, printable, progress, split_names
+from corral.cli.messaging.output import counted, printable, progress, split_names, topic_hint_option
 from corral.cli.messaging.output_formats import (
     BinaryFormatter,
     CsvFormatter,
@@ -98,6 +98,7 @@ _RULES: Final = (
     help=f"Fail if the brokers cannot be read for this long.  [default: {WAIT_S:g}; with --follow, never]",
 )
 @click.option("-q", "--quiet", is_flag=True, help="Show no progress.")
+@topic_hint_option
 @cluster_options
 def consume(
     cluster: Cluster,
@@ -171,6 +172,10 @@ def consume(
             reading.read(show, advance, count, wait_s or (None if follow else WAIT_S))
     except KeyboardInterrupt:
         pass
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise click.ClickException(f"cannot write the output: {error.strerror}") from None
     except click.ClickException as error:
         raise click.ClickException(f"{error.message}; {counted(reading.count)} printed") from None
     finally:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from corral.cli.confirmation import confirm, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
 from corral.cli.messaging.output import dry_run_option, json_option, print_rows
 from corral.kafka.admin.replicas import elect_leaders, new_leaders
@@ -19,8 +20,9 @@ if TYPE_CHECKING:
 @click.option("--unclean", is_flag=True, help="Let partitions without a leader go on with what is left of them.")
 @json_option
 @dry_run_option
+@yes_option
 @cluster_options
-def elect(cluster: Cluster, names: tuple[str, ...], unclean: bool, as_json: bool, dry_run: bool) -> None:
+def elect(cluster: Cluster, names: tuple[str, ...], unclean: bool, as_json: bool, dry_run: bool, yes: bool) -> None:
     """Let the first replica of each partition lead it again, after a broker has come back.
 
     Without a TOPIC these are all topics. With --unclean, a partition that has lost all complete replicas is led by the
@@ -40,6 +42,12 @@ def elect(cluster: Cluster, names: tuple[str, ...], unclean: bool, as_json: bool
         rows = [(*each.topic_partition, each.leader, None if unclean else each.replicas[0]) for each in chosen]
         print_rows(("TOPIC", "PARTITION", "LEADER", "WOULD BE"), rows, as_json=as_json)
         return
+    if unclean:
+        confirm(
+            "These may lose acknowledged records. Go on?",
+            lambda: (str(each.topic_partition) for each in chosen),
+            yes=yes,
+        )
     results = cluster.run(elect_leaders, [each.topic_partition for each in chosen], unclean=unclean)
     elected = results.split()[0]
     leaders = cluster.run(

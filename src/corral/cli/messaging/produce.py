@@ -14,7 +14,7 @@ from corral.cli.messaging.cluster import Cluster, cluster_options, explain_error
 from corral.cli.messaging.delivery import PARTITIONERS, Delivery, DeliveryError
 from corral.cli.messaging.input_file import InputError, InputFile
 from corral.cli.messaging.input_formats import FORMATS, Layout, RecordReader
-from corral.cli.messaging.output import counted, progress, split_names
+from corral.cli.messaging.output import counted, progress, split_names, topic_hint_option
 from corral.cli.messaging.positions import Position, PositionType
 from corral.cli.messaging.schema_options import Encoders, SchemaOptions, schema_options
 from corral.cli.messaging.templates import unescape
@@ -35,7 +35,7 @@ _RULES: Final = (
     Rule("--key --key-separator --key-field", excludes="--json --key --key-separator --key-field"),
     Rule("--partitioner", excludes="--partition"),
     Rule("-Z", excludes="--null"),
-    Rule("--schema-id-in-header", needs="--schema-registry"),
+    Rule("--schema-id-in-header", needs="--schema-registry", excludes="--json"),
 )
 _FORMATS_OF_OPTIONS: Final = {
     "--delimiter --key-separator -Z": ("lines",),
@@ -134,6 +134,7 @@ def _parse_headers(context: click.Context, option: click.Parameter, texts: tuple
     " records' own partitions.  [default: murmur2]",
 )
 @click.option("-q", "--quiet", is_flag=True, help="Print only warnings and errors.")
+@topic_hint_option
 @cluster_options
 def produce(
     cluster: Cluster,
@@ -259,8 +260,7 @@ class _Completion:
         headers = (*common.headers, *record.headers)
         if self._encoders.has_id_in_header:
             for part, data in (("key", key), ("value", record.value)):
-                added = () if data is None else self._encoders.headers(part)
-                headers += tuple(header for header in added if header[0] not in dict(headers))
+                headers += () if data is None else tuple(self._encoders.headers(part))
         timestamp = record.timestamp if common.timestamp is None else common.timestamp
         partition = common.partition
         if partition is None and record.partition is not None and self._keeps_partitions:

@@ -19,7 +19,7 @@ from bench.harness.million import Million
 from bench.harness.processes import lift_file_limit
 from bench.harness.report import Section
 from bench.harness.sides import REPOSITORY, sides_named
-from bench.kafka import churn, compaction, controller, messaging, messaging_size, moving, recovery, stalls
+from bench.kafka import churn, compaction, controller, messaging, messaging_size, moving, nodes, recovery, stalls
 from bench.kafka import failover as broker_failover
 from bench.zookeeper import (
     children,
@@ -58,6 +58,7 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "messaging": lambda bench, _: messaging.measure(bench),
     "recovery": lambda bench, _: recovery.measure(bench),
     "broker-failover": lambda bench, _: broker_failover.measure(bench),
+    "nodes": lambda bench, _: nodes.measure(bench),
     "churn": lambda bench, _: churn.measure(bench),
     "messaging-size": lambda bench, _: messaging_size.measure(bench),
     "compaction": lambda bench, _: compaction.measure(bench),

@@ -1,22 +1,25 @@
 """The replicator beside what else copies changes: `python -m bench.databases`.
 
 All copy the same changes from one source: the replicator, the database's own replica, and a short program with
-python-mysql-replication. The first copy is compared with a dump that is loaded.
+python-mysql-replication. The initial snapshot is compared with a dump that is loaded.
 """
 
 import argparse
 import json
+import os
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from functools import cache
 from pathlib import Path
 from statistics import median
-from typing import Protocol
+from typing import Any, Protocol
 
+import pymysql
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK, REPOSITORY, STOP_LIMIT_S
 
@@ -28,7 +31,7 @@ _LIMIT_S = 120.0
 _COLUMNS = "id INT PRIMARY KEY AUTO_INCREMENT, name VARCHAR(40), price DECIMAL(10, 2), at DATETIME(3)"
 _VALUES = "(DEFAULT, 'a name of some length', ROUND(RAND() * 1000, 2), NOW(3))"
 _ROWS = 1000
-"""In one transaction, and in one statement of the first copy."""
+"""In one transaction, and in one statement that fills the table."""
 
 
 class Side(Protocol):
@@ -44,20 +47,24 @@ class Side(Protocol):
     def stop(self) -> None: ...
 
 
+def login(database: Database) -> dict[str, object]:
+    """A server in the settings of a task."""
+    return {"host": LOOPBACK, "port": database.port, "user": "corral", "password": PASSWORD}
+
+
+def replicator_command(source: Database, sink: dict[str, object], name: str = "bench") -> list[str]:
+    """A process that runs one task for the database ``shop``."""
+    task = json.dumps([name, {"source": login(source), "include": ["shop"], **sink}])
+    return [sys.executable, "-m", "tests.support.interop.replication_process", task]
+
+
 class Corral:
     """The replicator as a process that only copies."""
 
     name = "Corral"
 
     def __init__(self, source: Database, target: Database) -> None:
-        login = {"host": LOOPBACK, "user": "corral", "password": PASSWORD}
-        settings = {"source": login | {"port": source.port}, "target": login | {"port": target.port}}
-        self._command = [
-            sys.executable,
-            "-m",
-            "tests.support.interop.replication_process",
-            json.dumps(["bench", settings | {"include": ["shop"]}]),
-        ]
+        self._command = replicator_command(source, {"target": login(target)})
 
     def start(self) -> None:
         self._process = subprocess.Popen(self._command, cwd=REPOSITORY, stderr=subprocess.DEVNULL)
@@ -104,20 +111,24 @@ class Replica:
     go_on = start
 
 
-def _last(database: Database) -> int:
-    return int(database.run("SELECT MAX(id) FROM shop.t")[0][0] or 0)
+@cache
+def _connection(database: Database) -> Any:
+    """Connecting for each look would take a core from what is measured."""
+    return database.connect()
+
+
+def last_id(database: Database) -> int:
+    """The last row of ``shop.t``; 0 if the table is missing."""
+    with _connection(database).cursor() as cursor, suppress(pymysql.ProgrammingError, pymysql.OperationalError):
+        cursor.execute("SELECT MAX(id) FROM shop.t")
+        return int(cursor.fetchone()[0] or 0)
+    return 0
 
 
 def _wait(target: Database, last: int) -> None:
     """Wait until a row has arrived."""
     limit = time.monotonic() + _LIMIT_S
-    while True:
-        try:
-            if _last(target) >= last:
-                return
-        except Exception:  # The table may be missing.
-            if time.monotonic() > limit:
-                raise
+    while last_id(target) < last:
         if time.monotonic() > limit:
             raise TimeoutError(f"row {last} does not arrive")
         time.sleep(0.01)
@@ -158,7 +169,7 @@ def _copy_with_library(source: Database, target: Database, start: str, rows: int
 def _lag_ms(source: Database, target: Database, count: int) -> float:
     """The median time from a commit until a reader of the target sees it, at 50 commits a second."""
     lags = []
-    last = _last(source)
+    last = last_id(source)
     with source.connect() as writer, target.connect() as reader, writer.cursor() as write, reader.cursor() as read:
         for wanted in range(last + 1, last + 1 + count):
             write.execute(f"INSERT INTO shop.t VALUES {_VALUES}")
@@ -172,49 +183,67 @@ def _lag_ms(source: Database, target: Database, count: int) -> float:
     return median(lags)
 
 
-def _dump_and_load(source: Database, target: Database) -> float:
-    """The seconds that a dump takes which is loaded at once."""
-    login = ["--no-defaults", f"--host={LOOPBACK}", "--user=corral", f"--password={PASSWORD}"]
-    begin = time.perf_counter()
+def _dump_and_load(source: Database, target: Database) -> tuple[float, float]:
+    """The seconds that a dump takes which is loaded at once, and those of the processor in the two clients."""
+    user = ["--no-defaults", f"--host={LOOPBACK}", "--user=corral", f"--password={PASSWORD}"]
+    begin, before = time.perf_counter(), os.times()
     with subprocess.Popen(
-        ["mariadb-dump", *login, f"--port={source.port}", "--single-transaction", "--databases", "shop"],
+        ["mariadb-dump", *user, f"--port={source.port}", "--single-transaction", "--databases", "shop"],
         stdout=subprocess.PIPE,
     ) as dump:
-        subprocess.run(["mariadb", *login, f"--port={target.port}"], stdin=dump.stdout, check=True, timeout=_LIMIT_S)
-    return time.perf_counter() - begin
+        subprocess.run(["mariadb", *user, f"--port={target.port}"], stdin=dump.stdout, check=True, timeout=_LIMIT_S)
+    return time.perf_counter() - begin, sum(os.times()[2:4]) - sum(before[2:4])
 
 
-def _first_copies(source: Database, targets: tuple[Database, Database], corral: Corral, rows: int) -> Table:
-    """Copy a table that is there. Corral goes on following its changes."""
-    table = Table(("a table that is there", "Corral", "dump and load", "ratio"))
+def _snapshots(source: Database, targets: tuple[Database, Database], corral: Corral, rows: int) -> Table:
+    """Copy a table that is there. Corral is timed from its first chunk on, and goes on following the changes."""
+
+    def servers_cpu_s(target: Database) -> float:
+        return cpu_seconds(source.pid) + cpu_seconds(target.pid)
+
+    table = Table((f"snapshot of {rows:,} rows", "Corral", "dump and load", "ratio"))
+    started = time.perf_counter()
     corral.start()
     _wait(targets[0], 1)
-    begin, copied = time.perf_counter(), _last(targets[0])
+    begin, begin_cpu, left = time.perf_counter(), corral.cpu_s + servers_cpu_s(targets[0]), rows - last_id(targets[0])
     _wait(targets[0], rows)
-    ours = (rows - copied) / (time.perf_counter() - begin)
+    rate = left / (time.perf_counter() - begin)
+    cost = 1e6 * (corral.cpu_s + servers_cpu_s(targets[0]) - begin_cpu) / left
     if shutil.which("mariadb-dump") is None:
-        say("no mariadb-dump here: install mariadb-client to compare the first copy")
+        say("no mariadb-dump here: install mariadb-client to compare the snapshot")
         targets[1].run("CREATE DATABASE shop", f"CREATE TABLE shop.t ({_COLUMNS})")
         return table
-    theirs = rows / _dump_and_load(source, targets[1])
-    table.rows.append((f"{rows:,} rows", f"{number(ours)} rows/s", f"{number(theirs)} rows/s", to_one(ours / theirs)))
+    begin_cpu = servers_cpu_s(targets[1])
+    seconds, cpu_s = _dump_and_load(source, targets[1])
+    their_rate, their_cost = rows / seconds, 1e6 * (cpu_s + servers_cpu_s(targets[1]) - begin_cpu) / rows
+    table.rows += [
+        ("rate", f"{number(rate)} rows/s", f"{number(their_rate)} rows/s", to_one(rate / their_rate)),
+        (
+            "CPU for each row, with the servers",
+            f"{number(cost)} us",
+            f"{number(their_cost)} us",
+            one_to(their_cost / cost),
+        ),
+        ("from the start of the process to the first chunk", f"{begin - started:.1f} s", "", ""),
+    ]
     return table
 
 
-def measure(kind: str, rounds: int, size: int, directory: Path) -> Section:
-    """Measure with one kind of server. ``size`` is the number of small transactions; other work follows from it."""
+def measure(kind: str, rounds: int, size: int, copied: int, directory: Path) -> Section:
+    """Measure with one kind of server. ``size`` counts small transactions, and ``copied`` the snapshot's rows."""
     with ExitStack() as opened:
         say(f"{kind}: starting three servers")
         source, *targets = (
             opened.enter_context(Database(kind, directory / str(server), server)) for server in (1, 2, 3)
         )
         source.run("CREATE DATABASE shop", f"CREATE TABLE shop.t ({_COLUMNS})")
-        copied = 40 * size // _ROWS * _ROWS
         _write(source, copied // _ROWS, _ROWS)
         corral = Corral(source, targets[0])
         opened.callback(corral.stop)
-        say(f"{kind}: first copy of {copied:,} rows")
-        copies = _first_copies(source, (targets[0], targets[1]), corral, copied)
+        say(f"{kind}: snapshot of {copied:,} rows")
+        copies = _snapshots(source, (targets[0], targets[1]), corral, copied)
+        if not rounds:
+            return Section(f"Copying changes: {kind}", "", [copies])
         replica = _replica_of(source, targets[1])
 
         targets[0].run("CREATE DATABASE copy", f"CREATE TABLE copy.t ({_COLUMNS})")
@@ -232,7 +261,7 @@ def measure(kind: str, rounds: int, size: int, directory: Path) -> Section:
                 replica.pause()
                 start = _log_end(source)
                 _write(source, transactions, rows)
-                total, last = transactions * rows, _last(source)
+                total, last = transactions * rows, last_id(source)
                 for side, target in ((corral, targets[0]), (replica, targets[1])):
                     begin, begin_cpu = time.perf_counter(), corral.cpu_s
                     side.go_on()
@@ -273,12 +302,16 @@ def _replica_of(source: Database, target: Database) -> Replica:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("kinds", nargs="*", default=["mariadb", "mysql-8.0"])
-    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--rounds", type=int, default=1, help="0: only the snapshot")
+    parser.add_argument("--snapshot", type=int, default=1000, help="thousands of rows in the snapshot")
     parser.add_argument("--size", type=int, default=2000, help="small transactions in each round")
     arguments = parser.parse_args()
     for kind in arguments.kinds:
         with tempfile.TemporaryDirectory(prefix="corral-bench-") as directory:
-            print(measure(kind, arguments.rounds, arguments.size, Path(directory)).markdown(), flush=True)
+            print(
+                measure(kind, arguments.rounds, arguments.size, arguments.snapshot * _ROWS, Path(directory)).markdown(),
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

@@ -102,7 +102,7 @@ class Connection:
 
 def unit(number: int, *changes: str) -> Unit:
     statements = [RowStatement(change[:1].encode(), [change[1:].encode()]) for change in changes]
-    return Unit([*statements], b"position %d" % number, set())
+    return Unit([*statements], [b"position %d" % number], set())
 
 
 def test_commits_keep_their_order() -> None:

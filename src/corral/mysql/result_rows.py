@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import pymysql
@@ -11,7 +12,7 @@ from pymysql.protocol import MysqlPacket
 from corral.mysql.pymysql_internals import force_close, read_packet, reader_of, send_command
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable
 
 _CHUNK_BYTES: Final = 256 * 1024
 _LARGEST_PACKET: Final = 0xFFFFFF
@@ -28,14 +29,12 @@ def read_rows(connection: Any, statement: str) -> list[tuple[bytes | None, ...]]
     for _ in range(columns + 1):
         # The descriptions of the columns, and their end.
         read_packet(connection)
-    return [_values(packet) for packet in _packets(connection)]
-
-
-def _packets(connection: Any) -> Iterator[bytes]:
-    """What the server sends up to the end of the rows."""
+    read = _reader(columns)
+    rows: list[tuple[bytes | None, ...]] = []
     data, at = b"", 0
     large: list[bytes] = []
     while True:
+        at = at if large else read(data, at, rows.append)
         while (there := len(data) - at) < 4 or there < 4 + (size := int.from_bytes(data[at : at + 3], "little")):
             missing = 0 if there < 4 else 4 + size - there
             data, at = data[at:] + _receive(connection, missing), 0
@@ -47,10 +46,32 @@ def _packets(connection: Any) -> Iterator[bytes]:
                 continue
             packet, large = b"".join(large), []
         if packet[0] == 0xFE and len(packet) < 9:
-            return
+            return rows
         if packet[0] == 0xFF:
             MysqlPacket(packet, "utf8").raise_for_error()
-        yield packet
+        rows.append(_values(packet))
+
+
+@lru_cache(64)
+def _reader(columns: int) -> Callable[[bytes, int, Callable[[Any], None]], int]:
+    """A function that takes the rows from an offset on, as long as they are whole and have no value of 64 KiB.
+
+    It returns the offset after them. It is generated, as in ``binlog.rows``.
+    """
+    lines = ["def read(d, p, append):", " last = len(d) - 4", " while p < last:"]
+    lines += ["  q = p + 4", "  end = q + d[p] + d[p + 1] * 256", "  if d[p + 2] or end > last + 4: break"]
+    for index in range(columns):
+        lines += [
+            "  n = d[q]",
+            f"  if n < {_NULL}: s = q + 1; q = s + n; v{index} = d[s:q]",
+            f"  elif n == {_NULL}: q += 1; v{index} = None",
+            f"  elif n == {_NULL + 1}: s = q + 3; q = s + d[q + 1] + d[q + 2] * 256; v{index} = d[s:q]",
+            "  else: break",
+        ]
+    lines += [f"  append(({''.join(f'v{index}, ' for index in range(columns))}))", "  p = end", " return p"]
+    names: dict[str, Any] = {}
+    exec("\n".join(lines), names)
+    return names["read"]  # type: ignore[no-any-return]
 
 
 def _receive(connection: Any, missing: int) -> bytes:

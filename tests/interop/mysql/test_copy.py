@@ -26,7 +26,7 @@ from tests.support.mysql.columns import definition, inserts
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-PAIRS: Final = [("mariadb", "mariadb"), ("mysql-5.7", "mysql-8.4"), ("mysql-9", "mariadb")]
+PAIRS: Final = [("mysql-9", "mariadb"), ("mysql-5.7", "mysql-8.4"), ("mariadb", "mariadb")]
 ANY_DATE: Final = "SET sql_mode='ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone='+00:00'"
 
 
@@ -38,6 +38,11 @@ def pair(
     source, target = request.param
     with Database(source, directory / "source", 7) as first, Database(target, directory / "target", 8) as second:
         yield first, second
+
+
+def first_pairs(count: int) -> pytest.MarkDecorator:
+    """For a test that the other pairs add nothing to. Tests share servers only if a pair has the same index."""
+    return pytest.mark.parametrize("pair", PAIRS[:count], indirect=True, scope="module", ids="-to-".join)
 
 
 def test_tables_and_their_changes_are_copied(pair: tuple[Database, Database]) -> None:
@@ -135,6 +140,7 @@ def test_schema_changes_while_stopped(pair: tuple[Database, Database]) -> None:
     assert sorted(target.run("SHOW TABLES FROM evolving")) == [("t",), ("u",)]
 
 
+@first_pairs(2)
 def test_a_comparison_finds_single_rows(pair: tuple[Database, Database]) -> None:
     source, target = pair
     numbers = ", ".join(f"({number}, 'v{number}')" for number in range(12000))
@@ -186,6 +192,7 @@ def test_a_comparison_finds_single_rows(pair: tuple[Database, Database]) -> None
     assert difference(source, target, "compared.big") == []
 
 
+@first_pairs(2)
 def test_names_can_differ(pair: tuple[Database, Database]) -> None:
     source, target = pair
     source.run(
@@ -246,10 +253,9 @@ def test_names_can_differ(pair: tuple[Database, Database]) -> None:
     assert sorted(target.run("SHOW TABLES FROM b")) == [("child",), ("log",), ("people",), ("tt",)]
 
 
+@first_pairs(1)
 def test_people_create_what_the_target_does_not_know(pair: tuple[Database, Database]) -> None:
     source, target = pair
-    if source.kind != "mysql-9":
-        pytest.skip("both servers know the same functions")
     definition = "CREATE TABLE own.t (id BINARY(16) DEFAULT ({}) PRIMARY KEY)"
     source.run("CREATE DATABASE own", definition.format("UUID_TO_BIN(UUID())"), "INSERT INTO own.t VALUES ()")
     task = Task(source, target, "own", include=("own",))
@@ -261,6 +267,7 @@ def test_people_create_what_the_target_does_not_know(pair: tuple[Database, Datab
     assert difference(source, target, "own.t") == []
 
 
+@first_pairs(1)
 def test_a_missing_row_stops_the_task_until_it_is_back(pair: tuple[Database, Database]) -> None:
     source, target = pair
     source.run("CREATE DATABASE c", "CREATE TABLE c.t (id INT PRIMARY KEY, v INT)", "INSERT INTO c.t VALUES (1, 1)")
@@ -361,6 +368,7 @@ def test_xa_transactions_and_new_events(pair: tuple[Database, Database]) -> None
     assert target.run("SELECT COUNT(*) FROM corral_replicator.prepared") == ((0,),)
 
 
+@first_pairs(2)
 def test_readers_see_whole_transactions_in_order(pair: tuple[Database, Database]) -> None:
     source, target = pair
     source.run(

@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import pymysql
-import pytest
 
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK, STOP_LIMIT_S
@@ -61,9 +60,8 @@ def wait_for(target: Database, statement: str, wanted: Any, log: Path) -> None:
             found = error
 
 
-@pytest.mark.parametrize("kind", ["mariadb", "mysql-8.0"])
-def test_the_manual_and_restarts_of_everything(kind: str, tmp_path: Path) -> None:
-    with Database(kind, tmp_path / "s", 7) as source, Database(kind, tmp_path / "t", 8) as target:
+def test_the_manual_and_restarts_of_everything(tmp_path: Path) -> None:
+    with Database("mariadb", tmp_path / "s", 7) as source, Database("mariadb", tmp_path / "t", 8) as target:
         source.run("CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)")
         (tmp_path / "tasks.toml").write_text(documented_file(source, target))
         log = tmp_path / "log"

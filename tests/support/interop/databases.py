@@ -133,6 +133,11 @@ class Database:
             assert time.monotonic() < limit, f"{self.kind} does not start: {log_end}"
             time.sleep(0.05)
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
+
     def _is_up(self) -> bool:
         # The port is open a moment before the socket of the file system is there.
         with socket.socket() as probe:

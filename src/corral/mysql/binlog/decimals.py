@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from decimal import Decimal
+from decimal import Context, Decimal
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -10,6 +10,8 @@ if TYPE_CHECKING:
 
 _BYTES: Final = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
 """The size of a group of 0 to 9 digits."""
+_EXACT: Final = Context(prec=18)
+"""For values of two groups at most."""
 
 
 def decimal_reader(precision: int, scale: int) -> tuple[Callable[[bytes, int], Decimal], int]:
@@ -25,6 +27,14 @@ def decimal_reader(precision: int, scale: int) -> tuple[Callable[[bytes, int], D
     size = offset
     ones = (1 << 8 * size) - 1
     sign_bit = 1 << 8 * size - 1
+    shift, last_factor = 8 * _BYTES[digits[-1]], 10 ** digits[-1]
+    mask = (1 << shift) - 1
+
+    def read_short(data: bytes, position: int) -> Decimal:
+        value = int.from_bytes(data[position : position + size]) ^ sign_bit
+        if value & sign_bit:
+            return read(data, position)
+        return _EXACT.scaleb((value >> shift) * last_factor + (value & mask), -scale)
 
     def read(data: bytes, position: int) -> Decimal:
         value = int.from_bytes(data[position : position + size], "big") ^ sign_bit
@@ -39,4 +49,4 @@ def decimal_reader(precision: int, scale: int) -> tuple[Callable[[bytes, int], D
         # The constructor keeps every digit; arithmetic would round to 28.
         return Decimal(f"{sign}{number}E-{scale}" if scale else f"{sign}{number}")
 
-    return read, size
+    return read_short if len(parts) <= 2 else read, size

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import struct
 import zlib
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
+from uuid import UUID
 
 import cramjam
 
@@ -18,6 +20,7 @@ from corral.mysql.binlog.events import (
     Query,
     Rotation,
     Rows,
+    Session,
     TransactionStart,
     XaPrepare,
 )
@@ -31,12 +34,18 @@ from corral.mysql.errors import BinlogError, CorruptEventError, UnsupportedEvent
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from corral.mysql.binlog.rows import Reader
     from corral.mysql.binlog.tables import Table
 
 FILE_MAGIC: Final = b"\xfebin"
 """The first bytes of a file. Events follow."""
 
 _HEADER: Final = struct.Struct("<IBIIIH")
+_new_tuple: Final = tuple.__new__
+_CRC_RESIDUE: Final = 0x2144DF1C
+"""The CRC-32 of any data that ends with its own."""
+_NO_SESSION: Final = Session()
+_QUERY_HEAD: Final = struct.Struct("<I4xB2xH")
 _IGNORABLE: Final = 0x80
 """The flag of events that a reader may skip if it does not know them."""
 
@@ -92,19 +101,20 @@ class Decoder:
             raise CorruptEventError(f"an event is damaged: {type(error).__name__}: {error}") from error
 
     def _decode(self, data: bytes) -> list[Event]:
-        header = Header._make(_HEADER.unpack_from(data))
-        if header.size != len(data):
-            raise CorruptEventError(f"an event of {header.size} bytes has {len(data)} bytes")
-        if header.type == _FORMAT:
+        fields = _HEADER.unpack_from(data)
+        header, (_, kind, _, size, _, _) = _new_tuple(Header, fields), fields
+        if size != len(data):
+            raise CorruptEventError(f"an event of {size} bytes has {len(data)} bytes")
+        if kind == _FORMAT:
             # This event says itself whether it has a checksum, and has room for it in any case.
             self._has_checksums = data[-5] == 1
         if self._has_checksums:
-            if zlib.crc32(memoryview(data)[:-4]) != int.from_bytes(data[-4:], "little"):
+            if zlib.crc32(data) != _CRC_RESIDUE:
                 raise CorruptEventError(f"the checksum of the event that ends at {header.position} is wrong")
             data = data[:-4]
-        elif header.type == _FORMAT:
+        elif kind == _FORMAT:
             data = data[:-4]
-        if header.type == _PAYLOAD:
+        if kind == _PAYLOAD:
             return self._unpack(header, data)
         event = self._event(header, data)
         return [] if event is None else [event]
@@ -163,15 +173,18 @@ class Decoder:
         return self._head_sizes[kind] if kind < len(self._head_sizes) and self._head_sizes[kind] else default
 
     def _query(self, header: Header, data: bytes) -> Query:
-        schema_size, variables_size = data[27], int.from_bytes(data[30:32], "little")
+        thread, schema_size, variables_size = _QUERY_HEAD.unpack_from(data, 19)
         variables = 19 + self._head_size(header.type, 13)
         schema = variables + variables_size
         text = data[schema + schema_size + 1 :]
+        if text == b"BEGIN":
+            # Each transaction of MySQL has one, and its session does not matter.
+            return Query(header, "", text, _NO_SESSION, thread)
         if header.type == _COMPRESSED_QUERY:
             text = _inflated(text)
         if self._describe is not None and not text.startswith((b"BEGIN", b"COMMIT", b"SAVEPOINT")):
             self._known.clear()
-        database, thread = data[schema : schema + schema_size].decode(), int.from_bytes(data[19:23], "little")
+        database = data[schema : schema + schema_size].decode()
         return Query(header, database, text, read_session(data[variables:schema]), thread)
 
     def _map_table(self, data: bytes) -> None:
@@ -204,22 +217,23 @@ class Decoder:
         if version == 2:
             # The size of what partitions and clusters add includes its own two bytes.
             at += int.from_bytes(data[at - 2 : at], "little") - 2
-        fields = Fields(data, at)
-        count = fields.length()
-        if table_id not in self._tables:
-            if table_id == 0xFFFFFF and not count:
+        table = self._tables.get(table_id)
+        # What is between the head and the rows is the same in most events of a table.
+        known = table and table.last_readers.get(header.type)
+        if table is None or not known or not data.startswith(known[0], at):
+            if table is None and table_id == 0xFFFFFF and not Fields(data, at).length():
                 # Only says that a statement ends, for tables that are not copied.
                 return None
-            raise CorruptEventError(f"rows of table {table_id} come before its description")
-        table = self._tables[table_id]
-        if count != len(table.columns):
-            raise CorruptEventError(f"{table.schema}.{table.name} has {len(table.columns)} columns, its rows {count}")
-        size = (count + 7) // 8
-        images = [fields.take(size) for _ in range(2 if change is Change.UPDATE else 1)]
-        body, start = (_inflated(data[fields.at :]), 0) if is_compressed else (data, fields.at)
-        rows = rows_reader(table, images, is_partial=header.type == _PARTIAL_UPDATE)(body, start, len(body))
+            if table is None:
+                raise CorruptEventError(f"rows of table {table_id} come before its description")
+            known = table.last_readers[header.type] = _rows_reader(table, header.type, data, at)
+        columns, read = known
+        start = at + len(columns)
+        body, start = (_inflated(data[start:]), 0) if is_compressed else (data, start)
         logs_cascades = bool(flags & 0x10) and not self._is_mariadb
-        return Rows(header, change, table, rows, data, not flags & 2, logs_cascades, header.start)
+        return Rows(
+            header, change, table, read(body, start, len(body)), data, not flags & 2, logs_cascades, header.start
+        )
 
     def _unpack(self, whole: Header, data: bytes) -> list[Event]:
         """The events of a transaction that MySQL has compressed as a whole. In the file they all end together."""
@@ -251,6 +265,16 @@ class Decoder:
         return events
 
 
+def _rows_reader(table: Table, kind: int, data: bytes, at: int) -> tuple[bytes, Reader]:
+    """The bytes at ``at`` that say which columns the rows of an event have, and the function that reads such rows."""
+    fields = Fields(data, at)
+    count = fields.length()
+    if count != len(table.columns):
+        raise CorruptEventError(f"{table.schema}.{table.name} has {len(table.columns)} columns, its rows {count}")
+    images = [fields.take((count + 7) // 8) for _ in range(2 if _ROWS[kind][0] is Change.UPDATE else 1)]
+    return data[at : fields.at], rows_reader(table, images, is_partial=kind == _PARTIAL_UPDATE)
+
+
 def _mysql_start(header: Header, data: bytes) -> TransactionStart:
     committed_at = None
     if len(data) >= 68:
@@ -258,10 +282,13 @@ def _mysql_start(header: Header, data: bytes) -> TransactionStart:
         committed_at = int.from_bytes(data[61:68], "little") & (1 << 55) - 1
     gtid = None
     if header.type == _GTID:
-        digits = data[20:36].hex()
-        server = f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
-        gtid = f"{server}:{int.from_bytes(data[36:44], 'little')}"
+        gtid = f"{_server_uuid(data[20:36])}:{int.from_bytes(data[36:44], 'little')}"
     return TransactionStart(header, gtid, committed_at_us=committed_at)
+
+
+@lru_cache(64)
+def _server_uuid(data: bytes) -> str:
+    return str(UUID(bytes=data))
 
 
 def _xa_name(data: bytes, at: int) -> str:

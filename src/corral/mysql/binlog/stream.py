@@ -134,7 +134,14 @@ class Stream:
         """The events. Ends never, but with an error."""
         decode = self._decoder.decode
         while True:
-            yield from decode(self._packet())
+            data, at = self._received, self._at
+            # Nearly all events are whole in what has arrived: a size, a sequence number and a zero come before each.
+            end = at + 4 + int.from_bytes(data[at : at + 3], "little")
+            if at + 5 < end <= len(data) and end - at < _LARGEST_PACKET and not data[at + 4]:
+                self._at = end
+                yield from decode(data[at + 5 : end])
+            else:
+                yield from decode(self._packet())
 
     @property
     def has_more(self) -> bool:

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC).replace(tzinfo=None)
+_TWO_DIGITS: Final = [f"{value:02d}" for value in range(64)]
+_HOURS_AND_MINUTES: Final = [f"{hours}:{minutes}:" for hours in _TWO_DIGITS[:32] for minutes in _TWO_DIGITS]
 
 
 def date(data: bytes, position: int) -> str:
@@ -42,16 +44,15 @@ def old_time(data: bytes, position: int) -> str:
 
 def packed_datetime(value: int, digits: int) -> str:
     """A DATETIME from its 64 bits of JSON, or of a row: 40 bits and 24 bits of microseconds."""
-    text = _packed_seconds(value >> 24)
+    whole = value >> 24
+    text = _day(whole >> 17) + _HOURS_AND_MINUTES[whole >> 6 & 2047] + _TWO_DIGITS[whole & 63]
     return f"{text}.{value & 0xFFFFFF:06d}"[: 20 + digits] if digits else text
 
 
-# Rows that change one after the other often have times of the same second.
-@lru_cache(4096)
-def _packed_seconds(value: int) -> str:
-    day, time = value >> 17, value & 0x1FFFF
-    year, month = divmod(day >> 5, 13)
-    return f"{year:04d}-{month:02d}-{day & 31:02d} {time >> 12:02d}:{time >> 6 & 63:02d}:{time & 63:02d}"
+@lru_cache(8192)
+def _day(value: int) -> str:
+    year, month = divmod(value >> 5, 13)
+    return f"{year:04d}-{month:02d}-{value & 31:02d} "
 
 
 def packed_time(value: int, digits: int) -> str:
@@ -69,11 +70,14 @@ def readers_of(kind: str, digits: int) -> tuple[Callable[[bytes, int], str], int
     unit = 100 ** (3 - size)
 
     if kind == "datetime":
+        bits, length = 8 * size, 20 + digits
+        mask = (1 << bits) - 1
 
         def read_datetime(data: bytes, position: int) -> str:
-            whole = int.from_bytes(data[position : position + 5], "big") - 0x8000000000
-            fraction = int.from_bytes(data[position + 5 : position + 5 + size], "big")
-            return packed_datetime(whole << 24 | fraction * unit, digits)
+            value = int.from_bytes(data[position : position + 5 + size])
+            whole = value >> bits
+            text = _day(whole >> 17 & 0x3FFFFF) + _HOURS_AND_MINUTES[whole >> 6 & 2047] + _TWO_DIGITS[whole & 63]
+            return f"{text}.{(value & mask) * unit:06d}"[:length] if digits else text
 
         return read_datetime, 5 + size
 

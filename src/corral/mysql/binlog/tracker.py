@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from corral.mysql.binlog.events import Commit, Heartbeat, Query, Rotation, TransactionStart, XaPrepare
+from corral.mysql.binlog.events import Commit, Heartbeat, Query, Rotation, Rows, TransactionStart, XaPrepare
 from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 _BEGINNINGS: Final = (b"BEGIN", b"XA START", b"XA BEGIN")
 _ENDS: Final = (b"COMMIT", b"ROLLBACK")
+_MOVES: Final = (Rotation, Heartbeat)
+_COMMITS: Final = (Commit, XaPrepare)
 
 
 @dataclass(slots=True)
@@ -54,15 +56,13 @@ class Tracker:
 
     def follow(self, event: Event) -> bool:
         """Note an event. Returns whether it ends a transaction. Raises ReplicationError."""
-        if isinstance(event, Rotation):
-            self._file, self._offset = event.file, event.position
+        if isinstance(event, Rows):
             return False
-        if isinstance(event, Heartbeat):
-            if not self.is_in_transaction and event.file:
+        if isinstance(event, _MOVES):
+            if event.file and not (self.is_in_transaction and isinstance(event, Heartbeat)):
                 self._file, self._offset = event.file, event.position
             return False
-        if event.header.position:
-            self._offset = event.header.position
+        self._offset = event.header.position or self._offset
         if isinstance(event, TransactionStart):
             self._begin(event)
             return False
@@ -73,7 +73,7 @@ class Tracker:
                 self.transaction.thread = event.thread
                 return False
             return self._end() if not self.is_in_transaction or event.text.upper() in _ENDS else False
-        return self._end() if isinstance(event, Commit | XaPrepare) else False
+        return self._end() if isinstance(event, _COMMITS) else False
 
     def _begin(self, event: TransactionStart) -> None:
         name = f"{self._file}:{self._offset}" if self._gtids is None else event.gtid

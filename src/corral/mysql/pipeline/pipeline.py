@@ -132,22 +132,24 @@ class Pipeline:
             self._sink.commit()
             self._requested.clear()
 
-    def handle(self, event: Event, *, has_more: bool) -> None:
-        """Apply an event. ``has_more`` tells that the next one has arrived, so a commit can wait for it."""
-        for passed in self._sink.filter(event):
-            self._apply(passed, has_more=has_more)
-
-    def _apply(self, event: Event, *, has_more: bool) -> None:
+    def handle(self, event: Event, has_more: Callable[[], bool]) -> None:
+        """Apply an event. ``has_more`` tells whether the next one has arrived, so that a commit can wait for it."""
         tracker = self._tracker
-        is_end = tracker.follow(event)
-        if isinstance(event, TransactionStart):
-            self._is_known = self._is_replaying and self._has(self._position, tracker.transaction.id)
-        elif isinstance(event, Rows) and not self._is_known:
-            self._apply_rows(event)
-        elif isinstance(event, Query) and not self._is_known:
-            self._apply_statement(event)
-        if tracker.is_in_transaction or not (is_end or isinstance(event, Heartbeat)):
-            return
+        for passed in self._sink.filter(event):
+            is_end = tracker.follow(passed)
+            if isinstance(passed, TransactionStart):
+                self._is_known = self._is_replaying and self._has(self._position, tracker.transaction.id)
+            elif isinstance(passed, Rows) and not self._is_known:
+                self._apply_rows(passed)
+                self.reporter.tick()
+            elif isinstance(passed, Query) and not self._is_known:
+                self._apply_statement(passed)
+            if not tracker.is_in_transaction and (is_end or isinstance(passed, Heartbeat)):
+                self._advance(is_end=is_end, has_more=has_more())
+
+    def _advance(self, *, is_end: bool, has_more: bool) -> None:
+        """Between transactions: after the end of one, or at a heartbeat."""
+        tracker = self._tracker
         if self._is_replaying and not self._has(tracker.position, self._position.gtids):
             return
         self._is_replaying = False

@@ -183,6 +183,10 @@ class Replication:
         opened.callback(rollbacks.close)
         prepared = PreparedTransactions(is_relevant, pipeline, stream.decode_again)
         reporter = pipeline.reporter
+
+        def has_more() -> bool:
+            return stream.has_more and time.monotonic() >= self._careful_until
+
         checked = time.monotonic()
         for event in stream:
             if self._stopped.is_set():
@@ -190,8 +194,7 @@ class Replication:
             reporter.follow(event)
             for kept in rollbacks.follow(event):
                 for each in prepared.follow(kept):
-                    pipeline.handle(each, has_more=stream.has_more and time.monotonic() >= self._careful_until)
-                    reporter.tick()
+                    pipeline.handle(each, has_more)
             reporter.tick()
             if isinstance(event, Heartbeat) and time.monotonic() - checked > _CHECK_S:
                 checked = time.monotonic()

@@ -10,7 +10,7 @@ from corral.mysql.binlog.json_documents import MARK, Number, TypedJson, parse_js
 from corral.mysql.binlog.tables import Kind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Sequence
 
 _MAY_BE_INEXACT: Final = re.compile(r"\.\d+0\b|[\d.]{16}")
 """Digits in JSON that a DOUBLE may not keep: zeros at the end, or more than 15."""
@@ -29,6 +29,19 @@ def literal_writer(kind: Kind, charset: str | None) -> Callable[[Any], bytes]:
 
         return write_string
     return _WRITERS[kind]
+
+
+def column_literals(kind: Kind, write: Callable[[Any], bytes], values: Sequence[Any]) -> tuple[bytes, Iterable[Any]]:
+    """A format for ``%`` and its argument for each value. For many values that is faster than ``write`` for each."""
+    if kind is Kind.DECIMAL or (not all(values) and None in values):
+        return b"%s", map(write, values)
+    if _WRITERS.get(kind) is _integer:
+        return b"%d", values
+    if _WRITERS.get(kind) is _text:
+        return b"'%s'", map(str.encode, values)
+    if kind is Kind.STRING and len(escaped(joined := b"".join(values))) == len(joined):
+        return write(b"%s"), values
+    return b"%s", map(write, values)
 
 
 def escaped(value: bytes) -> bytes:

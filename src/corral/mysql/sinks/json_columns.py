@@ -85,8 +85,8 @@ def _geometry(value: bytes) -> str:
 
 
 def _point(value: bytes) -> str:
-    # The SRID, the byte order and the type come first.
-    x, y = struct.unpack_from("<2d" if value[4] else ">2d", value, 9)
+    # The SRID, the byte order and the type come first. A NOT NULL column that was added to a table is empty.
+    x, y = struct.unpack_from("<2d" if value[4] else ">2d", value, 9) if value else (0.0, 0.0)
     return f'{{"x":{x},"y":{y},{_shape(value)}}}'
 
 

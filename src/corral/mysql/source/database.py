@@ -23,7 +23,7 @@ from corral.mysql.schema.tables import read_collations, read_schema, read_variab
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from pymysql.connections import Connection
 
@@ -32,14 +32,10 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
 
 
-def _decoded(value: bytes) -> str:
-    return value.decode()
-
-
 _PARSERS: Final[dict[Kind, Callable[[bytes], Any]]] = {
     **dict.fromkeys((Kind.INTEGER, Kind.BITS, Kind.YEAR, Kind.ENUM, Kind.SET), int),
     **dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), float),
-    **dict.fromkeys((Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP, Kind.JSON), _decoded),
+    **dict.fromkeys((Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP, Kind.JSON), bytes.decode),
     **dict.fromkeys((Kind.STRING, Kind.GEOMETRY, Kind.VECTOR), bytes),
     Kind.DECIMAL: lambda value: Decimal(value.decode()),
 }
@@ -74,8 +70,7 @@ class Source:
         query(
             connection,
             "SET SESSION time_zone = '+00:00', character_set_results = NULL, sql_mode = 'ALLOW_INVALID_DATES',"
-            f" sql_quote_show_create = 1, sql_auto_is_null = 0, sql_select_limit = {2**64 - 1},"
-            " innodb_lock_wait_timeout = 1",
+            f" sql_quote_show_create = 1, sql_auto_is_null = 0, sql_select_limit = {2**64 - 1}",
         )
         return connection
 
@@ -333,12 +328,15 @@ class TableReader:
     def read(self, rest: str | None, limit: int, *, locks: bool = False) -> list[tuple[Any, ...]]:
         """The next rows in the order of the key, of those that fulfil the condition ``rest``.
 
-        With ``locks``, it waits for the transactions that are changing them.
+        With ``locks``, it waits a second for the transactions that are changing them.
         """
         order = ", ".join(quoted(self._columns[index].name) for index in self._key)
         where = f" WHERE {rest}" if rest else ""
         select = f"SELECT {self._expressions} FROM {self._name}{where} ORDER BY {order} LIMIT {limit}"
-        return self._parsed(read_rows(self._connection, f"{select} LOCK IN SHARE MODE" if locks else select))
+        if locks:
+            query(self._connection, "SET SESSION innodb_lock_wait_timeout = 1")
+            select += " LOCK IN SHARE MODE"
+        return self._parsed(read_rows(self._connection, select))
 
     def read_where(self, condition: str) -> list[tuple[Any, ...]]:
         """The rows that fulfil a condition."""
@@ -387,10 +385,12 @@ class TableReader:
             disconnect(self._connection)
 
     def _parsed(self, rows: Any) -> list[tuple[Any, ...]]:
-        columns = [
-            [None if value is None else parse(value) for value in column]
-            for parse, column in zip(self._parsers, zip(*rows, strict=True), strict=False)
-        ]
+        columns: list[Iterable[Any]] = list(zip(*rows, strict=True))
+        for index, (parse, values) in enumerate(zip(self._parsers, columns, strict=False)):
+            if parse is not bytes and all(values):
+                columns[index] = map(parse, values)
+            elif parse is not bytes:
+                columns[index] = [None if value is None else parse(value) for value in values]
         return list(zip(*columns, strict=True))
 
 

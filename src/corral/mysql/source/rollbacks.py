@@ -20,11 +20,12 @@ from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.schema.statement_tokens import read_tokens
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from corral.mysql.binlog.events import Event
     from corral.mysql.binlog.tables import Table
 
+_ENDS: Final = (Commit, XaPrepare)
 _MEMORY_BYTES: Final = 2 * 1024 * 1024
 """Events beyond this size of a transaction wait in a temporary file. Decoded rows take about ten times as much."""
 
@@ -42,26 +43,26 @@ class Rollbacks:
         self._files = ExitStack()
         self._file: IO[bytes] | None = None
 
-    def follow(self, event: Event) -> Iterator[Event]:
+    def follow(self, event: Event) -> Iterable[Event]:
         """The events to apply in place of one that has come."""
         if isinstance(event, Rows):
             self._hold(event)
-            return
-        if isinstance(event, Commit | XaPrepare):
-            yield from self._release()
-        elif isinstance(event, TransactionStart):
+            return ()
+        if isinstance(event, _ENDS):
+            return self._release(event)
+        if isinstance(event, TransactionStart):
             self.close()
         elif isinstance(event, Query):
             start = event.text[:12].upper()
             if start == b"COMMIT":
-                yield from self._release()
-            elif start == b"ROLLBACK":
+                return self._release(event)
+            if start == b"ROLLBACK":
                 self.close()
             elif start.startswith(b"SAVEPOINT"):
                 self._savepoints[_savepoint(event)] = len(self._held)
             elif start.startswith(b"ROLLBACK TO"):
                 self._roll_back_to(_savepoint(event))
-        yield event
+        return (event,)
 
     def close(self) -> None:
         """Discard what is held."""
@@ -82,7 +83,7 @@ class Rollbacks:
             # A table has compiled functions, and others recognise it by its identity.
             pickle.dump(replace(event, table=None), self._file, pickle.HIGHEST_PROTOCOL)  # type: ignore[arg-type]
 
-    def _release(self) -> Iterator[Rows]:
+    def _release(self, end: Event) -> Iterator[Event]:
         for held in self._held:
             if isinstance(held, Rows):
                 yield held
@@ -93,6 +94,7 @@ class Rollbacks:
             event.table = held[0]
             yield event
         self.close()
+        yield end
 
     def _roll_back_to(self, name: str) -> None:
         if name not in self._savepoints:

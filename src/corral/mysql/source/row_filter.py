@@ -145,7 +145,7 @@ class RowFilter:
         else:
             # The snapshot, or a log without binlog_row_metadata=FULL.
             schema = source.cached_schema(self._name)
-            current = schema and schema.column(str(column.name))
+            current = None if schema is None else schema.column(str(column.name))
             if current is None:
                 raise ReplicationError(f"where: the source has no column {column.name} in {self._name}: change where")
             collation, charset = current.collation or "binary", current.charset or "binary"

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
+from corral.mysql.binlog.tables import Kind
 from corral.mysql.source.json_types import with_json_types
 
 if TYPE_CHECKING:
@@ -43,6 +44,7 @@ _FIRST_ROWS: Final = 200
 _MIN_ROWS: Final = 10
 _MAX_ROWS: Final = 20_000
 _MAX_LOCKED_ROWS: Final = 1000
+_EXACT_AS_TEXT: Final = (Kind.DECIMAL, Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP)
 _LOCKED: Final = (1205, 1213)
 """The errors for a lock wait timeout and a deadlock."""
 _CHUNK_BYTES: Final = 512 * 1024
@@ -102,6 +104,17 @@ class _Missing:
     names: set[TableName]
     end: Position
     since_s: float = field(default_factory=time.monotonic)
+
+
+def _as_text(schema: TableSchema) -> TableSchema:
+    """The table with strings for the values that a target database reads as the source writes them: that is faster."""
+    columns = [
+        replace(column, kind=Kind.STRING, charset="latin1")
+        if column.kind in _EXACT_AS_TEXT and column.name not in schema.key
+        else column
+        for column in schema.columns
+    ]
+    return replace(schema, columns=tuple(columns))
 
 
 class Snapshot:
@@ -237,7 +250,8 @@ class Snapshot:
 
     def _read_chunk(self, schema: TableSchema, *, locks: bool) -> SnapshotStep:
         if self._reader is None or self._reader[0] != schema:
-            reader = self._source.reader(schema, with_generated=self._for_records)
+            needs_values = self._for_records or self._selection.condition(schema.name)
+            reader = self._source.reader(schema if needs_values else _as_text(schema), with_generated=self._for_records)
             self._reader = schema, reader, self._table(schema, reader)
         _, reader, table = self._reader
         rows = reader.read(self.pending[schema.name].rest, self._limit, locks=locks)
@@ -246,7 +260,8 @@ class Snapshot:
         end = self._source.position()
         is_last = len(rows) < self._limit
         result = TableState(Phase.DONE) if is_last else TableState(Phase.COPYING, reader.rest_after(rows[-1]))
-        size = sum(len(value) if isinstance(value, bytes | str) else 8 for row in rows[::10] for value in row) * 10
+        step = max(1, len(rows) // 100)
+        size = sum(len(value) if isinstance(value, bytes | str) else 8 for row in rows[::step] for value in row) * step
         most = _MAX_LOCKED_ROWS if locks else _MAX_ROWS
         self._limit = max(_MIN_ROWS, min(most, len(rows) * _CHUNK_BYTES // max(size, 1)))
         key = {str(table.columns[index].name).lower(): index for index in reader.table.primary_key or ()}

@@ -13,7 +13,7 @@ from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import TableName
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from corral.mysql.binlog.events import Event
 
@@ -47,13 +47,18 @@ class PreparedTransactions:
         """The transaction that the source is sending."""
         self._count = 0
 
-    def follow(self, event: Event) -> Iterator[Event]:
+    def follow(self, event: Event) -> Iterable[Event]:
         """The events to apply in place of one that has come."""
         if isinstance(event, TransactionStart):
             self._name = None
             if event.prepares is not None:
                 self._begin(event.prepares.lower())
-        elif isinstance(event, Query):
+        elif self._name is not None or (isinstance(event, Query) and event.text != b"BEGIN"):
+            return self._follow(event)
+        return (event,)
+
+    def _follow(self, event: Event) -> Iterator[Event]:
+        if isinstance(event, Query):
             match = _STATEMENT.match(event.text)
             if match is not None:
                 word, name = match[1].upper(), match[2].decode().lower()

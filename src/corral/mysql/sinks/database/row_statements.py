@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
-from corral.mysql.schema.literals import json_expression, literal_writer
+from corral.mysql.schema.literals import column_literals, json_expression, literal_writer
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.servers import quoted
 
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 COLLISION: Final = 1242
 """The error of an INSERT that keeps existing rows, if a new row collides with a different one."""
 _RAISE_COLLISION: Final = b"(SELECT 1 UNION ALL SELECT 2)"
+_MANY_ROWS: Final = 8
 _ALIKE: Final = (Kind.FLOAT, Kind.DOUBLE, Kind.JSON)
 
 
@@ -65,6 +66,8 @@ class _Field:
     name: bytes
     write: Callable[[Any], bytes]
     column: TableColumn
+    kind: Kind
+    """That of the source's column."""
 
 
 class RowWriter:
@@ -115,11 +118,11 @@ class RowWriter:
             if column.kind is other.kind is Kind.JSON:
                 writer = json_expression
             # A generated column is not written, but may identify the row.
-            by_name[name] = _Field(index, quoted(name).encode(), writer, other)
+            by_name[name] = _Field(index, quoted(name).encode(), writer, other, column.kind)
             if not other.is_generated:
                 self._fields.append(by_name[name])
-        self._inserts: dict[tuple[int, ...], tuple[bytes, list[tuple[int, Callable[[Any], bytes]]]]] = {}
-        """The beginning of a statement, and what writes the values, by the columns that rows do not have."""
+        self._inserts: dict[tuple[int, ...], tuple[bytes, list[_Field]]] = {}
+        """The beginning of a statement, and the columns that it writes, by the columns that rows do not have."""
         self._enums = [each.index for each in self._fields if each.column.kind is Kind.ENUM]
         self._key = [by_name[name] for name in target.key if name in by_name]
         if len(self._key) < len(target.key):
@@ -175,16 +178,18 @@ class RowWriter:
             fields = [each for each in self._fields if each.index not in absent]
             names = b", ".join([*[each.name for each in fields], *[name for name, _ in self._constants]])
             head = b"INSERT INTO " + self._name + b" (" + names + b") VALUES "
-            found = self._inserts[absent] = head, [(each.index, each.write) for each in fields]
-        head, writers = found
+            found = self._inserts[absent] = head, fields
+        head, fields = found
         end = b"".join([b", " + value for _, value in self._constants]) + b")"
-        return RowStatement(
-            head,
-            [b"(" + b", ".join([write(row[index]) for index, write in writers]) + end for row in rows],
-            b", ",
-            self._keep if keeps_existing else b"",
-            counts=not keeps_existing,
-        )
+        if len(rows) < _MANY_ROWS or not fields:
+            texts = [b"(" + b", ".join([each.write(row[each.index]) for each in fields]) + end for row in rows]
+        else:
+            columns = list(zip(*rows, strict=True))
+            formats, values = zip(
+                *[column_literals(each.kind, each.write, columns[each.index]) for each in fields], strict=True
+            )
+            texts = list(map((b"(" + b",".join(formats) + end).__mod__, zip(*values, strict=True)))
+        return RowStatement(head, texts, b", ", self._keep if keeps_existing else b"", counts=not keeps_existing)
 
     def upsert(self, row: Row) -> RowStatement:
         """Insert a row, or overwrite the one with its key. Any other duplicate gives the error COLLISION."""

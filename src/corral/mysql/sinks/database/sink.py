@@ -59,6 +59,8 @@ class DatabaseSink(Sink):
         self._tables = tables = CopiedTables(source, target, selection, self._snapshot, adjustments)
         self._ddl = SchemaApplier(source, target, selection, tables, adjustments, is_two_way=settings.two_way)
         self._cascades = Cascades(source, target, selection, tables, is_two_way=settings.two_way)
+        self._unchanged: set[TableName] = set()
+        """Tables that this run has created, and that have only rows of their snapshot."""
         self._loops = LoopPrevention(target.server.identity, selection)
         # In a bidirectional task, a table may be missing because its DROP is on the way to the source.
         self._added = AddedTables(source, target, selection) if settings.first_copy and not settings.two_way else None
@@ -137,6 +139,7 @@ class DatabaseSink(Sink):
         target = self._target_name(name)
         self._target.refuse_triggers(target, self._is_copy)
         if self._tables.treatment(name) is Treatment.PARTLY:
+            self._unchanged.discard(name)
             self._target.apply_partly(event, target)
         else:
             is_parent = event.change is Change.DELETE and self._source.foreign_keys(self._selection).is_parent(name)
@@ -147,10 +150,11 @@ class DatabaseSink(Sink):
 
     def create_table(self, name: TableName, definition: str) -> None:
         self._tables.create(name, definition)
+        self._unchanged.add(name)
 
     def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
         self._target.refuse_triggers(self._target_name(name), self._is_copy)
-        self._target.insert_copied(table, self._target_name(name), rows)
+        self._target.insert_copied(table, self._target_name(name), rows, may_exist=name not in self._unchanged)
 
     def _is_copy(self, target: TableName) -> bool:
         return any(map(self._source.cached_schema, self._selection.sources(target)))

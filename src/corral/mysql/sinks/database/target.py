@@ -116,6 +116,8 @@ class Target:
         self._writers: dict[tuple[Table, TableName], RowWriter] = {}
         self._schemas: dict[TableName, TableSchema | None] = {}
         self._queue: list[RowStatement | bytes] = []
+        self._table_states: list[bytes] = []
+        """They are stored with the position: among the rows, a later writer could lock them before an earlier one."""
         self._queued_bytes = 0
         self._settings: dict[bytes, bytes] = {}
         self._is_open = False
@@ -309,13 +311,15 @@ class Target:
             if after is not None:
                 self._add(writer.insert([after], keeps_existing=True))
 
-    def insert_copied(self, source: Table, name: TableName, rows: list[tuple[Any, ...]]) -> None:
-        """Insert rows that the snapshot has read."""
+    def insert_copied(self, source: Table, name: TableName, rows: list[tuple[Any, ...]], *, may_exist: bool) -> None:
+        """Insert rows that the snapshot has read. ``may_exist`` tells that the binlog may have brought some."""
+        # A plain INSERT is faster. If it fails, the run begins again with one writer, and then tells why.
+        keeps_existing = may_exist or self._writers_at_once is None
         writer = self.writer(source, name)
         self._set(b"foreign_key_checks", b"0")
         self._set_mode(writer.has_enum_error(rows))
         for start in range(0, len(rows), _COPIED_TOGETHER):
-            self._add(writer.insert(rows[start : start + _COPIED_TOGETHER], keeps_existing=True))
+            self._add(writer.insert(rows[start : start + _COPIED_TOGETHER], keeps_existing=keeps_existing))
 
     def put(self, source: Table, row: Row, name: TableName, *, is_deleted: bool) -> None:
         """Write or delete a row, whether the table has its key or not. Rows of other tables may come later."""
@@ -430,11 +434,11 @@ class Target:
     @property
     def has_changes(self) -> bool:
         """Whether rows or tables were changed since the last commit."""
-        return self._is_open or bool(self._queue) or self._is_passed
+        return self._is_open or bool(self._queue or self._table_states) or self._is_passed
 
     def store_table(self, table: TableName, state: TableState | None) -> None:
         """Store the state of a table's snapshot with the transaction."""
-        self._add(self._store.table_statement(table, state))
+        self._table_states.append(self._store.table_statement(table, state))
 
     def store_filters(self, where: Mapping[str, str]) -> None:
         """Store the filters on values with the transaction."""
@@ -455,18 +459,23 @@ class Target:
         if self._writers_at_once is None or self._is_open or self._needs_order or not self._queue:
             self.commit()
             return
-        position = self._store.position_statement(self.position, self.pending)
+        checkpoint = self._take_checkpoint()
         queue, self._queue, self._queued_bytes = self._queue, [], 0
         rows, self._rows = self._rows, set()
         # Each writer has a session of its own.
         self._settings.clear()
         self._is_passed = False
-        self._writers_at_once.add(Unit(queue, position, rows))
+        self._writers_at_once.add(Unit(queue, checkpoint, rows))
+
+    def _take_checkpoint(self) -> list[bytes]:
+        states, self._table_states = self._table_states, []
+        return [*states, self._store.position_statement(self.position, self.pending)]
 
     def commit(self) -> None:
         """Make everything permanent, together with the position."""
         self._settle()
-        self._add(self._store.position_statement(self.position, self.pending))
+        for statement in self._take_checkpoint():
+            self._add(statement)
         self._send()
         self._store.check(self._connection.affected_rows())
         run_batch(self._connection, COMMIT)

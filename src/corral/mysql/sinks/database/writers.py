@@ -41,8 +41,8 @@ class Unit:
     """Statements that are committed together."""
 
     statements: list[RowStatement | bytes]
-    position: bytes
-    """The last statement, which stores the position and must meet one row."""
+    checkpoint: list[bytes]
+    """The last statements, which run when the units before are committed. The very last one must meet one row."""
     rows: set[int]
     """What stands for the rows that are changed."""
 
@@ -164,7 +164,7 @@ class Writers:
                 break
             query(connection, "ROLLBACK")
             self._wait_alone(number)
-        self._check(run_batch(connection, [unit.position]))
+        self._check(run_batch(connection, unit.checkpoint))
         run_batch(connection, COMMIT)
         with self._changed:
             self._committed = number + 1

@@ -1,0 +1,197 @@
+"""The replicator with a backlog: `python -m bench.change_records [debezium] [memory]`.
+
+debezium: the replicator and Debezium's embedded engine write the same changes of MySQL 8.4 to one broker, in turn.
+memory: the replicator alone catches up with a long backlog, to topics and to a database.
+"""
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+from confluent_kafka import Consumer, TopicPartition
+from tests.support.interop.databases import Database
+from tests.support.interop.debezium import DEBEZIUM_JARS, connector_settings
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.peers import QUIET_JVM, REPOSITORY
+
+from bench.databases import last_id, login, replicator_command
+from bench.harness.bench import say
+from bench.harness.processes import cpu_seconds, peak_resident_mib
+from bench.harness.report import Section, Table, number, one_to, to_one
+from corral.testing import Broker
+
+_STALL_S = 120.0
+_ORDERS = "name VARCHAR(40), price DECIMAL(10, 2), at DATETIME(3)", "'a name of some length', RAND() * 1000, NOW(3)"
+_TIMES = (
+    ", ".join(f"t{index} DATETIME" for index in range(20)),
+    ", ".join(["NOW() - INTERVAL RAND() * 1e8 SECOND"] * 20),
+)
+"""Columns and their values."""
+_RETENTION = {
+    "log.retention.bytes": str(2**28),
+    "log.segment.bytes": str(2**27),
+    "log.retention.check.interval.ms": "2000",
+}
+_CONNECT_JVM = ("-Xms256m", "-Xmx2g", "-XX:+UseG1GC")
+"""The defaults of Kafka Connect."""
+_DEBEZIUM_TUNING = ("poll.interval.ms=10", "max.batch.size=8192", "max.queue.size=32768")
+
+
+@dataclass
+class Side:
+    """A process that is stopped while a backlog is written."""
+
+    pid: int
+    count: Callable[[], int]
+    """How many rows have arrived."""
+
+    def run_until(self, count: int) -> tuple[float, float]:
+        """The seconds that it takes, and those of the processor."""
+        begin, begin_cpu = time.perf_counter(), cpu_seconds(self.pid)
+        os.kill(self.pid, signal.SIGCONT)
+        reached, changed = 0, time.monotonic()
+        while (now := self.count()) < count:
+            if now != reached:
+                reached, changed = now, time.monotonic()
+            elif time.monotonic() - changed > _STALL_S:
+                sys.exit(f"only {reached} of {count} rows arrive")
+            time.sleep(0.03)
+        os.kill(self.pid, signal.SIGSTOP)
+        return time.perf_counter() - begin, cpu_seconds(self.pid) - begin_cpu
+
+
+@contextmanager
+def _started(command: list[str], count: Callable[[], int]) -> Iterator[Side]:
+    """A side that has taken the snapshot of the first row."""
+    with subprocess.Popen(command, cwd=REPOSITORY, stderr=subprocess.DEVNULL) as process:
+        try:
+            side = Side(process.pid, count)
+            side.run_until(1)
+            yield side
+        finally:
+            process.kill()
+
+
+def _create(source: Database, columns: str, values: str) -> None:
+    source.run(
+        "DROP DATABASE IF EXISTS shop",
+        "CREATE DATABASE shop",
+        "CREATE DATABASE IF NOT EXISTS tool",
+        "USE tool",
+        f"CREATE TABLE shop.t (id INT PRIMARY KEY, {columns})",
+        f"INSERT INTO shop.t VALUES (1, {values})",
+        "CREATE TABLE IF NOT EXISTS numbers (n INT PRIMARY KEY)",
+        f"INSERT IGNORE INTO numbers VALUES {', '.join(f'({n})' for n in range(1000))}",
+        "DROP PROCEDURE IF EXISTS fill",
+        "CREATE PROCEDURE fill(remaining INT, size INT) BEGIN DECLARE last INT DEFAULT (SELECT MAX(id) FROM shop.t);"
+        f" WHILE remaining > 0 DO INSERT INTO shop.t SELECT last + 1 + n, {values} FROM numbers WHERE n < size;"
+        " SET remaining = remaining - size, last = last + size; END WHILE; END",
+    )
+
+
+def _records(opened: ExitStack, broker: Broker, prefix: str) -> Callable[[], int]:
+    """What counts the committed records. The markers of transactions, one a second, count too."""
+    broker.create_topic(f"{prefix}.shop.t")
+    consumer = opened.enter_context(closing(Consumer({"bootstrap.servers": broker.address, "group.id": "bench"})))
+    return lambda: consumer.get_watermark_offsets(TopicPartition(f"{prefix}.shop.t", 0), _STALL_S)[1]
+
+
+def _to_topics(opened: ExitStack, source: Database, broker: Broker, prefix: str) -> Side:
+    command = replicator_command(source, {"topics": {"brokers": broker.address, "prefix": prefix}}, prefix)
+    return opened.enter_context(_started(command, _records(opened, broker, prefix)))
+
+
+def beside_debezium(source: Database, broker: Broker, directory: Path, rows: int, rounds: int) -> Table:
+    """The first round of each kind warms the JVM up, and does not count."""
+    table = Table(("backlog", "Corral", "Debezium", "rate", "CPU for each row"))
+    _create(source, *_ORDERS)
+    java = [part for part in compiled("DebeziumRecords", DEBEZIUM_JARS, directory) if part not in QUIET_JVM]
+    java[1:1] = _CONNECT_JVM
+    java += [*connector_settings(source, "shop", "theirs", has_schemas=False), *_DEBEZIUM_TUNING]
+    with ExitStack() as opened:
+        ours = _to_topics(opened, source, broker, "ours")
+        theirs = _started([*java, f"brokers={broker.address}"], _records(opened, broker, "theirs"))
+        sides = ours, opened.enter_context(theirs)
+        for title, size, total in (
+            ("transactions of 1000 rows", 1000, rows),
+            ("of 10 rows", 10, rows // 2),
+            ("of 1 row", 1, rows // 10),
+        ):
+            results = []
+            for turn in range(rounds + 1):
+                say(f"{title}, round {turn} of {rounds}")
+                counts = [side.count() + total for side in sides]
+                source.run(f"CALL tool.fill({total}, {size})")
+                results.append([side.run_until(count) for side, count in zip(sides, counts, strict=True)])
+            wall, cpu = ([median(each[side][kind] for each in results[1:]) for side in (0, 1)] for kind in (0, 1))
+            rates = [f"{number(total / wall[i])} rows/s, {number(1e6 * cpu[i] / total)} us" for i in (0, 1)]
+            table.rows.append((title, *rates, to_one(wall[1] / wall[0]), one_to(cpu[1] / cpu[0])))
+        peaks = [peak_resident_mib(side.pid) for side in sides]
+    table.rows.append(("peak memory", *(f"{number(peak)} MiB" for peak in peaks), "", one_to(peaks[1] / peaks[0])))
+    return table
+
+
+def _catch_up(source: Database, side: Side, title: str, rows: int) -> tuple[str, ...]:
+    say(f"{title}: writing {rows:,} rows")
+    first = side.count()
+    source.run(f"CALL tool.fill({rows}, 500)")
+    early = side.run_until(first + rows // 10)
+    early_mib = peak_resident_mib(side.pid)
+    wall_s, cpu_s = map(sum, zip(early, side.run_until(first + rows), strict=True))
+    peaks = (f"{number(peak)} MiB" for peak in (early_mib, peak_resident_mib(side.pid)))
+    result = f"{rows:,} {title}", f"{number(rows / wall_s)} rows/s", f"{number(1e6 * cpu_s / rows)} us", *peaks
+    say(", ".join(result))
+    return result
+
+
+def memory(source: Database, broker: Broker, directory: Path, rows: int) -> Table:
+    """The peak after a tenth of the backlog, and at its end."""
+    table = Table(("backlog", "rate", "CPU for each row", "memory after a tenth", "at the end"))
+    for title, prefix, columns, total in (
+        ("rows", "narrow", _ORDERS, rows),
+        ("rows of 20 DATETIME", "wide", _TIMES, rows // 10),
+    ):
+        _create(source, *columns)
+        with ExitStack() as opened:
+            table.rows.append(
+                _catch_up(source, _to_topics(opened, source, broker, prefix), f"{title} to topics", total)
+            )
+    _create(source, *_ORDERS)
+    with Database("mariadb", directory / "target", 2, ["--skip-log-bin"]) as target:
+        command = replicator_command(source, {"target": login(target)})
+        with _started(command, partial(last_id, target)) as side:
+            table.rows.append(_catch_up(source, side, "rows to a database", rows))
+    return table
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=["debezium", "memory"])
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rows", type=int, default=500_000, help="in each round beside Debezium")
+    parser.add_argument("--backlog", type=int, default=10_000_000, help="rows for the part on memory")
+    arguments = parser.parse_args()
+    with ExitStack() as opened:
+        directory = Path(opened.enter_context(tempfile.TemporaryDirectory(prefix="corral-bench-")))
+        source = opened.enter_context(Database("mysql-8.4", directory / "source", 1))
+        broker = opened.enter_context(Broker(properties=_RETENTION))
+        tables = []
+        if "debezium" in arguments.parts:
+            tables.append(beside_debezium(source, broker, directory, arguments.rows, arguments.rounds))
+        if "memory" in arguments.parts:
+            tables.append(memory(source, broker, directory, arguments.backlog))
+    print(Section("Catching up with a backlog", "", tables).markdown())
+
+
+if __name__ == "__main__":
+    main()

@@ -13,6 +13,7 @@ from corral.kafka.metadata.topic_configs import TopicConfigs
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.node.record import QuorumRecord
 from corral.node.startup import open_storage
+from corral.ops.cluster.remote_files import plan_files
 from corral.system.disk.filesystem import REAL
 from corral.system.errors import StorageError
 from corral.system.net.address import Address
@@ -181,3 +182,10 @@ def test_format_refuses(tmp_path: Path, text: str, options: tuple[str, ...], mes
     status, output = run_format(tmp_path, text, *options)
     assert (status, message in output, "hidden" in output) == (1, True, False), output
     assert not (tmp_path / "data").exists()
+
+
+def test_files_for_several_machines(tmp_path: Path) -> None:
+    files = plan_files(["me@a", "b:22", "c"], "/srv", 4, 3, None, kraft=True)
+    nodes = [read_text(tmp_path, file.content).config.node for file in files]
+    assert [(node.node_id, node.is_controller) for node in nodes] == [(1, True), (2, True), (3, True), (4, False)]
+    assert all(node.voters == {1: ("a", 9094), 2: ("b", 9094), 3: ("c", 9094)} for node in nodes)

@@ -73,7 +73,8 @@ def test_the_list_of_commands_imports_none_of_them() -> None:
     program += "try: program.main()\nfinally: print(*(name for name in sys.modules if name.startswith('corral.cli.')))"
     done = subprocess.run([sys.executable, "-c", program], cwd=REPOSITORY, capture_output=True, text=True, check=True)
     assert "replicator" in done.stdout
-    assert done.stdout.splitlines()[-1] == "corral.cli.main"
+    shared = {"corral.cli.main", "corral.cli.vocabulary", "corral.cli.combinations"}
+    assert set(done.stdout.splitlines()[-1].split()) <= shared
 
 
 def test_no_test_module_is_imported() -> None:

@@ -210,10 +210,14 @@ static PyObject *make_unacknowledged(Run *run, ProduceRequest *request, int64_t 
                        INT(request->timeout_ms), INT(throttle_ms));
 }
 
+static bool has_valid_acks(const ProduceRequest *request) {
+    return request->acks >= ALL_REPLICAS && request->acks <= 1;
+}
+
 /* Handles a request. `*rest` is set to what Python has to do for it, if it has no response yet. */
 static Outcome handle_request(Run *run, ProduceRequest *request, Py_ssize_t size, PyObject **rest) {
     if (!has_known_client_id(run->connection, &request->header)) return DECLINED;
-    if (request->acks < ALL_REPLICAS || request->acks > 1) return DECLINED;
+    if (!has_valid_acks(request)) return DECLINED;
     Outcome outcome = check_transaction(run, request);
     if (outcome != HANDLED) return outcome;
     int count = append_batches(run, request);
@@ -297,8 +301,31 @@ static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t cou
     return position < 0 ? NULL : INT(position);
 }
 
+static PyObject *append_frame(Run *run, Py_ssize_t size) {
+    ProduceRequest request;
+    if (size > REQUEST_BYTES_MAX || !read_produce_request((Span){run->data_start, size}, &request) ||
+        !has_valid_acks(&request))
+        Py_RETURN_NONE;
+    int count = append_batches(run, &request);
+    return count < 0 ? NULL : make_unfinished(run, &request, count);
+}
+
+static PyObject *append_admitted(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    (void)module;
+    Py_buffer data;
+    if (!has_arguments("append_admitted", count, 3) || PyObject_GetBuffer(args[2], &data, PyBUF_SIMPLE) < 0)
+        return NULL;
+    Run run = {.context = args[0], .connection = args[1], .data = args[2], .data_start = data.buf};
+    PyObject *result = data.readonly ? Py_NewRef(Py_None) : begin_run(&run) < 0 ? NULL : append_frame(&run, data.len);
+    end_run(&run);
+    PyBuffer_Release(&data);
+    return result;
+}
+
 static PyMethodDef methods[] = {
     {"produce", FASTCALL(produce), "produce(context, connection, data, position, end): see Service.produce_run."},
+    {"append_admitted", FASTCALL(append_admitted),
+     "append_admitted(context, connection, data): append the batches of a request whose transaction is verified."},
     {NULL},
 };
 

@@ -32,12 +32,13 @@ bool is_valid_commit(PyObject *producer, const RecordBatch *batch, bool must_rai
 }
 
 bool is_next_batch(PyObject *producer, const RecordBatch *batch) {
+    if (has_open_transaction(producer) && !(batch->attributes & BATCH_TRANSACTIONAL)) return false;
+    if (batch->producer_epoch > Py_MAX(int_in(producer, in_producer.epoch), 0)) return batch->base_sequence == 0;
     PyObject *batches = SLOT(producer, in_producer.batches);
     Py_ssize_t count = PyList_GET_SIZE(batches);
     int64_t last_sequence = count ? int_field(PyList_GET_ITEM(batches, count - 1), WRITTEN_LAST_SEQUENCE) : -1;
     /* Where sequence numbers wrap around, Python decides. */
-    return has_epoch_of(producer, batch) && batch->base_sequence >= 0 && batch->base_sequence == last_sequence + 1 &&
-           (batch->attributes & BATCH_TRANSACTIONAL || !has_open_transaction(producer));
+    return has_epoch_of(producer, batch) && batch->base_sequence >= 0 && batch->base_sequence == last_sequence + 1;
 }
 
 /* Takes the reference. */

@@ -59,13 +59,16 @@ class Producer:
         sequence = (known.last_sequence if known else -1) + 1 + earlier
         if rng.random() < self.fault_rate:
             sequence += rng.choice((-1, -2, 1))
+        epoch = known.epoch if known else 0
+        if rng.random() < self.fault_rate / 2:
+            epoch, sequence = epoch + rng.choice((1, 1, -1)), rng.choice((0, 0, sequence))
         return batch(
             *[rng.randbytes(rng.choice((0, 9))) * rng.choice((1, 30)) for _ in range(2)],
             key=None if rng.random() < self.fault_rate else b"key",
             timestamp=self.server.broker.clock.wall_ms() + rng.choice((0, 0, 0, -70, 9000 * (self.fault_rate > 0))),
             codec=rng.choice((Codec.NONE, Codec.NONE, Codec.LZ4, Codec.LZ4, rng.choice(list(Codec)))),
             producer_id=self.producer_id,
-            producer_epoch=known.epoch if known else 0,
+            producer_epoch=epoch,
             base_sequence=sequence,
             attributes=TRANSACTIONAL if self.transactional_id else 0,
         )

@@ -24,6 +24,7 @@ from corral.kafka.server.handlers.table import VERSIONS
 from corral.kafka.server.metrics import traffic
 from corral.kafka.server.network.connection import Connection
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
+from corral.kafka.server.produce import handler as produce_handler
 from corral.kafka.server.produce import native as produce
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.server.requests.dispatch import Dispatcher
@@ -38,7 +39,19 @@ if TYPE_CHECKING:
 
 def use_python(patch: pytest.MonkeyPatch) -> None:
     """Let the data path of all brokers in this process run without the C extension."""
-    for module in (codec, fetch_messages, fetcher, handler, partition, produce, reader, sessions, throttling, traffic):
+    for module in (
+        codec,
+        fetch_messages,
+        fetcher,
+        handler,
+        partition,
+        produce,
+        produce_handler,
+        reader,
+        sessions,
+        throttling,
+        traffic,
+    ):
         patch.setattr(module, "_native", None)
     patch.setattr(partition_log, "_append", None)
     patch.setattr(summary, "_summarize", summary.summarize_in_python)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import logging
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import Origin
@@ -32,6 +32,7 @@ from corral.kafka.server.produce.refusals import (
 )
 from corral.kafka.server.produce.transaction_admission import Refused, transaction_version
 from corral.system.errors import StorageError
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_native: Final = NATIVE
+"""See ``native/produce.c``."""
 _ADMIN_CLIENT: Final = "__admin_client"
 """The client id with which Kafka's tools may write to internal topics."""
 _PARTITION_NS: Final = 100_000
@@ -53,6 +56,17 @@ REQUEST_DECOMPRESSED_BYTES_MAX: Final = 1 << 30
 _TOO_MUCH: Final = (
     f"The batches of one request may expand to {REQUEST_DECOMPRESSED_BYTES_MAX} bytes; send smaller requests"
 )
+
+
+class Unfinished(NamedTuple):
+    """A request of which C has appended only the first batches."""
+
+    body_position: int
+    appended: list[tuple[int, int, int]]
+    """First offset, append time and log start offset for each of them."""
+    waits: list[Wait]
+    refusal: tuple[Partition, AppendError | StorageError] | None
+    """Set if the log has refused the next batch."""
 
 
 def produce(
@@ -112,20 +126,15 @@ class Produce:
         self._checked: tuple[Partition, Admitted | AppendError] | None = None
         """What a thread has made of the next batch, and for which replica."""
 
-    def take_over(
-        self,
-        appended: list[tuple[int, int, int]],
-        waits: list[Wait],
-        refusal: tuple[Partition, AppendError | StorageError] | None,
-    ) -> None:
-        """Continue after the C extension; see :class:`~corral.kafka.server.produce.native.Unfinished`."""
+    def take_over(self, done: Unfinished) -> None:
+        """Note what the C extension has appended."""
         partitions = self._request.partitions
-        for data, numbers in zip(partitions, appended, strict=False):
+        for data, numbers in zip(partitions, done.appended, strict=False):
             self._results.append(PartitionResult(data.topic, data.topic_id, data.partition, 0, *numbers))
-        if refusal is not None:
-            self._results.append(explain(refusal[0], partitions[len(appended)], refusal[1]))
-        self._waits = waits
-        self.advance()
+        if done.refusal is not None:
+            partition, error = done.refusal
+            self._results.append(explain(partition, partitions[len(done.appended)], error))
+        self._waits = done.waits
 
     def advance(self) -> None:
         """Append the remaining batches. A transaction is verified after each pause, because it may have ended."""
@@ -181,6 +190,11 @@ class Produce:
     def _write(self, refused: Refused) -> None:
         """Append the remaining batches, apart from those that the transaction coordinator has ``refused``."""
         context, results, partitions = self._context, self._results, self._request.partitions
+        is_untouched = not (results or refused or self._denied) and self._postponed < 0
+        if _native is not None and is_untouched and self._request.transactional_id:
+            done = _native.append_admitted(context, self._answer.connection, self._data)
+            if done is not None:
+                self.take_over(done)
         budget = context.batch_work.budget
         now_ms = context.clock.wall_ms()
         while len(results) < len(partitions):

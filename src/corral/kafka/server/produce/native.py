@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.errors import AppendError
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.records.budget import OverBudgetError
 from corral.kafka.server.network.connection import never_produce
-from corral.kafka.server.produce.acknowledgement import Unacknowledged, Wait, respond
+from corral.kafka.server.produce.acknowledgement import Unacknowledged, respond
 from corral.kafka.server.produce.codec import FLEXIBLE
-from corral.kafka.server.produce.handler import Produce
+from corral.kafka.server.produce.handler import Produce, Unfinished
 from corral.kafka.server.produce.transaction_admission import transaction_version
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
@@ -22,17 +22,6 @@ if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.network.connection import PendingResponse, ProduceRun
     from corral.kafka.server.produce.context import ProduceContext
-
-
-class Unfinished(NamedTuple):
-    """A request of which C has appended only the first batches."""
-
-    body_position: int
-    appended: list[tuple[int, int, int]]
-    """First offset, append time and log start offset for each of them."""
-    waits: list[Wait]
-    refusal: tuple[Partition, AppendError | StorageError] | None
-    """Set if the log has refused the next batch."""
 
 
 def bind_produce_run(context: ProduceContext) -> ProduceRun:
@@ -48,7 +37,9 @@ def _finish(
         respond(context.timeouts, answer, version, rest)
         return
     head = bytes(data[4:8]) + (b"\0" if version >= FLEXIBLE else b"")
-    Produce(context, answer, data, rest.body_position, version, head).take_over(rest.appended, rest.waits, rest.refusal)
+    request = Produce(context, answer, data, rest.body_position, version, head)
+    request.take_over(rest)
+    request.advance()
 
 
 def _append_in_python(

@@ -757,6 +757,9 @@ class PartitionLog:
         """Close the files without writing anything, because the disk has failed or the log is deleted."""
         self.is_released = True
         self._segments.release()
+        # No reference cycle may remain: old objects are rarely collected.
+        end_offset = self.end_offset
+        self.leader_epochs.log_end = lambda: end_offset
 
 
 def _read_marker(batch: Data) -> Marker | None:

@@ -120,6 +120,7 @@ class TransportOutput:
     def close(self) -> None:
         """See :class:`Output`."""
         self._queue.clear()
+        self._drained = self._failed = lambda: None  # as in SocketOutput
 
     def pause(self) -> None:
         """See :class:`Output`."""
@@ -256,6 +257,8 @@ class SocketOutput:
     def close(self) -> None:
         """Drop what has not been sent. To be called before the socket is closed."""
         self._queue.clear()
+        # No reference cycle with the connection may remain: old objects are rarely collected.
+        self._drained = self._failed = lambda: None
         if self._poll is not None:
             self._poll.cancel()
         if self._duplicate is not None:

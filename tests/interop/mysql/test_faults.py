@@ -51,7 +51,9 @@ def copying(source: Database, target: Database, name: str, log: Path) -> Iterato
 def test_kills_lose_and_repeat_nothing(kinds: tuple[str, str], seed: int, tmp_path: Path) -> None:
     chance = random.Random(seed)
     log = tmp_path / "log"
-    with Database(kinds[0], tmp_path / "s", 7) as source, Database(kinds[1], tmp_path / "t", 8) as target:
+    # As this version is by default. test_copy.py has it with GTIDs.
+    options = ["--gtid-mode=OFF"] if kinds[0] == "mysql-5.7" else []
+    with Database(kinds[0], tmp_path / "s", 7, options) as source, Database(kinds[1], tmp_path / "t", 8) as target:
         connection = source.connect()
         load = Load(connection, "shop", seed)
         for _ in range(30):

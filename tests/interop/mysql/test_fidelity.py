@@ -321,8 +321,11 @@ def test_rows_enter_and_leave_a_filter(shop: Shop) -> None:
             wait_until(lambda: task.status or task.error, limit_s=LIMIT_S)
             assert_filtered(task)
     for wrong, problem in (("t", "Unknown column 'nothing'"), ("typo", "matches no table")):
-        findings = check_task(shop.task("t", where={f"{shop.name}.{wrong}": "nothing = 1"}).settings)
-        assert [problem in finding.problem for finding in findings if finding.is_error] == [True]
+        task = shop.task("t", where={f"{shop.name}.{wrong}": "nothing = 1"})
+        assert [problem in finding.problem for finding in check_task(task.settings) if finding.is_error] == [True]
+        with task, pytest.raises(ReplicationError, match=problem):
+            task.fail()
+    assert shop.at_target("SELECT COUNT(*) FROM @@.t") == shop.run("SELECT COUNT(*) FROM t")
 
 
 def test_triggers_on_both_sides_double_nothing(shop: Shop) -> None:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
     from corral.mysql.settings import TaskSettings, Topics
 
-__all__ = ["Finding", "check_task"]
+__all__ = ["Finding", "check_filters", "check_task"]
 
 _ON_SOURCE: Final = ("REPLICATION SLAVE", "REPLICATION CLIENT")
 _ON_TARGET: Final = ("SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES")
@@ -115,7 +115,7 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from _check_letter_case(settings.selection, source)
     yield from _check_column_names(settings.selection, source, names)
     yield from _check_hidden(settings.selection, source, names)
-    yield from _check_filters(settings, source, names)
+    yield from check_filters(settings, source, names)
     yield from _check_cascades(settings, source, names)
 
 
@@ -221,7 +221,8 @@ def _check_hidden(selection: Selection, source: Source, names: list[TableName]) 
             )
 
 
-def _check_filters(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
+def check_filters(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    """Whether each condition of ``where`` has tables, and works for them."""
     selection = settings.selection
     for pattern, condition in selection.where.items() if names else ():
         if not any(map(replace(selection, where={pattern: condition}).condition, names)):

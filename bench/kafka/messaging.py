@@ -108,8 +108,10 @@ class _Runner:
         run = self._clients[client].run(options | times, cluster.cpu_seconds)
         sent = run["sent"]
         arrived = run["received"] / workload.groups if workload.groups else cluster.count_offsets(topic)
-        if run["duplicates"] or not run["records"] or run["acknowledged"] != sent or arrived != sent:
+        if run["duplicates"] or run["acknowledged"] != sent or arrived != sent:
             raise BenchError(f"{cluster.side.name}, {workload.title}: not every record arrived exactly once: {run}")
+        if not run["records"]:
+            raise BenchError(f"{cluster.side.name}, {workload.title}: no record was acknowledged in {seconds:g} s")
         figures = {"cpu_us": run["cpu_s"] * 1e6 / run["records"], "memory_mib": cluster.resident_mib()}
         if not workload.rate:
             figures["records_s"] = run["records"] / run["seconds"]

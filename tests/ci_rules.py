@@ -17,7 +17,6 @@ from corral.system import native
 ALLOWED_SKIPS = {
     # Patterns of test ids, and the reason that the test gives.
     "tests/interop/kafka/test_real_brokers.py::test_faults*": "only with ENSEMBLE_MINUTES",
-    "tests/interop/mysql/test_copy.py::test_people_create_*": "both servers know the same functions",
     "tests/timeline/e2e/test_http.py::*": "pydruid passes an argument that urlopen has no more",
 }
 REPEATABLE_MAX = 15

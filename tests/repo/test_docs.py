@@ -36,6 +36,11 @@ def test_fixture_of_the_testing_page(pytester: pytest.Pytester) -> None:
     pytester.runpytest("-p", "no:cacheprovider").assert_outcomes(passed=1)
 
 
+def test_the_fixture_in_the_readme(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(examples("../README.md")[0])
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)
+
+
 def test_brokers_of_the_testing_page(pytester: pytest.Pytester) -> None:
     broker, with_broker, cluster, with_cluster = [
         each for each in examples("reference/testing.md") if "confluent_kafka" in each

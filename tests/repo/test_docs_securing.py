@@ -111,7 +111,10 @@ class Reader:
 
     def become_an_ensemble(self) -> None:
         """Add a second member, with the settings that the section about ensembles ends with."""
-        section = re.split(r"^## ", PAGE.partition("## Between ZooKeeper servers")[2], flags=re.MULTILINE)[0]
+        page = (REPOSITORY / "docs" / "operations" / "authentication.md").read_text(encoding="utf-8")
+        section = re.split(r"^## ", page.partition("## TLS and SASL between ZooKeeper servers")[2], flags=re.MULTILINE)[
+            0
+        ]
         first, logins = re.findall(r"```(?:properties)?\n(.*?)```\n", section, re.DOTALL)[:2]
         (self.directory / "jaas.conf").write_text(logins)
         lines = [

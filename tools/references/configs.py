@@ -18,6 +18,7 @@ from corral.kafka.server.config import key_support, model
 from corral.kafka.server.config.descriptions import descriptions
 from corral.kafka.server.config.key_checks import EFFECTIVE
 from corral.kafka.server.config.known_keys import known_keys
+from corral.kafka.server.config.node import NodeKeys
 from corral.system.settings.declarations import Declaration, declarations
 from corral.system.settings.values import Switch
 from corral.zookeeper.server.config import model as zoo
@@ -157,7 +158,8 @@ def server_properties() -> Iterator[str]:
         ("Topic config", "Broker key"),
         ((f"`{name}`", ", ".join(f"`{key.name}`" for key in keys)) for name, keys in sorted(BROKER_KEYS.items())),
     )
-    yield from ("## KRaft", "See [the files of Kafka 4](../kafka/kraft.md).", names(key_support.KRAFT))
+    of_nodes = {declaration.key for _, declaration in declarations(NodeKeys)}
+    yield from ("## KRaft", "See [the files of Kafka 4](../kafka/kraft.md).", names(key_support.KRAFT | of_nodes))
     yield "## Keys that are refused"
     yield "They are about security or data, and Corral cannot follow them. An empty value is always accepted."
     yield table(
@@ -174,4 +176,4 @@ def server_properties() -> Iterator[str]:
     yield "## Keys that give a warning"
     yield from ("Corral lacks their effect. Kafka's default gives no warning.", names(key_support.IGNORED))
     yield "## Keys that have no effect"
-    yield from ("They tune what Corral does not have, and are accepted.", names(key_support.NO_EFFECT))
+    yield from ("They tune what Corral does not have, and are accepted.", names(key_support.NO_EFFECT - of_nodes))

@@ -45,7 +45,7 @@ static bool takes_leaders_append(PyObject *log, int64_t leader_epoch, SegmentPla
     return takes_plain_appends(log) && latest_epoch(log) == leader_epoch && plan_segment(active_segment(log), plan);
 }
 
-/* `PartitionLog._store` */
+/* `_store` in `leader_append.py` */
 static Outcome store(PyObject *log, PyObject *producer, RecordBatch *batch, SegmentPlan *plan) {
     PyObject *segment = active_segment(log);
     batch->base_offset = int_in(log, in_log.end_offset);

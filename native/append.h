@@ -1,4 +1,4 @@
-/* Appends to the log of a partition; see `corral/kafka/log/partition_log.py`.
+/* Appends to the log of a partition; see `leader_append.py` and `follower_append.py` in `corral/kafka/log/`.
  *
  * It takes batches that change nothing but the end of the active segment. Python takes batches to refuse, duplicates,
  * the first batch of a segment, an epoch or a producer, abort markers, logs with `flush.messages`, and disks that

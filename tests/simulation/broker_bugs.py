@@ -14,7 +14,7 @@ import pytest
 from corral.kafka.controller.cluster import Cluster
 from corral.kafka.groups.consumer.member import ConsumerMember
 from corral.kafka.groups.offsets.committed import CommittedOffsets
-from corral.kafka.log import partition_log
+from corral.kafka.log import leader_append
 from corral.kafka.log.dirs import directory
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.producer_state.producers import Producers
@@ -165,7 +165,7 @@ def new_log_directory_not_synced(patch: Patch) -> None:
 
 def only_the_last_batch_known_after_a_restart(patch: Patch) -> None:
     """Apache's broker to this day: what a producer sends again is refused, or written twice under a new epoch."""
-    patch.setattr(partition_log, "find_written", lambda *_: None)
+    patch.setattr(leader_append, "find_written", lambda *_: None)
 
 
 def late_records_accepted(patch: Patch) -> None:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import gc
 import random
+import sys
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from corral.kafka.log import leader_append
 from corral.kafka.log.errors import AppendError
-from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.results import Origin
 from corral.kafka.protocol.messages import data as messages
 from corral.kafka.records.batch import TRANSACTIONAL, BatchHeader
@@ -275,7 +277,7 @@ def count_calls(patch: pytest.MonkeyPatch) -> Counter[str]:
     calls: Counter[str] = Counter()
     for owner, name in (
         (Produce, "advance"),
-        (PartitionLog, "append_admitted"),
+        (leader_append, "_store"),
         (FetchReader, "read_partition"),
         (Fetcher, "_handle"),
     ):
@@ -299,6 +301,18 @@ def test_both_paths_do_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
         reference = Scenario(tmp_path / "python", seed).run(270 if seed == 0 else 130)
     for one, other in zip(compiled, reference, strict=True):
         assert one == other
-    assert calls["append_admitted"] > 300
+    assert calls["_store"] > 300
     if seed == 0:
         assert all(left_to_python[name] < calls[name] / 2 for name in calls), (left_to_python, calls)
+
+
+def test_no_reference_is_leaked(tmp_path: Path) -> None:
+    def run(name: str) -> tuple[int, int]:
+        Scenario(tmp_path / name, 0).run(110)
+        sys._clear_type_cache()
+        gc.collect()
+        return sys.getallocatedblocks(), sys.getrefcount(None) + sys.getrefcount(True) + sys.getrefcount(0)
+
+    # The first run fills caches. Each has more than 500 requests.
+    before, after = run("first"), run("second")
+    assert all(abs(late - early) < 100 for early, late in zip(before, after, strict=True)), (before, after)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import struct
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log import checked_times
@@ -12,22 +11,21 @@ from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
 from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
 from corral.kafka.log.flushing import Flush, SyncState
+from corral.kafka.log.follower_append import append_replicated
+from corral.kafka.log.leader_append import append_admitted, append_admitted_copy
 from corral.kafka.log.loading import LastStop, LoadedLog, load
 from corral.kafka.log.native import bind_log
 from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
-from corral.kafka.log.producer_state.producers import Marker, Producers, WrittenBatch, read_marker
-from corral.kafka.log.producer_state.replay import find_snapshots, find_written, from_offset, load_producers
+from corral.kafka.log.producer_state.producers import Marker, Producers
+from corral.kafka.log.producer_state.replay import find_snapshots, from_offset, load_producers
 from corral.kafka.log.results import NOTHING, Appended, Origin, Slice, TimestampAndOffset
 from corral.kafka.log.rolling import draw_roll_age, is_roll_due
 from corral.kafka.log.segment import UNCHECKED, CheckedTimes, Segment
 from corral.kafka.log.segments import Segments
-from corral.kafka.log.validation import Admitted, BatchRules, next_batch
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import LOG_APPEND_TIME, BatchHeader
+from corral.kafka.log.validation import BatchRules
+from corral.kafka.records.batch import BatchHeader
 from corral.kafka.records.budget import Budget
-from corral.kafka.records.summary import has_right_timestamp
 from corral.system.disk.filesystem import Data, FileSystem, replace_file
 from corral.system.errors import DiskError, StorageError
 
@@ -50,8 +48,6 @@ __all__ = [
 
 log = logging.getLogger(__name__)
 
-_ASSIGNED: Final = struct.Struct(">qii")
-"""What the leader writes into a batch: its offset and epoch, and the length between them again."""
 _CLIENT: Final = Origin.CLIENT
 
 
@@ -200,6 +196,11 @@ class PartitionLog:
         return tuple(self._segments)
 
     @property
+    def active_segment(self) -> Segment:
+        """The segment to which batches are appended."""
+        return self._segments.active
+
+    @property
     def producers(self) -> Producers:
         """What the partition remembers of idempotent and transactional producers."""
         return self._producers
@@ -255,29 +256,7 @@ class PartitionLog:
             if appended is not None:
                 return appended
         admitted = self._rules.admit(batch, origin, now_ms, budget)
-        return self.append_admitted(admitted, leader_epoch, now_ms, origin, transaction_version)
-
-    def append_admitted(
-        self, admitted: Admitted, leader_epoch: int, now_ms: int, origin: Origin, transaction_version: int
-    ) -> Appended:
-        """The second half of :meth:`append`, for a batch that :attr:`rules` have admitted. Raises AppendError."""
-        batch, header = admitted
-        marker = None
-        if header.producer_id >= 0:
-            if header.is_control:
-                marker = _read_marker(batch)
-                if marker is not None:
-                    self._producers.check_marker(header, marker, must_raise_epoch=transaction_version >= 2)
-            elif origin is _CLIENT:
-                earlier = self._find_earlier(header, must_begin=transaction_version >= 2)
-                if earlier is not None:
-                    append_time = earlier.timestamp if header.has_log_append_time else -1
-                    return Appended(earlier.first_offset, earlier.last_offset, append_time, True)
-
-        first = self.end_offset
-        last = first + header.last_offset_delta
-        self._store(batch, header, first, last, marker, leader_epoch, now_ms)
-        return Appended(first, last, header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1, False)
+        return append_admitted(self, admitted, leader_epoch, now_ms, origin, transaction_version)
 
     def append_copy(self, batch: Data, *, leader_epoch: int, now_ms: int) -> Appended:
         """Write a batch of a copied topic at the offset that it has in the other cluster. Raises AppendError.
@@ -285,76 +264,19 @@ class PartitionLog:
         An empty log begins there. A batch that the log has already is not written again, so the copier can repeat
         whatever was not answered.
         """
-        return self.append_admitted_copy(self._rules.admit_copy(batch, Budget()), leader_epoch, now_ms)
-
-    def append_admitted_copy(self, admitted: Admitted, leader_epoch: int, now_ms: int) -> Appended:
-        """The second half of :meth:`append_copy`, for a batch that :attr:`rules` have admitted. Raises AppendError."""
-        batch, header = admitted
-        first, last = header.base_offset, header.last_offset
-        if last < self.end_offset:
-            return Appended(first, last, -1, True)
-        if first < self.end_offset:
-            raise AppendError(
-                ErrorCode.INVALID_RECORD,
-                f"The batch has the offsets {first} to {last}, and the log ends at {self.end_offset}",
-            )
-        if not self.size and first > self.end_offset:
-            self.restart_at(first)
-        self._store(batch, header, first, last, None, leader_epoch, now_ms)
-        return Appended(first, last, -1, False)
-
-    def _store(
-        self,
-        batch: Data,
-        header: BatchHeader,
-        first: int,
-        last: int,
-        marker: Marker | None,
-        leader_epoch: int,
-        now_ms: int,
-    ) -> None:
-        """Write an admitted batch as the leader. Raises AppendError if the disk fails."""
-        if self.is_released:
-            # The files may belong to another log by now, and the segment would open them again.
-            raise AppendError(ErrorCode.KAFKA_STORAGE_ERROR, "The log of the partition is closed")
-        if isinstance(batch, bytes) or (isinstance(batch, memoryview) and batch.readonly):
-            batch = bytearray(batch)
-        _ASSIGNED.pack_into(batch, 0, first, header.length, leader_epoch)
-        try:
-            if leader_epoch != self.leader_epochs.latest:
-                self.leader_epochs.assign(leader_epoch, first)
-            self._write(batch, header, first, last, marker, now_ms)
-            if last + 1 - self.synced.recovery_point >= self._config.flush_messages:
-                self._flush_soon()
-        except (StorageError, OSError) as error:
-            failure = self._disk_failed(error, "write to the log")
-            raise AppendError(ErrorCode.KAFKA_STORAGE_ERROR, "The disk of the partition has failed") from failure
-        self.written_batches += 1
-
-    def _find_earlier(self, header: BatchHeader, *, must_begin: bool) -> WrittenBatch | None:
-        """The batch that a client's batch repeats, if there is one. Raises AppendError if it does not follow on."""
-        try:
-            return self._producers.check(header, must_begin=must_begin)
-        except AppendError as error:
-            producer = self._producers.get(header.producer_id)
-            if error.code != ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or producer is None:
-                raise
-            try:
-                earlier = find_written(self.segments, producer, header)
-            except (StorageError, OSError) as failure:
-                raise self._disk_failed(failure) from failure
-            if earlier is None:
-                raise
-            return earlier
+        return append_admitted_copy(self, self._rules.admit_copy(batch, Budget()), leader_epoch, now_ms)
 
     def begin_epoch(self, epoch: int) -> None:
         """Note that a leader epoch begins at the end of the log. Raises StorageError."""
         try:
             self.leader_epochs.assign(epoch, self.end_offset)
         except StorageError as error:
-            raise self._disk_failed(error) from error
+            raise self.disk_failed(error) from error
 
-    def _flush_soon(self) -> None:
+    def flush_if_due(self) -> None:
+        """Sync the log, in a thread if there is one, when ``flush.messages`` demands it. Raises StorageError."""
+        if self.end_offset - self.synced.recovery_point < self._config.flush_messages:
+            return
         if self._context.flush_soon is None:
             self.flush()
         else:
@@ -367,50 +289,14 @@ class PartitionLog:
         """
         end_offset = self.end_offset
         try:
-            self._append_noted(memoryview(batches), now_ms)
+            append_replicated(self, memoryview(batches), now_ms)
         except (StorageError, OSError) as error:
-            raise self._disk_failed(error, "write to the log") from error
-        if self.end_offset > end_offset and self.end_offset - self.synced.recovery_point >= self._config.flush_messages:
-            self._flush_soon()
+            raise self.disk_failed(error, "write to the log") from error
+        if self.end_offset > end_offset:
+            self.flush_if_due()
 
-    def _append_noted(self, view: memoryview, now_ms: int) -> None:
-        """Note batch after batch, but write them all at once: a thread has to wait for its turn after each write."""
-        begun = position = 0
-        try:
-            while (header := next_batch(view, position, self.start_offset, self.end_offset)) is not None:
-                first, last, size = header.base_offset, header.last_offset, header.size
-                if first < self.end_offset:
-                    # The leader's log begins within this batch, because a client has deleted the records before.
-                    self.restart_at(first)
-                marker = None
-                if header.is_control and header.producer_id >= 0:
-                    marker = _read_marker(view[position : position + size])
-                latest = self.leader_epochs.latest
-                if header.leader_epoch >= 0 and (latest is None or header.leader_epoch > latest):
-                    self.leader_epochs.assign(header.leader_epoch, first)
-                if self._must_roll(size, header.max_timestamp, last, now_ms):
-                    self._segments.active.write_noted(view[begun:position])
-                    begun = position
-                    self._roll(first, now_ms)
-                active = self._segments.active
-                if active.checked_times is None and not has_right_timestamp(view[position : position + size], header):
-                    active.distrust_headers()
-                active.note(size, last, header.max_timestamp, self._config.index_interval_bytes)
-                position += size
-                self._note(header, first, last, marker)
-        finally:
-            self._segments.active.write_noted(view[begun:position])
-
-    def _write(
-        self, batch: Data, header: BatchHeader, first: int, last: int, marker: Marker | None, now_ms: int
-    ) -> None:
-        if self._must_roll(len(batch), header.max_timestamp, last, now_ms):
-            self._roll(first, now_ms)
-        self._segments.active.append(batch, last, header.max_timestamp, self._config.index_interval_bytes)
-        self._note(header, first, last, marker)
-
-    def _note(self, header: BatchHeader, first: int, last: int, marker: Marker | None) -> None:
-        """Note what a new batch changes."""
+    def note_batch(self, header: BatchHeader, first: int, last: int, marker: Marker | None) -> None:
+        """Note what a new batch in the active segment changes."""
         self._has_changed = True
         self.end_offset = last + 1
         if marker is not None:
@@ -426,15 +312,17 @@ class PartitionLog:
         elif header.producer_id >= 0 and not header.is_control:
             self._producers.written(header, first, last)
 
-    def _must_roll(self, size: int, timestamp: int, last_offset: int, now_ms: int) -> bool:
+    def must_roll(self, size: int, timestamp: int, last_offset: int, now_ms: int) -> bool:
+        """Whether a batch needs a new segment."""
         return is_roll_due(self._segments.active, self._config, self._roll_age_ms, size, timestamp, last_offset, now_ms)
 
     def roll(self, now_ms: int) -> None:
         """Begin a new segment, unless the active one is empty."""
         if self._segments.active.size:
-            self._roll(self.end_offset, now_ms)
+            self.roll_at(self.end_offset, now_ms)
 
-    def _roll(self, offset: int, now_ms: int) -> None:
+    def roll_at(self, offset: int, now_ms: int) -> None:
+        """Begin a new segment for the batch with an offset. Raises StorageError, OSError."""
         old = self._segments.active
         self.rolled_bytes += old.size
         if old.size:
@@ -500,9 +388,10 @@ class PartitionLog:
                 offset, max_bytes, upper_offset if upper_offset < end_offset else None, at_least_one=at_least_one
             )
         except (StorageError, OSError) as error:
-            raise self._disk_failed(error) from error
+            raise self.disk_failed(error) from error
 
-    def _disk_failed(self, error: StorageError | OSError, action: str = "read the log") -> StorageError:
+    def disk_failed(self, error: StorageError | OSError, action: str = "read the log") -> StorageError:
+        """Report an error of the disk to the owner of the log. Returns the error to raise."""
         if isinstance(error, OSError):
             error = DiskError(action, error, self.directory)
         self._context.failed(self.directory, error)
@@ -513,7 +402,7 @@ class PartitionLog:
         try:
             return self._segments.aborted_transactions(first, last)
         except (StorageError, OSError) as error:
-            raise self._disk_failed(error) from error
+            raise self.disk_failed(error) from error
 
     def offset_for_time(self, timestamp: int, upper_offset: int) -> TimestampAndOffset | None:
         """The first record below ``upper_offset`` that is not older than a time (ms since the epoch).
@@ -525,7 +414,7 @@ class PartitionLog:
             try:
                 found = search.run(Budget())
             except (StorageError, OSError) as error:
-                raise self._disk_failed(error) from error
+                raise self.disk_failed(error) from error
             if found is not None:
                 return found
             offset = search.next_offset
@@ -536,7 +425,7 @@ class PartitionLog:
         try:
             return self._segments.next_time_search(timestamp, max(offset, self.start_offset), upper_offset)
         except (StorageError, OSError) as error:
-            raise self._disk_failed(error) from error
+            raise self.disk_failed(error) from error
 
     @property
     def largest_timestamp(self) -> int:
@@ -604,7 +493,7 @@ class PartitionLog:
             try:
                 self.leader_epochs.delete_before(offset)
             except StorageError as error:
-                raise self._disk_failed(error) from error
+                raise self.disk_failed(error) from error
 
     def truncate_to(self, offset: int, reason: str = "the leader's log differs from here on") -> None:
         """Remove everything from an offset on. ``reason`` is for the log line. Raises StorageError.
@@ -620,7 +509,7 @@ class PartitionLog:
             else:
                 self._truncate_to(offset, reason)
         except (StorageError, OSError) as error:
-            raise self._disk_failed(error, "truncate the log") from error
+            raise self.disk_failed(error, "truncate the log") from error
 
     def _truncate_to(self, offset: int, reason: str) -> None:
         end = self._segments.cut(offset, self._config.file_delete_delay_ms)
@@ -658,7 +547,7 @@ class PartitionLog:
                 self._producers = producers
                 self._take_producer_snapshot()
         except (StorageError, OSError) as error:
-            raise self._disk_failed(error, "truncate the log") from error
+            raise self.disk_failed(error, "truncate the log") from error
 
     def _restart_at(self, offset: int, reason: str) -> None:
         if self.size:
@@ -703,7 +592,7 @@ class PartitionLog:
             if any(segment.checked_times is not None for segment in old):
                 self._save_checked_times()
         except (StorageError, OSError) as error:
-            raise self._disk_failed(error) from error
+            raise self.disk_failed(error) from error
 
     # Closing
 
@@ -760,13 +649,6 @@ class PartitionLog:
         # No reference cycle may remain: old objects are rarely collected.
         end_offset = self.end_offset
         self.leader_epochs.log_end = lambda: end_offset
-
-
-def _read_marker(batch: Data) -> Marker | None:
-    try:
-        return read_marker(memoryview(batch))
-    except ProtocolError as error:
-        raise AppendError(ErrorCode.INVALID_RECORD, str(error)) from None
 
 
 _append: Final = bind_log(PartitionLog)

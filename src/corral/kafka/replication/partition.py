@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final, Protocol
 
+from corral.kafka.log.leader_append import append_admitted, append_admitted_copy
 from corral.kafka.log.partition_log import Appended, Origin, PartitionLog, Slice
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.followers import Follower, Followers
@@ -266,9 +267,9 @@ class Partition:
         ``is_copy``: the batch belongs to a copied topic; see :meth:`PartitionLog.append_copy`.
         """
         if is_copy:
-            appended = self.log.append_admitted_copy(admitted, self.leader_epoch, now_ms)
+            appended = append_admitted_copy(self.log, admitted, self.leader_epoch, now_ms)
         else:
-            appended = self.log.append_admitted(admitted, self.leader_epoch, now_ms, _CLIENT, transaction_version)
+            appended = append_admitted(self.log, admitted, self.leader_epoch, now_ms, _CLIENT, transaction_version)
         self.appended()
         return appended
 

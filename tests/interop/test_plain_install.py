@@ -27,6 +27,8 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.timeout(900)
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text("utf-8"))["project"]
 EXTRAS = ("otel", "s3", "schemas", "timeline")
+NOT_IMPORTED = ("corral.__main__", "corral.testing.plugin", "corral.timeline.iceberg.", "corral.timeline.spark.")
+"""The libraries of these extras are large, and all other tests use their lowest versions."""
 LIMIT_S = 180
 
 
@@ -114,6 +116,8 @@ def test_each_command_group_and_the_writes_of_the_console(tmp_path):
         use_coordination(plain)
         use_replicator(plain, brokers, f"{LOOPBACK}:{zookeeper}")
         assert "duckdb" in plain.corral("timeline list", status=1)
+        with plain.running("demo --port 0 --no-database", "The demo is ready"):
+            pass
         services = f"{LOOPBACK}:{zookeeper}"
         with plain.running(f"console {services} --port {console}", f":{console}"):
             use_console(plain, Visitor(f"http://{LOOPBACK}:{console}"), brokers, services)
@@ -122,6 +126,7 @@ def test_each_command_group_and_the_writes_of_the_console(tmp_path):
         (tmp_path / "server.properties").write_text(f"zookeeper.connect={services}\n")
         plain.corral("secure-znodes server.properties --open")
     plain.corral(f"recover {second}")
+    use_node(plain)
     assert plain.used >= {name for section in SECTIONS.values() for name in section}
 
 
@@ -146,6 +151,18 @@ def use_messaging(plain, brokers, other, zookeeper):
     plain.corral(f"config describe --all-brokers -b {brokers}")
     plain.corral("token --help")
     assert plain.corral("simulate --kafka --seed 1 --minutes 0.01 --no-faults -q")
+
+
+def use_node(plain):
+    broker, controller = (f"{LOOPBACK}:{free_port()}" for _ in range(2))
+    (plain.directory / "node.properties").write_text(
+        f"process.roles=broker,controller\nnode.id=1\nlog.dirs=node\ncontroller.listener.names=CONTROLLER\n"
+        f"listeners=PLAINTEXT://{broker},CONTROLLER://{controller}\ncontroller.quorum.bootstrap.servers={controller}\n"
+    )
+    plain.corral("takeover node.properties --dry-run", status=1)
+    plain.corral("format node.properties --standalone")
+    with plain.running("broker node.properties", "ready for Kafka clients"):
+        plain.corral(f"topic create orders -b {broker}")
 
 
 def use_coordination(plain):
@@ -233,6 +250,6 @@ def use_extras(plain, brokers):
     every_module = (
         "import corral, pkgutil, importlib\n"
         "for module in pkgutil.walk_packages(corral.__path__, 'corral.'):\n"
-        "    if module.name not in ('corral.__main__', 'corral.testing.plugin'): importlib.import_module(module.name)"
+        f"    if not module.name.startswith({NOT_IMPORTED}): importlib.import_module(module.name)"
     )
     plain.run(plain.bin / "python", "-c", every_module)

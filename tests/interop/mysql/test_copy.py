@@ -48,12 +48,20 @@ def first_pairs(count: int) -> pytest.MarkDecorator:
 def test_tables_and_their_changes_are_copied(pair: tuple[Database, Database]) -> None:
     source, target = pair
     numbers = ", ".join(f"({number // 10}, {number % 10}, 'v{number}')" for number in range(3000))
+    first_row = inserts("alike")[0].partition("(0, ")[2]
+
+    def alike(start: int) -> str:
+        """Many rows without NULL, whose literals are written column by column."""
+        return "INSERT INTO alike VALUES " + ", ".join(f"({start + number}, {first_row}" for number in range(10))
+
     source.run(
         "CREATE DATABASE shop",
         "USE shop",
         ANY_DATE,
         definition("every"),
         *inserts("every"),
+        definition("alike"),
+        alike(0),
         "CREATE TABLE big (a INT, b INT, v VARCHAR(2000), PRIMARY KEY (a, b))",
         f"INSERT INTO big VALUES {numbers}",
         # So large that several writers copy it.
@@ -67,10 +75,11 @@ def test_tables_and_their_changes_are_copied(pair: tuple[Database, Database]) ->
         "INSERT INTO zebra VALUES (0), (1), (2)",
         "INSERT INTO child VALUES (1, 1), (2, 2), (3, 1)",
     )
-    tables = [f"shop.{name}" for name in ("every", "big", "heap", "wide", "zebra", "child")]
+    tables = [f"shop.{name}" for name in ("every", "alike", "big", "heap", "wide", "zebra", "child")]
     with Task(source, target, "shop", include=("shop",)) as task:
         task.catch_up()
         assert difference(source, target, *tables) == []
+        source.run("USE shop", ANY_DATE, alike(10))
         # What a session without foreign keys does must not change what the next ones do.
         without, with_keys = "SET foreign_key_checks = 0", "SET foreign_key_checks = 1"
         source.run(

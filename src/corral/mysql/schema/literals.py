@@ -32,7 +32,7 @@ def literal_writer(kind: Kind, charset: str | None) -> Callable[[Any], bytes]:
 
 
 def column_literals(kind: Kind, write: Callable[[Any], bytes], values: Sequence[Any]) -> tuple[bytes, Iterable[Any]]:
-    """A format for ``%`` and its argument for each value. For many values that is faster than ``write`` for each."""
+    """A format for ``%`` and its argument for each value of an INSERT. That is faster than ``write`` for each."""
     if kind is Kind.DECIMAL or (not all(values) and None in values):
         return b"%s", map(write, values)
     if _WRITERS.get(kind) is _integer:
@@ -40,7 +40,8 @@ def column_literals(kind: Kind, write: Callable[[Any], bytes], values: Sequence[
     if _WRITERS.get(kind) is _text:
         return b"'%s'", map(str.encode, values)
     if kind is Kind.STRING and len(escaped(joined := b"".join(values))) == len(joined):
-        return write(b"%s"), values
+        # That is the character set of the session, and a server reads a literal faster without its name.
+        return write(b"%s").removeprefix(b"_utf8mb4"), values
     return b"%s", map(write, values)
 
 

@@ -109,7 +109,7 @@ class _Missing:
 def _as_text(schema: TableSchema) -> TableSchema:
     """The table with strings for the values that a target database reads as the source writes them: that is faster."""
     columns = [
-        replace(column, kind=Kind.STRING, charset="latin1")
+        replace(column, kind=Kind.STRING, charset="utf8mb4")
         if column.kind in _EXACT_AS_TEXT and column.name not in schema.key
         else column
         for column in schema.columns

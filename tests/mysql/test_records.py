@@ -1,13 +1,17 @@
-"""Records have Debezium's values and headers."""
+"""Records have Debezium's values and headers, and are read back."""
 
 from __future__ import annotations
 
 import json
 import struct
+from decimal import Decimal
+
+import pytest
 
 from corral.mysql.binlog.events import Change, Header, Rows
 from corral.mysql.binlog.tables import Column, Kind, Table
 from corral.mysql.binlog.tracker import Transaction
+from corral.mysql.pipeline.record_rows import ImageReader
 from corral.mysql.sinks.change_records import RecordEncoder
 
 
@@ -31,3 +35,22 @@ def test_a_changed_key_and_unusual_values() -> None:
     record = json.loads(created[1])
     assert record["after"] == {"id": 2, "f": 0.1, "required": 0, "optional": None, "v": [0.1, 3.4028235e38]}
     assert (record["source"]["ts_ns"], record["ts_us"] // 1000) == (5 * 10**9, record["ts_ms"])
+
+
+def test_images_in_debeziums_other_forms_are_read_by_their_schemas() -> None:
+    columns = (
+        Column(0, b"", Kind.DECIMAL, name="price"),
+        Column(8, b"", Kind.INTEGER, name="large", unsigned=True),
+        Column(0, b"\6", Kind.DATETIME, name="at"),
+        Column(0, b"\0", Kind.TIMESTAMP, name="stamp"),
+    )
+    table = Table("a", "t", columns, None)
+    fields = [
+        {"field": "price", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}},
+        {"field": "at", "name": "org.apache.kafka.connect.data.Timestamp"},
+    ]
+    image = {"price": "+y4=", "large": -1, "at": 1500, "stamp": "2020-01-01T02:00:00+02:00"}
+    row = (Decimal("-12.34"), 2**64 - 1, "1970-01-01 00:00:01.500000", "2020-01-01 00:00:00")
+    assert ImageReader(table, fields).row(image) == row
+    with pytest.raises(ValueError, match="the column price"):
+        ImageReader(table, ()).row(image)

@@ -31,13 +31,14 @@ PartitionSlots in_partition = {{"_broker_id"}, {"_coming"},     {"_end_watchers"
 FollowersSlots in_followers = {{"_counted"}, {"_followers"}, {"isr"}};
 FollowerSlots in_follower = {{"broker_epoch"}, {"caught_up_ms"}, {"end_offset"},
                              {"fetched_ms"},   {"leader_end"},   {"start_offset"}};
-FetcherSlots in_fetcher = {{"_changed"}, {"_names"}, {"_partitions"}, {"_pauses_ms"}, {"lags"}};
+FetcherSlots in_fetcher = {{"_changed"},   {"_limits"},        {"_names"},      {"_partitions"},
+                           {"_pauses_ms"}, {"_session_epoch"}, {"_session_id"}, {"lags"}};
 RateSlots in_rate = {{"_sums"}, {"_total"}, {"_window_ms"}, {"_windows"}};
 TopicTrafficSlots in_traffic = {{"bytes_out"}, {"fetch_requests"}, {"replication_bytes_out"}};
 FetchSessionSlots in_fetch_session = {{"due"},           {"epoch"},   {"is_follower"}, {"is_woken"}, {"positions"},
                                       {"replica_epoch"}, {"request"}, {"session_id"},  {"used_ms"},  {"woken"}};
-FetchSlots in_fetch = {{"_answer"},  {"_context"}, {"_head"},    {"_reader"}, {"_request"},
-                       {"_session"}, {"_turn"},    {"_version"}, {"_wait_ms"}};
+FetchSlots in_fetch = {{"_answer"},  {"_context"},  {"_head"}, {"_reader"},  {"_request"},
+                       {"_session"}, {"_timeouts"}, {"_turn"}, {"_version"}, {"_wait_ms"}};
 ConnectionSlots in_kafka_connection = {{"_is_handling"}, {"_outgoing"},     {"_output"},           {"_own"},
                                        {"_pending"},     {"client_host"},   {"client_id"},         {"is_closed"},
                                        {"principal"},    {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
@@ -46,6 +47,8 @@ PendingResponseSlots in_response = {{"begun_ns"}, {"connection"}, {"handled_ns"}
 RequestTimesSlots in_times = {{"local"}, {"remote"}, {"total"}, {"versions"}};
 DurationsSlots in_durations = {{"_buckets"}, {"count"}, {"total_ns"}};
 TimeoutsSlots in_timeouts = {{"_loop"}, {"_queues"}};
+DelayedResponseSlots in_delayed = {{"_answer"}, {"_missing"}, {"_request"}, {"_response"}, {"_timeouts"}, {"_version"}};
+PartitionWaitSlots in_wait = {{"_index"}, {"_response"}};
 PositionSlots in_position = {{"has_moved"},   {"is_idle"}, {"known"}, {"partition"},
                              {"reads_store"}, {"session"}, {"wanted"}};
 FetchReaderSlots in_fetch_reader = {{"_connection"}, {"_context"}, {"_request"}, {"_version"},
@@ -70,6 +73,7 @@ static const struct {
     {"CONSUMER", &broker.consumer},
     {"Clock", &broker.clock},
     {"Connection", NULL, SLOTS(in_kafka_connection)},
+    {"DelayedResponse", &broker.delayed_response, SLOTS(in_delayed)},
     {"Durations", NULL, SLOTS(in_durations)},
     {"EndedTransaction", &broker.ended_transaction},
     {"FETCHED_BYTES", &broker.fetched_bytes},
@@ -99,6 +103,7 @@ static const struct {
     {"PRODUCED_BYTES", &broker.produced_bytes},
     {"Partition", NULL, SLOTS(in_partition)},
     {"PartitionLog", NULL, SLOTS(in_log)},
+    {"PartitionWait", &broker.partition_wait, SLOTS(in_wait)},
     {"PendingResponse", &broker.pending_response, SLOTS(in_response)},
     {"Position", &broker.position, SLOTS(in_position)},
     {"Producer", NULL, SLOTS(in_producer)},

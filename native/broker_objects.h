@@ -96,7 +96,7 @@ typedef struct {
 extern FollowerSlots in_follower;
 
 typedef struct {
-    Slot changed, names, partitions, pauses_ms, lags;
+    Slot changed, limits, names, partitions, pauses_ms, session_epoch, session_id, lags;
 } FetcherSlots;
 extern FetcherSlots in_fetcher;
 
@@ -116,7 +116,7 @@ typedef struct {
 extern FetchSessionSlots in_fetch_session;
 
 typedef struct {
-    Slot answer, context, head, reader, request, session, turn, version, wait_ms;
+    Slot answer, context, head, reader, request, session, timeouts, turn, version, wait_ms;
 } FetchSlots;
 extern FetchSlots in_fetch;
 
@@ -147,6 +147,16 @@ typedef struct {
 extern TimeoutsSlots in_timeouts;
 
 typedef struct {
+    Slot answer, missing, request, response, timeouts, version;
+} DelayedResponseSlots;
+extern DelayedResponseSlots in_delayed;
+
+typedef struct {
+    Slot index, response;
+} PartitionWaitSlots;
+extern PartitionWaitSlots in_wait;
+
+typedef struct {
     Slot has_moved, is_idle, known, partition, reads_store, session, wanted;
 } PositionSlots;
 extern PositionSlots in_position;
@@ -160,9 +170,9 @@ extern FetchReaderSlots in_fetch_reader;
 enum { SLICE_FILE, SLICE_POSITION, SLICE_SIZE };
 
 typedef struct {
-    PyTypeObject *appended, *clock, *ended_transaction, *fetch, *fetch_data, *fetch_reader, *fetched_partition,
-        *fetched_records, *file_system, *largest_timestamp, *pending_response, *position, *rate, *slice,
-        *unacknowledged, *unfinished, *wanted, *written_batch;
+    PyTypeObject *appended, *clock, *delayed_response, *ended_transaction, *fetch, *fetch_data, *fetch_reader,
+        *fetched_partition, *fetched_records, *file_system, *largest_timestamp, *partition_wait, *pending_response,
+        *position, *rate, *slice, *unacknowledged, *unfinished, *wanted, *written_batch;
     PyObject *cluster_name, *consumer, *fetched_bytes, *follower, *handling_time, *produce, *internal_topics, *nothing,
         *no_error, *no_uuid, *produced_bytes, *append_in_python, *decompress, *finish_produce, *keepable_descriptors,
         *look_again, *open_session, *perf_counter_ns;

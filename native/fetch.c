@@ -53,7 +53,7 @@ static int stop(PyObject *fetch) {
     PyObject *session = SLOT(fetch, in_fetch.session);
     if (SLOT(session, in_fetch_session.request) != fetch) return 0;
     set_slot(session, in_fetch_session.request, Py_NewRef(Py_None));
-    if (remove_timeout(SLOT(fetch, in_fetch.context), fetch, SLOT(fetch, in_fetch.wait_ms)) < 0) return -1;
+    if (remove_timeout(SLOT(fetch, in_fetch.timeouts), fetch, SLOT(fetch, in_fetch.wait_ms)) < 0) return -1;
     return int_in(session, in_fetch_session.session_id) ? 0 : unwatch_positions(session);
 }
 
@@ -129,7 +129,7 @@ static int send_or_wait(PyObject *fetch) {
             return call_python(fetch, "_send_or_wait");
     set_slot(session, in_fetch_session.request, Py_NewRef(fetch));
     set_slot(fetch, in_fetch.wait_ms, Py_NewRef(wait_ms));
-    if (add_timeout(SLOT(fetch, in_fetch.context), fetch, wait_ms) < 0) return -1;
+    if (add_timeout(SLOT(fetch, in_fetch.timeouts), fetch, wait_ms) < 0) return -1;
     if (set_slot(SLOT(fetch, in_fetch.answer), in_response.on_lost, PyObject_GetAttr(fetch, names.lose)) < 0) return -1;
     if (watch_results(session, results) < 0) return -1;
     return PyDict_GET_SIZE(SLOT(session, in_fetch_session.woken)) ? wake_fetch(fetch) : 0;
@@ -193,6 +193,7 @@ static PyObject *new_fetch(const Arrival *arrival, PyObject *response, PyObject 
     set_number(fetch, in_fetch.version, arrival->header.version);
     set_number(fetch, in_fetch.wait_ms, 0);
     set_flag(session, in_fetch_session.is_woken, false);
+    if (set_slot(fetch, in_fetch.timeouts, PyObject_GetAttr(arrival->context, names.timeouts)) < 0) Py_CLEAR(fetch);
     return fetch;
 }
 

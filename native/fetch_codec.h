@@ -7,6 +7,9 @@
 
 enum { FETCH_FLEXIBLE_SINCE = 12, FETCH_TOPIC_IDS_SINCE = 13, FETCH_ELEMENTS_MAX = 100000 };
 
+/* A follower's id and broker epoch, in a tagged field (KIP-903). */
+enum { FETCH_REPLICA_STATE_SINCE = 15, FETCH_REPLICA_STATE_TAG = 1, FETCH_REPLICA_STATE_BYTES = 12 };
+
 /* `FetchData` */
 enum {
     REQUEST_MAX_WAIT_MS,

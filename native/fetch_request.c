@@ -7,9 +7,6 @@ enum {
     SESSIONS_SINCE = 7,
     LEADER_EPOCH_SINCE = 9,
     RACK_SINCE = 11,
-    REPLICA_STATE_SINCE = 15,
-    REPLICA_STATE_TAG = 1,
-    REPLICA_STATE_BYTES = 12,
     LAST_VERSION = 18,
 };
 
@@ -56,7 +53,7 @@ static PyObject *read_topics(WireReader *reader, int version, ReadPartition *rea
 static void read_replica_state(WireReader *reader, int32_t *replica_id, int64_t *replica_epoch) {
     for (int64_t count = read_tag_count(reader), tag; count > 0; count--) {
         Span field = read_tagged_field(reader, &tag);
-        if (tag != REPLICA_STATE_TAG || field.size < REPLICA_STATE_BYTES) continue;
+        if (tag != FETCH_REPLICA_STATE_TAG || field.size < FETCH_REPLICA_STATE_BYTES) continue;
         *replica_id = (int32_t)get32(field.data);
         *replica_epoch = (int64_t)get64(field.data + 4);
     }
@@ -64,7 +61,7 @@ static void read_replica_state(WireReader *reader, int32_t *replica_id, int64_t 
 
 static PyObject *read_body(WireReader *reader, int version) {
     bool has_sessions = version >= SESSIONS_SINCE;
-    int32_t replica_id = version < REPLICA_STATE_SINCE ? read_int32(reader) : -1;
+    int32_t replica_id = version < FETCH_REPLICA_STATE_SINCE ? read_int32(reader) : -1;
     int64_t replica_epoch = -1;
     int32_t max_wait_ms = read_int32(reader);
     int32_t bytes_min = read_int32(reader);
@@ -77,7 +74,7 @@ static PyObject *read_body(WireReader *reader, int version) {
     PyObject *forgotten = has_sessions ? read_topics(reader, version, read_forgotten) : PyList_New(0);
     Span rack = version >= RACK_SINCE ? read_string(reader) : (Span){reader->at, 0};
     rack.size = Py_MAX(rack.size, 0);
-    if (version >= REPLICA_STATE_SINCE) read_replica_state(reader, &replica_id, &replica_epoch);
+    if (version >= FETCH_REPLICA_STATE_SINCE) read_replica_state(reader, &replica_id, &replica_epoch);
     if (isolation_level > INT8_MAX) fail_reading(reader);
     return NAMED_TUPLE(broker.fetch_data, INT(max_wait_ms), INT(bytes_min), INT(bytes_max), INT(isolation_level),
                        INT(session_id), INT(session_epoch), partitions, forgotten, INT(replica_id), INT(replica_epoch),

@@ -6,6 +6,9 @@
 
 enum { DIVERGING_EPOCH_TAG = 0, DIVERGING_EPOCH_BYTES = 12, ABORTED_BYTES = 17 };
 
+/* `Limits` */
+enum { LIMITS_MAX_WAIT_MS, LIMITS_BYTES_MIN, LIMITS_BYTES_MAX, LIMITS_PARTITION_BYTES_MAX };
+
 /* `FetchedRecords` */
 enum {
     RECORDS_TOPIC,
@@ -18,20 +21,71 @@ enum {
     RECORDS_DIVERGING_EPOCH,
 };
 
-static PyObject *write_positions(PyObject *module, PyObject *const *args, Py_ssize_t count) {
-    (void)module;
-    if (!has_arguments("write_positions", count, 2) || PyList_Size(args[0]) < 0) return NULL;
-    WireWriter writer = {.is_flexible = true};
-    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(args[0]); i++) {
-        PyObject *partition = PyList_GET_ITEM(args[0], i), *log = SLOT(partition, in_partition.log);
-        write_int32(&writer, int_in(partition, in_partition.index));
-        write_int32(&writer, int_in(partition, in_partition.leader_epoch));
-        write_int64(&writer, int_in(log, in_log.end_offset));
-        write_int32(&writer, latest_epoch(log));
-        write_int64(&writer, int_in(log, in_log.start_offset));
-        write_int32(&writer, int_of(args[1]));
-        write_no_tags(&writer);
+static void write_position(WireWriter *writer, PyObject *partition, int64_t bytes_max) {
+    PyObject *log = SLOT(partition, in_partition.log);
+    write_int32(writer, int_in(partition, in_partition.index));
+    write_int32(writer, int_in(partition, in_partition.leader_epoch));
+    write_int64(writer, int_in(log, in_log.end_offset));
+    write_int32(writer, latest_epoch(log));
+    write_int64(writer, int_in(log, in_log.start_offset));
+    write_int32(writer, bytes_max);
+    write_no_tags(writer);
+}
+
+/* The partitions whose positions have changed, as a list for each topic. */
+static PyObject *group_changed(PyObject *fetcher) {
+    PyObject *topics = PyDict_New(), *key;
+    for (Py_ssize_t at = 0; topics && PyDict_Next(SLOT(fetcher, in_fetcher.changed), &at, &key, NULL);) {
+        PyObject *partition = PyObject_GetItem(SLOT(fetcher, in_fetcher.partitions), key);
+        PyObject *empty = partition ? PyList_New(0) : NULL;
+        PyObject *list = empty ? PyDict_SetDefault(topics, SLOT(partition, in_partition.topic_id), empty) : NULL;
+        if (!list || PyList_Append(list, partition) < 0) Py_CLEAR(topics);
+        Py_XDECREF(partition);
+        Py_XDECREF(empty);
     }
+    return topics;
+}
+
+static void write_topics(WireWriter *writer, PyObject *topics, int64_t partition_bytes_max) {
+    PyObject *id, *partitions;
+    write_length(writer, PyDict_GET_SIZE(topics));
+    for (Py_ssize_t at = 0; PyDict_Next(topics, &at, &id, &partitions);) {
+        write_span(writer, span_of_bytes(id));
+        write_length(writer, PyList_GET_SIZE(partitions));
+        for (Py_ssize_t i = 0; i < PyList_GET_SIZE(partitions); i++)
+            write_position(writer, PyList_GET_ITEM(partitions, i), partition_bytes_max);
+        write_no_tags(writer);
+    }
+}
+
+static PyObject *write_incremental_fetch(PyObject *module, PyObject *args) {
+    (void)module;
+    PyObject *fetcher;
+    int version, replica_id;
+    long long replica_epoch;
+    if (!PyArg_ParseTuple(args, "Oi(iL)", &fetcher, &version, &replica_id, &replica_epoch)) return NULL;
+    PyObject *limits = SLOT(fetcher, in_fetcher.limits), *topics = group_changed(fetcher);
+    if (!topics) return NULL;
+    WireWriter writer = {.is_flexible = true};
+    if (version < FETCH_REPLICA_STATE_SINCE) write_int32(&writer, replica_id);
+    write_int32(&writer, int_field(limits, LIMITS_MAX_WAIT_MS));
+    write_int32(&writer, int_field(limits, LIMITS_BYTES_MIN));
+    write_int32(&writer, int_field(limits, LIMITS_BYTES_MAX));
+    write_uint8(&writer, 0); /* isolation level */
+    write_int32(&writer, int_in(fetcher, in_fetcher.session_id));
+    write_int32(&writer, int_in(fetcher, in_fetcher.session_epoch));
+    write_topics(&writer, topics, int_field(limits, LIMITS_PARTITION_BYTES_MAX));
+    Py_DECREF(topics);
+    write_length(&writer, 0);               /* forgotten topics */
+    write_string(&writer, (Span){NULL, 0}); /* rack */
+    if (version >= FETCH_REPLICA_STATE_SINCE) {
+        write_unsigned_varint(&writer, 1); /* tagged fields */
+        write_unsigned_varint(&writer, FETCH_REPLICA_STATE_TAG);
+        write_unsigned_varint(&writer, FETCH_REPLICA_STATE_BYTES + 1);
+        write_int32(&writer, replica_id);
+        write_int64(&writer, replica_epoch);
+    }
+    write_no_tags(&writer);
     return take_written(&writer);
 }
 
@@ -139,8 +193,8 @@ static PyObject *replicate_fetched(PyObject *module, PyObject *const *args, Py_s
 }
 
 static PyMethodDef methods[] = {
-    {"write_positions", FASTCALL(write_positions),
-     "write_positions(replicas, bytes_max): the partitions of one topic in a follower's request."},
+    {"write_incremental_fetch", write_incremental_fetch, METH_VARARGS,
+     "write_incremental_fetch(fetcher, version, replica): the body of a request with topic ids that forgets nothing."},
     {"read_fetched_topics", FASTCALL(read_fetched_topics),
      "read_fetched_topics(data, position, version): the partitions of a response. None if Python has to read them."},
     {"replicate_fetched", FASTCALL(replicate_fetched),

@@ -1,5 +1,6 @@
 #include "partition.h"
 
+#include "acknowledgement.h"
 #include "fetch_sessions.h"
 #include "producer_state.h"
 
@@ -48,6 +49,11 @@ static int notify(PyObject *watchers) {
     return status;
 }
 
+static int call_done(PyObject *done) {
+    if (Py_IS_TYPE(done, broker.partition_wait)) return end_partition_wait(done);
+    return drop_result(PyObject_CallOneArg(done, broker.no_error));
+}
+
 /* Acknowledges the writes that wait for nothing after `end_offset`. */
 static int acknowledge(PyObject *waiting, int64_t end_offset) {
     while (PyObject_Size(waiting) > 0) {
@@ -55,7 +61,7 @@ static int acknowledge(PyObject *waiting, int64_t end_offset) {
         if (!wait) return -1;
         bool is_due = int_field(wait, WAIT_OFFSET) <= end_offset;
         bool has_failed = is_due && (drop_result(PyObject_CallMethodNoArgs(waiting, names.popleft)) < 0 ||
-                                     drop_result(PyObject_CallOneArg(FIELD(wait, WAIT_DONE), broker.no_error)) < 0);
+                                     call_done(FIELD(wait, WAIT_DONE)) < 0);
         Py_DECREF(wait);
         if (!is_due || has_failed) return has_failed ? -1 : 0;
     }

@@ -3,6 +3,7 @@
  * It stops after a request whose response has to wait, and at the first partition that is refused or needs a
  * transaction coordinator. Python continues from there (`native.py`).
  */
+#include "acknowledgement.h"
 #include "authorization.h"
 #include "batch_validation.h"
 #include "partition.h"
@@ -12,7 +13,6 @@
 #include "request_metrics.h"
 
 enum {
-    ALL_REPLICAS = -1,
     REQUEST_BYTES_MAX = 4 << 20, /* Python handles a larger request in several turns of the event loop. */
 };
 
@@ -246,16 +246,21 @@ static int send_completed(Run *run, int version, int64_t count) {
     return note_durations(run->times, duration_ns, 0, count);
 }
 
-/* Lets Python finish the request in `data[start:end]`. Returns -1 with an exception. */
-static int finish_in_python(Run *run, PyObject *rest, int version, Py_ssize_t start, Py_ssize_t end) {
+/* Does what is left of the request in `data[start:end]`, mostly in Python. Returns -1 with an exception. */
+static int finish_request(Run *run, PyObject *rest, int version, Py_ssize_t start, Py_ssize_t end) {
     if (count_requests(run->times, version, 1) < 0) return -1;
     PyObject *response = expect_response(run->connection, true, run->times, run->begun_ns);
     if (!response) return -1;
-    PyObject *args = TUPLE(Py_NewRef(run->context), response, PySequence_GetSlice(run->data, start, end), INT(version),
-                           Py_NewRef(rest));
-    int status =
-        args && drop_result(PyObject_Call(broker.finish_produce, args, NULL)) == 0 ? note_handled(response) : -1;
-    Py_XDECREF(args);
+    Outcome outcome =
+        Py_IS_TYPE(rest, broker.unacknowledged) ? delay_response(run->context, response, version, rest) : DECLINED;
+    if (outcome == DECLINED) {
+        PyObject *data = PySequence_GetSlice(run->data, start, end);
+        if (drop_result(
+                PyObject_CallFunction(broker.finish_produce, "OONiO", run->context, response, data, version, rest)) < 0)
+            outcome = RAISED;
+    }
+    int status = outcome == RAISED ? -1 : note_handled(response);
+    Py_DECREF(response);
     return status;
 }
 
@@ -282,7 +287,7 @@ static Py_ssize_t handle_frames(Run *run, const Py_ssize_t first, Py_ssize_t end
         position = start + (Py_ssize_t)size;
     }
     bool has_failed = (completed && send_completed(run, version, completed) < 0) ||
-                      (rest && finish_in_python(run, rest, version, last_start, position) < 0) ||
+                      (rest && finish_request(run, rest, version, last_start, position) < 0) ||
                       (position > first && charge_handling_time(run->context, run->connection, run->begun_ns) < 0);
     Py_XDECREF(rest);
     return has_failed ? -1 : position;

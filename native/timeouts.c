@@ -11,23 +11,15 @@ static int add_to_queue(PyObject *timeouts, PyObject *queue, PyObject *request, 
     return status;
 }
 
-int add_timeout(PyObject *context, PyObject *request, PyObject *timeout_ms) {
-    PyObject *timeouts = PyObject_GetAttr(context, names.timeouts);
-    if (!timeouts) return -1;
+int add_timeout(PyObject *timeouts, PyObject *request, PyObject *timeout_ms) {
     PyObject *queue = PyDict_GetItem(SLOT(timeouts, in_timeouts.queues), timeout_ms);
-    int status = queue ? add_to_queue(timeouts, queue, request, timeout_ms)
-                       : drop_result(PyObject_CallMethod(timeouts, "add", "OO", request, timeout_ms));
-    Py_DECREF(timeouts);
-    return status;
+    return queue ? add_to_queue(timeouts, queue, request, timeout_ms)
+                 : drop_result(PyObject_CallMethod(timeouts, "add", "OO", request, timeout_ms));
 }
 
-int remove_timeout(PyObject *context, PyObject *request, PyObject *timeout_ms) {
-    PyObject *timeouts = PyObject_GetAttr(context, names.timeouts);
-    if (!timeouts) return -1;
+int remove_timeout(PyObject *timeouts, PyObject *request, PyObject *timeout_ms) {
     PyObject *queues = SLOT(timeouts, in_timeouts.queues), *queue = PyDict_GetItem(queues, timeout_ms);
-    int status = queue && PyDict_GET_SIZE(queues) <= IDLE_QUEUES_MAX
-                     ? discard_key(queue, request)
-                     : drop_result(PyObject_CallMethod(timeouts, "remove", "OO", request, timeout_ms));
-    Py_DECREF(timeouts);
-    return status;
+    return queue && PyDict_GET_SIZE(queues) <= IDLE_QUEUES_MAX
+               ? discard_key(queue, request)
+               : drop_result(PyObject_CallMethod(timeouts, "remove", "OO", request, timeout_ms));
 }

@@ -4,10 +4,10 @@
 
 #include "broker_objects.h"
 
-/* `context.timeouts.add` */
-int add_timeout(PyObject *context, PyObject *request, PyObject *timeout_ms);
+/* `Timeouts.add` */
+int add_timeout(PyObject *timeouts, PyObject *request, PyObject *timeout_ms);
 
-/* `context.timeouts.remove` */
-int remove_timeout(PyObject *context, PyObject *request, PyObject *timeout_ms);
+/* `Timeouts.remove` */
+int remove_timeout(PyObject *timeouts, PyObject *request, PyObject *timeout_ms);
 
 #endif

@@ -8,7 +8,7 @@ its log parts from the leader's.
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.primitives import (
     NO_UUID,
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 API_KEY: Final = 1
 FIRST_VERSION: Final = 12
-_TOPIC_IDS: Final = 13
+TOPIC_IDS: Final = 13
 _STATE_SINCE: Final = 15
 """From this version on, a follower says in a tagged field who it is."""
 
@@ -109,8 +109,6 @@ def write_request(
 
 def _write_positions(replicas: list[Partition], bytes_max: int) -> bytes:
     """Where each replica's log ends, with the leader epoch of its last record, and where it begins."""
-    if _native is not None:
-        return cast("bytes", _native.write_positions(replicas, bytes_max))
     out = bytearray()
     for replica in replicas:
         log = replica.log
@@ -123,7 +121,7 @@ def _write_positions(replicas: list[Partition], bytes_max: int) -> bytes:
 
 
 def _write_topic(out: bytearray, topic: tuple[str, bytes], version: int) -> None:
-    if version >= _TOPIC_IDS:
+    if version >= TOPIC_IDS:
         out += topic[1]
     else:
         write_compact_string(out, topic[0])
@@ -139,7 +137,7 @@ def read_response(data: bytes | memoryview, position: int, version: int) -> Fetc
             return FetchAnswer(error_code, session_id, read)
         for _ in range(reader.read_compact_count()):
             topic, topic_id = "", NO_UUID
-            if version >= _TOPIC_IDS:
+            if version >= TOPIC_IDS:
                 topic_id = bytes(reader.take(16))
             else:
                 topic = reader.read_compact_string() or ""

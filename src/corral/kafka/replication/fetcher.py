@@ -226,6 +226,10 @@ class Fetcher:
 
     def _write_request(self, out: bytearray, version: int) -> None:
         is_full = self._session_epoch == 0
+        if _native is not None and not is_full and not self._forgotten and version >= fetch_messages.TOPIC_IDS:
+            out += _native.write_incremental_fetch(self, version, self._identity())
+            self._changed.clear()
+            return
         replicas: dict[tuple[str, bytes], list[Partition]] = {}
         for key in self._partitions if is_full else self._changed:
             partition = self._partitions[key]

@@ -77,6 +77,7 @@ class Fetch:
         "_reader",
         "_request",
         "_session",
+        "_timeouts",
         "_turn",
         "_version",
         "_wait_ms",
@@ -97,6 +98,7 @@ class Fetch:
         self._head = head
         self._request = request
         self._session = session
+        self._timeouts = context.timeouts
         self._wait_ms = 0
         self._turn: asyncio.TimerHandle | None = None
         """Set while the request is between two turns of :meth:`_read_in_turns`."""
@@ -116,7 +118,7 @@ class Fetch:
         if self._context.tiers is not None and any(position.reads_store for position, _ in self._reader.results):
             wait_ms = max(wait_ms, self._context.tiers.settings.remote_fetch_max_wait_ms)
         self._wait_ms = wait_ms
-        self._context.timeouts.add(self, wait_ms)
+        self._timeouts.add(self, wait_ms)
         self._answer.on_lost = self._lose
         session.watch(self._reader.results)
         if session.woken:
@@ -189,7 +191,7 @@ class Fetch:
             return
         self._session.request = None
         if self._turn is None:
-            self._context.timeouts.remove(self, self._wait_ms)
+            self._timeouts.remove(self, self._wait_ms)
         else:
             self._turn.cancel()
             self._turn = None

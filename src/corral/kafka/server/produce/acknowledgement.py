@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.partition import ALL_REPLICAS, Partition
 from corral.kafka.server.produce.codec import PartitionResult, encode_result
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from corral.kafka.server.network.connection import PendingResponse
@@ -33,12 +33,12 @@ class Unacknowledged(NamedTuple):
 def respond(timeouts: Timeouts, answer: PendingResponse, version: int, request: Unacknowledged) -> None:
     """Send the response, now or later."""
     if request.waits:
-        _DelayedResponse(timeouts, answer, version, request)
+        DelayedResponse(timeouts, answer, version, request)
     else:
         answer.send((request.response,) if request.response else (), request.throttle_ms)
 
 
-class _DelayedResponse:
+class DelayedResponse:
     """Waits for replicas or for the disk."""
 
     __slots__ = ("_answer", "_missing", "_request", "_response", "_timeouts", "_version")
@@ -47,20 +47,20 @@ class _DelayedResponse:
         self._answer = answer
         self._version = version
         self._request = request
-        self._response = bytearray(request.response)
+        self._response = request.response
         self._missing = {wait[0] for wait in request.waits}
         self._timeouts = timeouts
         timeouts.add(self, request.timeout_ms)
-        acknowledged = self._acknowledged
         when_safe = Partition.when_replicated if request.acks == ALL_REPLICAS else Partition.when_written
         for index, partition, end_offset, leader_epoch in request.waits:
             if partition.leader_epoch == leader_epoch and partition.is_leader:
-                when_safe(partition, end_offset, partial(acknowledged, index))
+                when_safe(partition, end_offset, PartitionWait(self, index))
             else:
                 # The request has taken several turns, and another leader may have replaced the batch meanwhile.
-                acknowledged(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                self.acknowledge(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-    def _acknowledged(self, index: int, code: ErrorCode) -> None:
+    def acknowledge(self, index: int, code: ErrorCode) -> None:
+        """The wait for one result has ended."""
         missing = self._missing
         if index not in missing:
             return
@@ -74,11 +74,31 @@ class _DelayedResponse:
     def time_out(self) -> None:
         """See :class:`~corral.kafka.server.timeouts.Waiting`."""
         for index in tuple(self._missing):
-            self._acknowledged(index, ErrorCode.REQUEST_TIMED_OUT)
+            self.acknowledge(index, ErrorCode.REQUEST_TIMED_OUT)
 
     def _fail(self, index: int, code: ErrorCode) -> None:
         """Overwrite a result. An error without a message has the size of a success."""
         position = self._request.positions[index]
         partition = int.from_bytes(self._response[position : position + 4], signed=True)
         failure = encode_result(PartitionResult("", b"", partition, code), self._version)
+        if not isinstance(self._response, bytearray):
+            self._response = bytearray(self._response)
         self._response[position : position + len(failure)] = failure
+
+
+class PartitionWait:
+    """What a partition calls when one batch is safe, or has failed."""
+
+    __slots__ = ("_index", "_response")
+
+    def __init__(self, response: DelayedResponse, index: int) -> None:
+        self._response = response
+        self._index = index
+
+    def __call__(self, code: ErrorCode) -> None:
+        self._response.acknowledge(self._index, code)
+
+
+if NATIVE is not None:
+    # See ``native/acknowledgement.c``.
+    NATIVE.use_broker_objects(DelayedResponse=DelayedResponse, PartitionWait=PartitionWait)

@@ -99,7 +99,8 @@ int keep_last_write(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
 bool read_slice(PyObject *slice, uint8_t *out) {
     PyObject *file = FIELD(slice, SLICE_FILE), *last_write = SLOT(file, in_file.last_write);
     int64_t position = int_field(slice, SLICE_POSITION), size = int_field(slice, SLICE_SIZE);
-    if (size != PyBytes_GET_SIZE(last_write) || position != int_in(file, in_file.last_write_position))
+    /* A file from the tier store has no last write. */
+    if (!last_write || size != PyBytes_GET_SIZE(last_write) || position != int_in(file, in_file.last_write_position))
         return pread((int)int_in(file, in_file.descriptor), out, (size_t)size, position) == size;
     memcpy(out, PyBytes_AS_STRING(last_write), (size_t)size);
     return true;

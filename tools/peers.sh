@@ -79,6 +79,14 @@ install_program() { # directory, name of the program, package of conda-forge wit
   micromamba create --quiet --yes --prefix "$peers/$1" --channel conda-forge "$3"
 }
 
+install_spark() { # version; only the jars, from Apache's package on PyPI
+  [[ -e "$peers/spark/jars/spark-core_2.13-$1.jar" ]] && return 0
+  rm -rf "${peers:?}/spark"
+  .venv/bin/python -m pip download --disable-pip-version-check --quiet --no-deps --no-cache-dir --dest "$peers/spark" "pyspark==$1"
+  tar -xzf "$peers/spark/pyspark-$1.tar.gz" -C "$peers/spark" --strip-components=2 "pyspark-$1/deps/jars"
+  rm "$peers/spark/pyspark-$1.tar.gz"
+}
+
 install_kerberos() { # corral[kerberos] for the tests; it needs the headers that install_packages brings
   [[ -x .venv/bin/python ]] && ! .venv/bin/python -c "import gssapi" 2>/dev/null || return 0
   .venv/bin/python -m pip install --disable-pip-version-check --quiet --constraint constraints.txt gssapi
@@ -93,6 +101,8 @@ install_jars tools/peers/kafka/pom.xml "$peers/kafka"
 install_jars tools/peers/kafka-4/pom.xml "$peers/kafka-4"
 install_jars tools/peers/kafka-0.11/pom.xml "$peers/kafka-0.11"
 install_jars tools/peers/debezium/pom.xml "$peers/debezium"
+install_jars tools/peers/spark/pom.xml "$peers/spark-packages"
+install_spark 4.1.4
 install_go_modules
 install_program mysql-8.0 mysqld mysql-server=8.0.33
 install_program mysql-8.4 mysqld mysql-server=8.4.2

@@ -188,9 +188,9 @@ static PyObject *keep(KeyOffsets *self, PyObject *args) {
 
 /* The next batch, if compaction needs nothing but its records to decide on it. */
 static bool read_plain_batch(SegmentReader *reader, StoredBatch *batch, int32_t *count) {
-    if (!read_batch(reader, batch)) return false;
-    *count = (int32_t)get32(batch->data + AT_RECORD_COUNT);
-    return !(batch->attributes & (IS_COMPRESSED | IS_TRANSACTIONAL | IS_CONTROL | HAS_HORIZON));
+    if (!read_stored_batch(reader, batch)) return false;
+    *count = (int32_t)get32(batch->data + BATCH_RECORD_COUNT_AT);
+    return !(batch->attributes & (BATCH_CODEC_MASK | BATCH_TRANSACTIONAL | BATCH_CONTROL | BATCH_DELETE_HORIZON));
 }
 
 static PyObject *note_batches(KeyOffsets *self, PyObject *args) {
@@ -203,9 +203,9 @@ static PyObject *note_batches(KeyOffsets *self, PyObject *args) {
     int32_t count;
     for (int64_t done = 0; done < STEP_BYTES && read_plain_batch(&reader, &batch, &count);
          done += batch.size, reader.position += batch.size) {
-        if (batch.last_offset >= first_dirty &&
-            ((long long)self->count + count > key_limit ||
-             note_records(self, batch.data + AT_RECORDS, batch.data + batch.size, count, batch.base_offset) != 1))
+        if (batch.last_offset >= first_dirty && ((long long)self->count + count > key_limit ||
+                                                 note_records(self, batch.data + BATCH_HEADER_BYTES,
+                                                              batch.data + batch.size, count, batch.base_offset) != 1))
             break;
         if (batch.last_offset >= end_offset) end_offset = batch.last_offset + 1;
     }
@@ -216,14 +216,16 @@ static PyObject *note_batches(KeyOffsets *self, PyObject *args) {
 
 /* Writes the header before the records that stay. False if their largest timestamp does not fit into it. */
 static bool pack_header(const StoredBatch *batch, const Kept *kept) {
-    uint8_t *header = kept->body - AT_RECORDS;
-    int64_t largest = batch->max_timestamp, base = (int64_t)get64(batch->data + AT_BASE_TIMESTAMP);
-    if (!(batch->attributes & HAS_APPEND_TIME) && __builtin_add_overflow(base, kept->newest, &largest)) return false;
-    memcpy(header, batch->data, AT_RECORDS);
-    put32(header + AT_LENGTH, (uint32_t)(AT_RECORDS - AT_LEADER_EPOCH + kept->size));
-    put64(header + AT_MAX_TIMESTAMP, (uint64_t)largest);
-    put32(header + AT_RECORD_COUNT, (uint32_t)kept->count);
-    put32(header + AT_CRC, crc32c(header + AT_ATTRIBUTES, (size_t)(AT_RECORDS - AT_ATTRIBUTES + kept->size)));
+    uint8_t *header = kept->body - BATCH_HEADER_BYTES;
+    int64_t largest = batch->max_timestamp, base = (int64_t)get64(batch->data + BATCH_BASE_TIMESTAMP_AT);
+    if (!(batch->attributes & BATCH_LOG_APPEND_TIME) && __builtin_add_overflow(base, kept->newest, &largest))
+        return false;
+    memcpy(header, batch->data, BATCH_HEADER_BYTES);
+    put32(header + BATCH_LENGTH_AT, (uint32_t)(BATCH_HEADER_BYTES - BATCH_LEADER_EPOCH_AT + kept->size));
+    put64(header + BATCH_MAX_TIMESTAMP_AT, (uint64_t)largest);
+    put32(header + BATCH_RECORD_COUNT_AT, (uint32_t)kept->count);
+    put32(header + BATCH_CRC_AT,
+          crc32c(header + BATCH_ATTRIBUTES_AT, (size_t)(BATCH_HEADER_BYTES - BATCH_ATTRIBUTES_AT + kept->size)));
     return true;
 }
 
@@ -245,12 +247,13 @@ static PyObject *keep_batches(KeyOffsets *self, PyObject *args) {
             if (!larger) break;
             out = larger;
         }
-        Kept kept = {.body = out + size + AT_RECORDS, .end_offset = end_offset};
-        if (!keep_records(self, batch.data + AT_RECORDS, batch.data + batch.size, count, batch.base_offset, &kept))
+        Kept kept = {.body = out + size + BATCH_HEADER_BYTES, .end_offset = end_offset};
+        if (!keep_records(self, batch.data + BATCH_HEADER_BYTES, batch.data + batch.size, count, batch.base_offset,
+                          &kept))
             break;
         if (!kept.count) continue;
         if (kept.has_tombstone || !pack_header(&batch, &kept)) break;
-        size += AT_RECORDS + kept.size;
+        size += BATCH_HEADER_BYTES + kept.size;
     }
     close_reader(&reader);
     Py_END_ALLOW_THREADS;

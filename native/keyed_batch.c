@@ -3,7 +3,7 @@
 #include "records.h"
 #include "segment_reader.h"
 
-enum { FORMAT = 2, AT_BASE_SEQUENCE = 53, VARINT_BYTES = 5, RECORD_OVERHEAD = 3 + 4 * VARINT_BYTES };
+enum { VARINT_BYTES = 5, RECORD_OVERHEAD = 3 + 4 * VARINT_BYTES };
 
 /* Of a number from -1 on, which is zigzag-encoded. */
 static uint8_t *write_varint(uint8_t *p, Py_ssize_t number) {
@@ -33,7 +33,7 @@ static uint8_t *write_record(uint8_t *p, Py_ssize_t offset_delta, PyObject *pair
 /* At least the size of the batch; -1 unless the list has pairs of bytes or None. */
 static Py_ssize_t room_for(PyObject *pairs) {
     if (!PyList_Check(pairs) || !Py_SIZE(pairs)) return -1;
-    Py_ssize_t room = AT_RECORDS;
+    Py_ssize_t room = BATCH_HEADER_BYTES;
     for (Py_ssize_t i = 0; i < Py_SIZE(pairs); i++, room += RECORD_OVERHEAD) {
         PyObject *pair = PyList_GET_ITEM(pairs, i);
         if (!PyTuple_Check(pair) || Py_SIZE(pair) != 2) return -1;
@@ -58,24 +58,24 @@ static PyObject *keyed_batch(PyObject *module, PyObject *args) {
     if (room < 0) Py_RETURN_NONE;
     PyObject *batch = PyByteArray_FromStringAndSize(NULL, room);
     if (!batch) return NULL;
-    uint8_t *header = (uint8_t *)PyByteArray_AS_STRING(batch), *end = header + AT_RECORDS;
+    uint8_t *header = (uint8_t *)PyByteArray_AS_STRING(batch), *end = header + BATCH_HEADER_BYTES;
     Py_ssize_t count = Py_SIZE(pairs);
     for (Py_ssize_t i = 0; i < count; i++) end = write_record(end, i, PyList_GET_ITEM(pairs, i));
     put64(header, 0);
-    put32(header + AT_LENGTH, (uint32_t)(end - header - AT_LEADER_EPOCH));
-    put32(header + AT_LEADER_EPOCH, UINT32_MAX);
-    header[AT_MAGIC] = FORMAT;
-    header[AT_ATTRIBUTES] = (uint8_t)((uint16_t)attributes >> 8);
-    header[AT_ATTRIBUTES + 1] = (uint8_t)attributes;
-    put32(header + AT_LAST_OFFSET_DELTA, (uint32_t)(count - 1));
-    put64(header + AT_BASE_TIMESTAMP, (uint64_t)timestamp);
-    put64(header + AT_MAX_TIMESTAMP, (uint64_t)timestamp);
-    put64(header + AT_PRODUCER_ID, (uint64_t)producer_id);
-    header[AT_PRODUCER_EPOCH] = (uint8_t)((uint16_t)epoch >> 8);
-    header[AT_PRODUCER_EPOCH + 1] = (uint8_t)epoch;
-    put32(header + AT_BASE_SEQUENCE, (uint32_t)sequence);
-    put32(header + AT_RECORD_COUNT, (uint32_t)count);
-    put32(header + AT_CRC, crc32c(header + AT_ATTRIBUTES, (size_t)(end - header - AT_ATTRIBUTES)));
+    put32(header + BATCH_LENGTH_AT, (uint32_t)(end - header - BATCH_LEADER_EPOCH_AT));
+    put32(header + BATCH_LEADER_EPOCH_AT, UINT32_MAX);
+    header[BATCH_MAGIC_AT] = BATCH_MAGIC;
+    header[BATCH_ATTRIBUTES_AT] = (uint8_t)((uint16_t)attributes >> 8);
+    header[BATCH_ATTRIBUTES_AT + 1] = (uint8_t)attributes;
+    put32(header + BATCH_LAST_OFFSET_DELTA_AT, (uint32_t)(count - 1));
+    put64(header + BATCH_BASE_TIMESTAMP_AT, (uint64_t)timestamp);
+    put64(header + BATCH_MAX_TIMESTAMP_AT, (uint64_t)timestamp);
+    put64(header + BATCH_PRODUCER_ID_AT, (uint64_t)producer_id);
+    header[BATCH_PRODUCER_EPOCH_AT] = (uint8_t)((uint16_t)epoch >> 8);
+    header[BATCH_PRODUCER_EPOCH_AT + 1] = (uint8_t)epoch;
+    put32(header + BATCH_BASE_SEQUENCE_AT, (uint32_t)sequence);
+    put32(header + BATCH_RECORD_COUNT_AT, (uint32_t)count);
+    put32(header + BATCH_CRC_AT, crc32c(header + BATCH_ATTRIBUTES_AT, (size_t)(end - header - BATCH_ATTRIBUTES_AT)));
     if (PyByteArray_Resize(batch, end - header) < 0) Py_CLEAR(batch);
     return batch;
 }

@@ -114,6 +114,4 @@ static PyMethodDef methods[] = {
     {NULL},
 };
 
-int add_records(PyObject *module) {
-    return add_keyed_batch(module) < 0 || add_message_codec(module) < 0 ? -1 : PyModule_AddFunctions(module, methods);
-}
+int add_records(PyObject *module) { return PyModule_AddFunctions(module, methods); }

@@ -29,8 +29,4 @@ typedef struct {
 /* Returns false unless the data is exactly `count` well-formed records. */
 bool summarize(const uint8_t *p, const uint8_t *end, int64_t count, int64_t base_timestamp, Summary *summary);
 
-/* The module gets these with the functions of `records.c`. */
-int add_keyed_batch(PyObject *module);
-int add_message_codec(PyObject *module);
-
 #endif

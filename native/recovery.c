@@ -10,7 +10,7 @@ enum { STEP_BYTES = 16 << 20, STEP_ENTRIES = 1 << 16, OFFSET_ENTRY = 8, TIME_ENT
 
 /* The most batches that a step can select. */
 static size_t step_entries(const SegmentReader *reader) {
-    long long most = reader->end > reader->position ? (reader->end - reader->position) / AT_RECORDS + 1 : 1;
+    long long most = reader->end > reader->position ? (reader->end - reader->position) / BATCH_HEADER_BYTES + 1 : 1;
     return most < STEP_ENTRIES ? (size_t)most : STEP_ENTRIES;
 }
 
@@ -28,7 +28,7 @@ static PyObject *index_batches(PyObject *module, PyObject *args) {
     uint8_t *times = offsets + capacity * OFFSET_ENTRY;
     Py_BEGIN_ALLOW_THREADS;
     StoredBatch batch;
-    for (int64_t done = 0; done < STEP_BYTES && offset_count < capacity && read_batch(&reader, &batch);
+    for (int64_t done = 0; done < STEP_BYTES && offset_count < capacity && read_stored_batch(&reader, &batch);
          done += batch.size, reader.position += batch.size) {
         if (batch.base_offset < next || batch.last_offset >= limit) break;
         if (batch.last_offset - base > INT32_MAX || reader.position > INT32_MAX) break;
@@ -66,7 +66,7 @@ static PyObject *skip_leader_epoch(PyObject *module, PyObject *args) {
     if (!PyArg_ParseTuple(args, "iLLL", &reader.descriptor, &reader.position, &reader.end, &epoch)) return NULL;
     Py_BEGIN_ALLOW_THREADS;
     StoredBatch batch;
-    while (read_header(&reader, &batch) && (int32_t)get32(batch.data + AT_LEADER_EPOCH) <= epoch)
+    while (read_header(&reader, &batch) && (int32_t)get32(batch.data + BATCH_LEADER_EPOCH_AT) <= epoch)
         reader.position += batch.size;
     close_reader(&reader);
     Py_END_ALLOW_THREADS;
@@ -75,7 +75,7 @@ static PyObject *skip_leader_epoch(PyObject *module, PyObject *args) {
 
 /* A batch that Python has to replay: its position and its header. */
 typedef struct {
-    uint8_t position[8], header[AT_RECORDS];
+    uint8_t position[8], header[BATCH_HEADER_BYTES];
 } Selected;
 
 /* The latest batches of a producer that have one epoch, and are all in one transaction or all in none. */
@@ -95,8 +95,8 @@ static Run *run_of(Run *runs, size_t mask, uint64_t producer_id) {
 
 /* Where a batch goes: in the place of one that the producer's state would have forgotten by now, or at the end. */
 static size_t place_of(Run *run, const StoredBatch *batch, size_t *count) {
-    uint32_t epoch = get16(batch->data + AT_PRODUCER_EPOCH);
-    uint32_t kind = batch->attributes & IS_CONTROL ? 0 : epoch << 8 | (batch->attributes & IS_TRANSACTIONAL) | 1;
+    uint32_t epoch = get16(batch->data + BATCH_PRODUCER_EPOCH_AT);
+    uint32_t kind = batch->attributes & BATCH_CONTROL ? 0 : epoch << 8 | (batch->attributes & BATCH_TRANSACTIONAL) | 1;
     if (!kind || kind != run->kind) {
         run->kind = kind;
         run->followers = 0;
@@ -121,11 +121,11 @@ static PyObject *select_producer_batches(PyObject *module, PyObject *args) {
     if (selected && runs) {
         Py_BEGIN_ALLOW_THREADS;
         for (StoredBatch batch; count < capacity && read_header(&reader, &batch); reader.position += batch.size) {
-            uint64_t producer_id = get64(batch.data + AT_PRODUCER_ID);
+            uint64_t producer_id = get64(batch.data + BATCH_PRODUCER_ID_AT);
             if (producer_id > INT64_MAX) continue;
             Selected *entry = &selected[place_of(run_of(runs, slots - 1, producer_id), &batch, &count)];
             put64(entry->position, (uint64_t)reader.position);
-            memcpy(entry->header, batch.data, AT_RECORDS);
+            memcpy(entry->header, batch.data, BATCH_HEADER_BYTES);
         }
         qsort(selected, count, sizeof *selected, by_position);
         close_reader(&reader);
@@ -140,12 +140,12 @@ static PyObject *select_producer_batches(PyObject *module, PyObject *args) {
 }
 
 static bool has_right_timestamp(const StoredBatch *batch) {
-    int32_t count = (int32_t)get32(batch->data + AT_RECORD_COUNT);
-    if (batch->attributes & HAS_APPEND_TIME || !count) return true;
+    int32_t count = (int32_t)get32(batch->data + BATCH_RECORD_COUNT_AT);
+    if (batch->attributes & BATCH_LOG_APPEND_TIME || !count) return true;
     Summary summary;
-    return !(batch->attributes & IS_COMPRESSED) &&
-           summarize(batch->data + AT_RECORDS, batch->data + batch->size, count,
-                     (int64_t)get64(batch->data + AT_BASE_TIMESTAMP), &summary) &&
+    return !(batch->attributes & BATCH_CODEC_MASK) &&
+           summarize(batch->data + BATCH_HEADER_BYTES, batch->data + batch->size, count,
+                     (int64_t)get64(batch->data + BATCH_BASE_TIMESTAMP_AT), &summary) &&
            summary.largest_timestamp == batch->max_timestamp;
 }
 
@@ -157,7 +157,8 @@ static PyObject *skip_right_timestamps(PyObject *module, PyObject *args) {
     if (!PyArg_ParseTuple(args, "iLLLL", &reader.descriptor, &reader.position, &reader.end, &until, &largest))
         return NULL;
     Py_BEGIN_ALLOW_THREADS;
-    for (StoredBatch batch; reader.position < until && read_batch(&reader, &batch) && has_right_timestamp(&batch);
+    for (StoredBatch batch;
+         reader.position < until && read_stored_batch(&reader, &batch) && has_right_timestamp(&batch);
          reader.position += batch.size)
         if (batch.max_timestamp > largest) largest = batch.max_timestamp;
     close_reader(&reader);

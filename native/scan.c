@@ -1,9 +1,9 @@
 /* Looks for a batch in a segment, from a position that an index gives: see `Segment.find`. */
-#include "segment_reader.h"
+#include "record_batch.h"
 
 #include <unistd.h>
 
-enum { BATCH_HEADER = 61, LENGTH_END = 12, MAGIC_AT = 16, MAGIC = 2, SCAN_BYTES = 4096 };
+enum { SCAN_BYTES = 4096 };
 
 static PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
@@ -19,14 +19,15 @@ static PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t count)
     int64_t start = position;
     ssize_t held = 0;
     while (position < size) {
-        if (position + BATCH_HEADER > start + held) {
+        if (position + BATCH_HEADER_BYTES > start + held) {
             start = position;
             held = pread(descriptor, data, sizeof data, position);
-            if (held < BATCH_HEADER) Py_RETURN_FALSE;
+            if (held < BATCH_HEADER_BYTES) Py_RETURN_FALSE;
         }
         const uint8_t *header = data + (position - start);
-        int64_t length = (int32_t)get32(header + 8), end = position + LENGTH_END + length;
-        if (header[MAGIC_AT] != MAGIC || length < BATCH_HEADER - LENGTH_END || end > size) Py_RETURN_FALSE;
+        int64_t length = (int32_t)get32(header + 8), end = position + BATCH_LENGTH_END + length;
+        if (header[BATCH_MAGIC_AT] != BATCH_MAGIC || length < BATCH_HEADER_BYTES - BATCH_LENGTH_END || end > size)
+            Py_RETURN_FALSE;
         int64_t first = (int64_t)get64(header);
         if (first < 0 || first > INT64_MAX - INT32_MAX) Py_RETURN_FALSE;
         if (first + (int32_t)get32(header + 23) >= offset || end > limit)
@@ -43,4 +44,4 @@ static PyMethodDef methods[] = {
     {NULL},
 };
 
-int add_scan(PyObject *module) { return PyModule_AddFunctions(module, methods) < 0 ? -1 : add_recovery(module); }
+int add_scan(PyObject *module) { return PyModule_AddFunctions(module, methods); }

@@ -27,21 +27,26 @@ static const uint8_t *peek(SegmentReader *reader, int64_t size) {
 }
 
 bool read_header(SegmentReader *reader, StoredBatch *batch) {
-    const uint8_t *data = reader->position < reader->end ? peek(reader, AT_RECORDS) : NULL;
-    if (!data || data[AT_MAGIC] != FORMAT) return false;
-    int64_t size = AT_LEADER_EPOCH + (int64_t)(int32_t)get32(data + AT_LENGTH), base = (int64_t)get64(data);
-    int32_t delta = (int32_t)get32(data + AT_LAST_OFFSET_DELTA);
-    if (size < AT_RECORDS || size > reader->end - reader->position) return false;
+    const uint8_t *data = reader->position < reader->end ? peek(reader, BATCH_HEADER_BYTES) : NULL;
+    if (!data || data[BATCH_MAGIC_AT] != FORMAT) return false;
+    int64_t size = BATCH_LEADER_EPOCH_AT + (int64_t)(int32_t)get32(data + BATCH_LENGTH_AT), base = (int64_t)get64(data);
+    int32_t delta = (int32_t)get32(data + BATCH_LAST_OFFSET_DELTA_AT);
+    if (size < BATCH_HEADER_BYTES || size > reader->end - reader->position) return false;
     if (base < 0 || base >= INT64_MAX - INT32_MAX || delta < 0) return false;
-    *batch = (StoredBatch){
-        data, size, base, base + delta, (int64_t)get64(data + AT_MAX_TIMESTAMP), get16(data + AT_ATTRIBUTES)};
+    *batch = (StoredBatch){data,
+                           size,
+                           base,
+                           base + delta,
+                           (int64_t)get64(data + BATCH_MAX_TIMESTAMP_AT),
+                           get16(data + BATCH_ATTRIBUTES_AT)};
     return true;
 }
 
-bool read_batch(SegmentReader *reader, StoredBatch *batch) {
+bool read_stored_batch(SegmentReader *reader, StoredBatch *batch) {
     if (!read_header(reader, batch) || batch->size > LARGEST_BATCH) return false;
     const uint8_t *data = batch->data = peek(reader, batch->size);
-    return data && crc32c(data + AT_ATTRIBUTES, (size_t)(batch->size - AT_ATTRIBUTES)) == get32(data + AT_CRC);
+    return data && crc32c(data + BATCH_ATTRIBUTES_AT, (size_t)(batch->size - BATCH_ATTRIBUTES_AT)) ==
+                       get32(data + BATCH_CRC_AT);
 }
 
 void close_reader(SegmentReader *reader) { PyMem_RawFree(reader->buffer); }

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import gc
+import os
 import random
 import sys
 from collections import Counter
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -13,6 +15,7 @@ import pytest
 from corral.kafka.log import leader_append
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.results import Origin
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data as messages
 from corral.kafka.records.batch import TRANSACTIONAL, BatchHeader
 from corral.kafka.records.compression import Codec
@@ -21,13 +24,16 @@ from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.security.acls import Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.server.fetch.reader import FetchReader
 from corral.kafka.server.produce.handler import Produce
+from tests.support.kafka.batch_requests import outcomes, request_of
 from tests.support.kafka.data_path import Client, Server, frame_of, in_python
 from tests.support.kafka.mutated_batches import mutated_batch
 from tests.support.kafka.native_appends import state_of
 from tests.support.kafka.record_batches import batch, marker
 from tests.support.kafka.replica_cluster import ReplicaCluster
+from tests.support.kafka.running_broker import fetch_request, values_of
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
 TOPIC_IDS = {"replicated": b"r" * 16, "single": b"s" * 16}
@@ -316,3 +322,54 @@ def test_no_reference_is_leaked(tmp_path: Path) -> None:
     # The first run fills caches. Each has more than 500 requests.
     before, after = run("first"), run("second")
     assert all(abs(late - early) < 100 for early, late in zip(before, after, strict=True)), (before, after)
+
+
+@pytest.fixture(params=[nullcontext, in_python], ids=["compiled", "python"])
+def client(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Client]:
+    """Of a broker with three partitions, each of which has had two batches written and read."""
+    with request.param():
+        cluster = ReplicaCluster(tmp_path)
+        cluster.start(1)
+        for index in range(3):
+            cluster.lead(1, 0, [1], replicas=[1], index=index)
+        client = Client(Server(cluster.brokers[1], has_authorizer=True))
+        for offset in range(2):
+            assert produce(client, b"old") == [(0, offset)] * 3
+            assert values_of(fetch(client, offset)) == [(offset, b"old")]
+        yield client
+        cluster.close()
+
+
+def produce(client: Client, value: bytes) -> list[tuple[int, int]]:
+    client.write(frame_of(request_of(*[batch(value)] * 3), 9))
+    return outcomes(messages.ProduceResponse.decode(client.responses()[0], 9, 5))
+
+
+def fetch(client: Client, offset: int) -> messages.FetchPartitionData:
+    client.write(frame_of(fetch_request("t", offset), 12))
+    return messages.FetchResponse.decode(client.responses()[0], 12, 5).responses[0].partitions[0]
+
+
+def test_a_failed_write_fails_only_its_partition(client: Client) -> None:
+    log = client.server.broker.partition(index=1).log
+    with log.active_segment.file().path.open("rb") as read_only:
+        os.dup2(read_only.fileno(), log.active_segment.file().descriptor)
+    assert produce(client, b"new") == [(0, 2), (ErrorCode.KAFKA_STORAGE_ERROR, -1), (0, 2)]
+    assert log.end_offset == 2
+
+
+def test_a_changed_acl_holds_for_the_next_request(client: Client) -> None:
+    client.server.acls.replace(
+        Pattern(ResourceType.TOPIC, "t"), (Entry("User:bob", "*", Operation.ALL, Permission.ALLOW),)
+    )
+    for _ in range(2):
+        assert produce(client, b"new") == [(ErrorCode.TOPIC_AUTHORIZATION_FAILED, -1)] * 3
+        assert fetch(client, 1).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+
+def test_a_truncated_batch_is_not_served_from_memory(client: Client) -> None:
+    partition = client.server.broker.partition()
+    partition.log.truncate_to(1)
+    # Python writes a batch that cannot be changed in place.
+    partition.append(batch(b"new"), 0)
+    assert values_of(fetch(client, 1)) == [(1, b"new")]

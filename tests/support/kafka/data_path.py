@@ -147,6 +147,7 @@ class Client:
     is_blocked = False
 
     def __init__(self, server: Server, principal: str = "User:alice") -> None:
+        self.server = server
         self.connection: Any = Connection(server, "PLAINTEXT")
         self.connection.principal = principal
         self.connection._loop = server.broker.loop

@@ -513,7 +513,6 @@ class PartitionLog:
 
     def _truncate_to(self, offset: int, reason: str) -> None:
         end = self._segments.cut(offset, self._config.file_delete_delay_ms)
-        self._segments.active.file().last_write = b""
         # Consumers may have read records below the high watermark.
         level = logging.WARNING if end < self.high_watermark else logging.INFO
         log.log(

@@ -111,7 +111,7 @@ def test_requests_that_kafka_refuses(tmp_path: Path) -> None:
     async def test() -> None:
         async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
             await client.create_topic("t", 2, retention_ms=-1)
-            # The broker now knows the pattern of such requests, and has a fast path for them.
+            # After the first batch of a segment, the C extension appends.
             assert outcomes(await client.ask(request_of(SMALL), 9)) == [(0, 0)]
             orphan = packed(record(0), attributes=TRANSACTIONAL, producer_id=5, producer_epoch=0, base_sequence=0)
             refused = (ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, -1)

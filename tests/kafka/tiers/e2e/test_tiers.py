@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import threading
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -247,7 +248,10 @@ def test_settings_that_do_not_go_together_are_refused(tmp_path: Path, monkeypatc
             assert list((tmp_path / "store").rglob("*.json"))
             changes = {"remote_storage_enable": "false", "remote_log_delete_on_disable": "true"}
             assert await configure(client, **changes) == (0, None)
-            await until(lambda: not list((tmp_path / "store").rglob("*.json")))
+            # Unlike rglob, os.walk skips a directory that is deleted meanwhile.
+            await until(
+                lambda: not any(name.endswith(".json") for *_, names in os.walk(tmp_path / "store") for name in names)
+            )
             # What was under way then does not stay.
             may_describe.set()
             await until(has_described.is_set)

@@ -6,7 +6,13 @@ import random
 
 import pytest
 
-from corral.kafka.records.json_lines import NewRecord, RecordFormatError, format_record, parse_record
+from corral.kafka.records.json_lines import (
+    NewRecord,
+    RecordFormatError,
+    format_record,
+    parse_plain_record,
+    parse_record,
+)
 from tests.support.random_records import random_record
 
 
@@ -56,3 +62,19 @@ def test_the_output_of_kcat_and_rpk_is_read():
 def test_what_would_be_changed_is_refused(line, message):
     with pytest.raises(RecordFormatError, match=message):
         parse_record(line)
+    assert parse_plain_record(line) is None
+
+
+def test_the_fast_path_reads_what_the_full_parser_reads():
+    rng = random.Random(2)
+    texts = ['"a"', '"\\ud800"', '"\udcff"', "null", "true", "-1", "0", "1.10", "2147483648", "9" * 5000, "[]", "{}"]
+    texts += ['{"a":"b","a":"c"}', '{"a":null}', '{"\udcff":"b"}', '{"a":1.10}', '["a","b"]', '{"a":"\udcff"}']
+    names = ["value"] * 3 + ["key", "headers", "timestamp", "partition", "topic", "payload", "key_base64"]
+    fast = 0
+    for _ in range(5000):
+        fields = ",".join(f'"{rng.choice(names)}":{rng.choice(texts)}' for _ in range(rng.randint(1, 3)))
+        line = f"{{{fields}}}" + rng.choice(["", "\r\n", "\n", "{}", "\x0c"])
+        if record := parse_plain_record(line):
+            fast += 1
+            assert record == parse_record(line), line
+    assert fast > 100

@@ -7,10 +7,10 @@ import itertools
 import json
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from corral.cli.messaging.input_file import InputError
-from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_record
+from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_plain_record, parse_record
 from corral.schemas.files import AvroReader
 from corral.schemas.json_values import Cell, to_json, to_plain
 from corral.schemas.protobuf_fields import read_fields
@@ -27,10 +27,12 @@ from corral.system.json_text import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from corral.cli.messaging.input_file import InputFile
     from corral.cli.messaging.schema_options import Encoders
+
+T = TypeVar("T")
 
 FORMATS: Final = ("lines", "json", "csv", "avro", "protobuf", "file")
 _CSV_SEPARATORS: Final = ",;\t|"
@@ -96,7 +98,7 @@ class RecordReader:
 
     def read_json(self) -> Iterator[NewRecord]:
         """Each JSON document is a value, and so is each element of an array."""
-        for text in self._documents():
+        for text in self._documents(_whole_document):
             _check_utf8(text)
             yield NewRecord(
                 self._encoders.encode_text("key", self._key_of_json(text)), self._encoders.encode_json(text)
@@ -105,20 +107,24 @@ class RecordReader:
     def read_envelopes(self) -> Iterator[NewRecord]:
         """Each JSON object describes a whole record."""
         encode = self._encoders.encode_part if self._encoders.has_schemas else None
-        for text in self._documents():
+        for text in self._documents(_whole_document if encode else _plain_record_or_document):
+            if isinstance(text, NewRecord):
+                yield text
+                continue
             try:
                 yield parse_record(text, encode)
             except RecordFormatError as error:
                 hint = " (if the JSON is the value itself, use --input-format json)" if '"value"' not in text else ""
                 raise InputError(f"{error}{hint}") from None
 
-    def _documents(self) -> Iterator[str]:
+    def _documents(self, read_line: Callable[[str], T | None]) -> Iterator[T | str]:
+        """The text of each document, or what ``read_line`` makes of an object that has a line of its own."""
         pending: list[str] = []
         depth = number = 0
         for number, line in enumerate(self._source.lines(""), 1):
-            if not pending and line[0] == "{" and is_document(line):
+            if not pending and line[0] == "{" and (whole := read_line(line)) is not None:
                 self.place = f"line {number}"
-                yield line.rstrip()
+                yield whole
                 continue
             pending.append(line)
             bare = STRING.sub("", line)
@@ -242,6 +248,14 @@ class RecordReader:
             yield NewRecord(None, self._source.binary.read())
         else:
             yield NewRecord(None, self._encoders.encode_json("".join(self._source.lines())))
+
+
+def _whole_document(line: str) -> str | None:
+    return line.rstrip() if is_document(line) else None
+
+
+def _plain_record_or_document(line: str) -> NewRecord | str | None:
+    return parse_plain_record(line) or _whole_document(line)
 
 
 def _read_size(stream: Any) -> int | None:

@@ -254,7 +254,10 @@ class _Completion:
 
     def __call__(self, record: NewRecord) -> NewRecord:
         common = self._common
-        if self._adds_nothing and record.partition is None:
+        if self._adds_nothing and (
+            record.partition is None
+            or (self._keeps_partitions and self._keep_partition(record.partition, record.key) == record.partition)
+        ):
             return record
         key = record.key if common.key is None else common.key
         headers = (*common.headers, *record.headers)

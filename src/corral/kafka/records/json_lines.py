@@ -27,6 +27,9 @@ _FIELDS: Final = _IGNORED | {
     *(f"{part}{suffix}" for part in ("key", "value") for suffix in ("", "_base64", "_schema_id", "_message")),
 }
 _HEADER_FIELDS: Final = frozenset({"name", "name_base64", "key", "value", "value_base64"})
+_PLAIN_FIELDS: Final = _IGNORED | {"partition", "timestamp", "headers", "key", "value"}
+_decode_pairs: Final = json.JSONDecoder(object_pairs_hook=tuple).raw_decode
+"""Objects become tuples of pairs, which show a repeated name. Arrays become lists."""
 _dumps: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
@@ -95,6 +98,39 @@ def _format_bytes(name: str, data: bytes | None) -> dict[str, str | None]:
         return {name: None if data is None else data.decode()}
     except UnicodeDecodeError:
         return {f"{name}_base64": base64.b64encode(data or b"").decode()}
+
+
+def parse_plain_record(text: str) -> NewRecord | None:
+    """The fast path of :func:`parse_record`, for the usual lines. None for all other text, valid or not."""
+    try:
+        pairs, end = _decode_pairs(text)
+        if type(pairs) is not tuple or text[end:].strip(" \t\r\n"):
+            return None
+        fields = dict(pairs)
+        if len(fields) != len(pairs) or not _PLAIN_FIELDS.issuperset(fields):
+            return None
+        key, value, headers = fields.get("key"), fields["value"], fields.get("headers", ())
+        timestamp, partition = fields.get("timestamp"), fields.get("partition")
+        if (
+            type(headers) is not tuple
+            or not (timestamp is None or (type(timestamp) is int and 0 <= timestamp < 1 << 63))
+            or not (partition is None or (type(partition) is int and 0 <= partition < 1 << 31))
+        ):
+            return None
+        if value is not None and type(value) is not str:
+            value = dict(members(text))["value"]
+        if headers:
+            headers = tuple([(name.encode().decode(), content.encode()) for name, content in headers])
+        return NewRecord(
+            None if key is None else key.encode(),
+            None if value is None else value.encode(),
+            headers,
+            timestamp,
+            partition,
+        )
+    except (ValueError, KeyError, AttributeError, RecursionError):
+        # AttributeError: a key or a header's value is not a string.
+        return None
 
 
 def parse_record(text: str, encode: Callable[[JsonPart], bytes | None] | None = None) -> NewRecord:

@@ -199,6 +199,12 @@ def test_csv_comes_back_and_spreadsheets_keep_text(topic):
     assert "offset 2 of partition 0: its value has the new field more" in topic.run("consume", "--csv", None, 1).stderr
 
 
+def test_a_field_named_like_a_column_of_the_record_keeps_its_name(topic):
+    table = b"@timestamp,message\n2026-01-31T12:00:00Z,hello\n"
+    topic.produce(table, "--csv")
+    assert topic.consume("--csv") == table
+
+
 def test_avro_with_files(topic, broker, tmp_path):
     (tmp_path / "order.avsc").write_text(json.dumps(ORDER))
     with (tmp_path / "orders.avro").open("wb") as file:

@@ -114,7 +114,8 @@ class CsvFormatter:
         cells = dict(zip(_RECORD_COLUMNS, own, strict=True)) | fields
         text = self._line([self._null if (cell := cells.get(name)) is None else cell for name in self._columns])
         if self._start is not None:
-            names = [name.removeprefix("@") if name in _RECORD_COLUMNS else name for name in self._columns]
+            # A value may have a field such as @timestamp itself, as in Logstash's events.
+            names = [name[1:] if name in _RECORD_COLUMNS and name not in fields else name for name in self._columns]
             text, self._start = self._start + self._line(names) + text, None
         try:
             return text.encode(errors="surrogateescape")

@@ -194,7 +194,8 @@ def _summarize(task: Task) -> str:
     summary = f"{task.name}: {counts.processed + counts.processedWithError:,} records stored"
     if counts.processedWithError:
         summary += f" ({counts.processedWithError:,} of them without a value that is wrong)"
-    summary += f", {counts.thrownAway:,} thrown away, {counts.unparseable:,} cannot be read"
+    reasons = " (tombstones, or filtered by `where` or by time)" if counts.thrownAway else ""
+    summary += f", {counts.thrownAway:,} thrown away{reasons}, {counts.unparseable:,} cannot be read"
     if task.missed:
         summary += f", {task.missed:,} deleted by the topic before they were read"
     if counts.processedWithError or counts.unparseable:

@@ -28,7 +28,11 @@ RULES: Final = {
         Rule("--client-configuration --acl --overwrite", needs="--zookeeper"),
     ),
     "broker": (Rule("--zookeeper-port", excludes="--zookeeper"),),
-    "cluster init": (Rule(f"--at {_SSH}", needs="--on"), Rule("--address", excludes="--on")),
+    "cluster init": (
+        Rule(f"--at {_SSH}", needs="--on"),
+        Rule("--address --secure", excludes="--on"),
+        Rule("--secure", needs="--kraft"),
+    ),
     "cluster status": (Rule("--bootstrap-server", excludes="TARGET"), Rule(_SSH, needs="TARGET")),
     "console": (Rule("--role", needs="--new-user"),),
     "doctor": (Rule("--bootstrap-server --zookeeper", excludes="TARGET"), Rule("--zookeeper", excludes="-b")),

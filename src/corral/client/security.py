@@ -30,6 +30,8 @@ _ALWAYS_READ: Final = frozenset(
         "security.protocol",
         "sasl.mechanism",
         "sasl.jaas.config",
+        # One file can serve for brokers and for their controllers.
+        "bootstrap.servers",
     }
 )
 """Settings that are understood, or whose every value leads to the same."""

@@ -12,10 +12,12 @@ import click
 
 from corral.cli.clusters.member_table import print_members
 from corral.cli.clusters.options import listen_options, remote_options, target_argument
+from corral.cli.combinations import given_options
 from corral.cli.files.options import print_json
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
 from corral.cli.messaging.output import print_rows
 from corral.cli.reporter import TERMINAL
+from corral.ops.cluster.broker_access import own_access
 from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
 from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster, write_nodes
 from corral.ops.cluster.control import ask_all, restart_in_turn, start_all, stop_all
@@ -25,6 +27,7 @@ from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_listen_errors
 from corral.ops.cluster.remote_files import plan_files, write_remotely
 from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_ANSWERS, Condition
+from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import ServerArguments
@@ -34,6 +37,7 @@ DEFAULT_SIZE: Final = 3
 """Brokers and servers. Two of three suffice."""
 SYNC_LIMIT_S: Final = 60.0
 """How long ``start`` waits until all replicas are in sync."""
+_CREDENTIALS: Final = "--command-config -X"
 
 
 @click.group()
@@ -61,6 +65,12 @@ def cluster() -> None:
     is_flag=True,
     help="Write the files of Kafka 4 nodes, which need no other service. --servers of the brokers are controllers too.",
 )
+@click.option(
+    "--secure",
+    is_flag=True,
+    help="With --kraft: demand TLS and SCRAM on all ports, and enforce ACLs."
+    " DIRECTORY/admin.properties has the login of a super user.",
+)
 @listen_options
 @click.option(
     "--on",
@@ -82,6 +92,7 @@ def init(
     brokers: int | None,
     servers: int | None,
     kraft: bool,
+    secure: bool,
     host: str,
     base_port: int | None,
     hosts: str | None,
@@ -97,14 +108,22 @@ def init(
     host = host.removeprefix("[").removesuffix("]")
     with explain_listen_errors(host):
         ports = choose_ports(host, brokers + (1 if kraft else PORTS_PER_MEMBER) * servers, base_port)
-        if kraft:
+        addresses = ",".join(f"{bracketed(host)}:{port}" for port in ports[:brokers])
+        if secure:
+            # Imported here because the other commands of this group do not need a node's code.
+            from corral.ops.cluster.security_files import ADMIN_PROPERTIES, LISTENER, secure_nodes
+
+            write_nodes(directory, host, ports[brokers:], ports[:brokers], LISTENER)
+            secure_nodes(directory, host, addresses)
+            addresses += f" with --command-config {shlex.quote(str(directory / ADMIN_PROPERTIES))}"
+        elif kraft:
             write_nodes(directory, host, ports[brokers:], ports[:brokers])
         else:
             write_cluster(directory, host, ports_of_members(ports[brokers:]), ports[:brokers])
     for name, path in cluster_configurations(directory).items():
         click.echo(f"{name}: see {path}")
     click.echo(f"Start them: corral cluster start {shlex.quote(str(directory))}")
-    click.echo(f"Connect:    {','.join(f'{bracketed(host)}:{port}' for port in ports[:brokers])}")
+    click.echo(f"Connect:    {addresses}")
 
 
 def _controllers(given: int | None, nodes: int) -> int:
@@ -210,7 +229,8 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
     """Print what is wrong with a cluster and what to do, and then a table of its brokers.
 
     TARGET can also be the server.properties of one of the brokers, or HOST:PORT. Without a TARGET, the brokers at
-    --bootstrap-server are asked, of any cluster that speaks Kafka's protocol.
+    --bootstrap-server are asked, of any cluster that speaks Kafka's protocol. A secured cluster that is named by its
+    files is asked with a broker's own identity.
 
     The exit status is 0 if all is well, 1 if something is missing but clients can work, and 2 if some clients cannot.
     """
@@ -220,9 +240,11 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
             raise click.BadParameter(f"{target} does not exist, and is not HOST:PORT", param_hint="TARGET")
         properties, target = replace(properties, bootstrap_servers=str(target)), None
     if target is None or (target.is_file() and is_broker_file(target)):
-        if target is not None:
+        if target is not None and given_options(_CREDENTIALS):
             address = program_of(ServerArguments((str(target),)), is_to_run=False).address
             properties = replace(properties, bootstrap_servers=str(address))
+        elif target is not None:
+            properties = own_access(BrokerArguments(target).read().config)
         try:
             with explain_errors(cluster):
                 found = inspect_cluster(properties).to_json()
@@ -233,6 +255,8 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
             sys.exit(Condition.FAILING)
         print_report(found, as_json=as_json)
         sys.exit(Condition[found["condition"].upper()])
+    for option in given_options(_CREDENTIALS):
+        raise click.UsageError(f"{option} does not apply to {target}: its brokers are asked with their own identity")
     members = members_of(target, remote, cluster_configurations)
     healths = ask_all(members)
     found = describe_members(members, healths, target)

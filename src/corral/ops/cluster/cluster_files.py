@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 COORDINATION: Final = "zookeeper"
 BROKERS: Final = "brokers"
 PROPERTIES: Final = "server.properties"
+PLAINTEXT: Final = "PLAINTEXT"
 
 
 def write_cluster(directory: Path, host: str, servers: list[Ports], brokers: Sequence[int]) -> None:
@@ -31,13 +32,16 @@ def write_cluster(directory: Path, host: str, servers: list[Ports], brokers: Seq
     _write_brokers(directory, host, brokers, coordination)
 
 
-def write_nodes(directory: Path, host: str, controllers: Sequence[int], brokers: Sequence[int]) -> None:
+def write_nodes(
+    directory: Path, host: str, controllers: Sequence[int], brokers: Sequence[int], listener: str = PLAINTEXT
+) -> None:
     """Write the files of Kafka 4 nodes. The first ones are controllers too, on the ports in ``controllers``.
 
     Raises OSError, as :func:`write_cluster` does.
     """
     _check_empty(directory)
-    _write_brokers(directory.absolute(), host, brokers, [f"{bracketed(host)}:{port}" for port in controllers])
+    voters = [f"{bracketed(host)}:{port}" for port in controllers]
+    _write_brokers(directory.absolute(), host, brokers, voters, listener)
 
 
 def _check_empty(directory: Path) -> None:
@@ -45,29 +49,39 @@ def _check_empty(directory: Path) -> None:
         raise FileExistsError(f"{directory.absolute()} is not empty")
 
 
-def _write_brokers(directory: Path, host: str, ports: Sequence[int], coordination: str | list[str]) -> None:
+def _write_brokers(
+    directory: Path, host: str, ports: Sequence[int], coordination: str | list[str], listener: str = PLAINTEXT
+) -> None:
     for number, port in enumerate(ports, 1):
         home = directory / BROKERS / str(number)
         home.mkdir(parents=True)
-        text = broker_properties(number, f"{bracketed(host)}:{port}", str(home / "data"), coordination, len(ports))
+        address = f"{bracketed(host)}:{port}"
+        text = broker_properties(number, address, str(home / "data"), coordination, len(ports), listener=listener)
         (home / PROPERTIES).write_text(text, "ascii")
 
 
-def _membership(number: int, address: str, coordination: str | list[str]) -> list[str]:
+def _membership(number: int, endpoint: str, coordination: str | list[str]) -> list[str]:
     if isinstance(coordination, str):
-        return [f"broker.id={number}", f"listeners=PLAINTEXT://{address}", f"zookeeper.connect={coordination}"]
+        return [f"broker.id={number}", f"listeners={endpoint}", f"zookeeper.connect={coordination}"]
     votes = number <= len(coordination)
     return [
         f"process.roles=broker{',controller' if votes else ''}",
         f"node.id={number}",
-        f"listeners=PLAINTEXT://{address}{f',CONTROLLER://{coordination[number - 1]}' if votes else ''}",
+        f"listeners={endpoint}{f',CONTROLLER://{coordination[number - 1]}' if votes else ''}",
         "controller.listener.names=CONTROLLER",
         f"controller.quorum.voters={','.join(f'{n}@{voter}' for n, voter in enumerate(coordination, 1))}",
     ]
 
 
 def broker_properties(
-    number: int, address: str, logs: str, coordination: str | list[str], brokers: int, rack: str | None = None
+    number: int,
+    address: str,
+    logs: str,
+    coordination: str | list[str],
+    brokers: int,
+    rack: str | None = None,
+    *,
+    listener: str = PLAINTEXT,
 ) -> str:
     """The configuration of one of some ``brokers``, with settings that lose nothing when one of three fails.
 
@@ -76,7 +90,7 @@ def broker_properties(
     replicas = min(brokers, 3)
     in_sync = 2 if replicas == 3 else 1
     lines = [
-        *_membership(number, address, coordination),
+        *_membership(number, f"{listener}://{address}", coordination),
         f"log.dirs={escaped(logs)}",
         *([] if rack is None else ["# The copies of a partition go to different racks.", f"broker.rack={rack}"]),
         "",

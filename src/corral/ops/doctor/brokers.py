@@ -7,15 +7,15 @@ import json
 import socket
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
-from urllib.parse import urlsplit
 
 from corral.client.addresses import parse_hosts
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.properties import ClientProperties
-from corral.kafka.client.tls_properties import ClientTls
 from corral.kafka.log.dirs.directory import LOCK_FILE
 from corral.kafka.metadata.topic_configs import TopicConfigs
+from corral.kafka.metadata.znodes import Registration
 from corral.ops.broker_metadata import metadata_client
+from corral.ops.cluster.broker_access import own_access
 from corral.ops.cluster.inspection import inspect_cluster
 from corral.ops.cluster.report import Condition
 from corral.ops.doctor import machine
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.kafka.server.config import BrokerConfig, Reading
-    from corral.system.tls.contexts import TlsSettings
 
 _LOCAL: Final = ("localhost", "127.0.0.1", "::1")
 _CLOCK_MAX_S: Final = 2.0
@@ -180,7 +179,7 @@ async def _check_registrations(config: BrokerConfig) -> list[Finding]:
                             "run chrony or systemd-timesyncd on all machines",
                         )
                     )
-                places = {(url.hostname, url.port) for url in map(urlsplit, registered["endpoints"])}
+                places = {(at.host, at.port) for at in Registration.decode(int(name), znode.data).endpoints}
                 if int(name) == own_id and not places & own_places:
                     others = ", ".join(f"{host}:{port}" for host, port in sorted(places, key=str))
                     found.append(
@@ -222,19 +221,8 @@ def _check_listeners(config: BrokerConfig, path: Path) -> Iterator[Finding]:
     yield from _check_advertised(config, is_running=is_running)
     if not is_running:
         return
-    open_to_all = [
-        each for each in config.network.addresses if not config.network.protocol(each.listener).startswith("SASL")
-    ]
-    if open_to_all:
-        address = open_to_all[0]
-        settings = _own_access(config.tls_of(address.listener))
-        yield from check_cluster(str(Address(reachable(address.host), address.port)), settings)
-    else:
-        yield advice(
-            "all listeners want a login, so the other brokers and the partitions were not checked",
-            "problems of the cluster are not in this list",
-            "run corral doctor HOST:PORT --command-config FILE, with the settings of a client",
-        )
+    access = own_access(config)
+    yield from check_cluster(access.bootstrap_servers, access)
 
 
 def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Finding]:
@@ -256,13 +244,6 @@ def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Fin
             "clients reach the broker first, and then wait in vain",
             "set advertised.listeners to a name and port that all clients and brokers can reach",
         )
-
-
-def _own_access(tls: TlsSettings | None) -> ClientProperties:
-    """Properties for a client that shows the certificate of this broker."""
-    if tls is None:
-        return ClientProperties()
-    return ClientProperties(security_protocol="SSL", tls_settings=ClientTls(replace(tls, checks_host_names=False)))
 
 
 def check_cluster(address: str, properties: ClientProperties | None = None) -> Iterator[Finding]:

@@ -205,6 +205,24 @@ def test_a_field_named_like_a_column_of_the_record_keeps_its_name(topic):
     assert topic.consume("--csv") == table
 
 
+def test_settings_of_librdkafka_are_obeyed_or_refused(topic, broker):
+    topic.produce("a" * 100_000, "-X compression.codec=gzip -X acks=1")
+    assert topic.values() == [b"a" * 100_000]
+    small = Topic(broker, max_message_bytes=2000)
+    small.produce("a" * 100_000, "-X compression.type=gzip")
+    assert "use --compression" in topic.produce("a", "-X compression.type=gzip -z lz4", status=2)
+    assert "use --from" in topic.run("consume", "-X auto.offset.reset=latest", None, 2).stderr
+    assert "use --group" in topic.run("consume", "-X group.id=g", None, 2).stderr
+    assert topic.consume("-X auto.offset.reset=earliest --format %S") == b"100000"
+
+
+def test_likely_mistakes_are_named(topic, broker):
+    topic.produce('{"name": "a"}')
+    assert "as @1797560000000" in topic.run("consume", "--from 1797560000000", None, 1).stderr
+    assert topic.run("consume", "--csv --columns @key,name,nmae", None, 0).stderr.endswith("such a field: nmae\n")
+    assert "a compacted topic needs keys" in Topic(broker, cleanup_policy="compact").produce("a", status=1)
+
+
 def test_avro_with_files(topic, broker, tmp_path):
     (tmp_path / "order.avsc").write_text(json.dumps(ORDER))
     with (tmp_path / "orders.avro").open("wb") as file:

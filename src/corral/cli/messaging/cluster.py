@@ -188,6 +188,14 @@ def load_properties(path: Path | None, overrides: Mapping[str, str] | None = Non
     return properties
 
 
+def refuse_replaced_setting(name: str, value: str, option: str) -> None:
+    """Raise click.UsageError if ``-X`` gives a setting another value than the one that an option decides."""
+    for override in click.get_current_context().params["overrides"]:
+        key, _, given = override.partition("=")
+        if key == name and given.lower() != value.lower():
+            raise click.UsageError(f"-X {override} would have no effect: use {option}")
+
+
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """The options that name a cluster; the command gets a :class:`Cluster`."""
 

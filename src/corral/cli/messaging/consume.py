@@ -10,7 +10,7 @@ import click
 
 from corral.cli.combinations import Rule, enforce
 from corral.cli.csv_output import spreadsheet_option
-from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
+from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
 from corral.cli.messaging.output import counted, printable, progress, split_names, topic_hint_option
 from corral.cli.messaging.output_formats import (
     BinaryFormatter,
@@ -131,6 +131,8 @@ def consume(
         hint = ": -f is --follow, and a template needs --format" if follow else ": name one topic"
         raise click.UsageError(f"{extra!r} is one argument too many{hint}")
     enforce(*_RULES)
+    refuse_replaced_setting("group.id", group or "", "--group")
+    refuse_replaced_setting("auto.offset.reset", "earliest", "--from")
     if group and chosen:
         raise click.UsageError("the group decides which partitions this member reads: leave out --partition")
     form = "json" if as_json else "csv" if as_csv else form
@@ -180,6 +182,9 @@ def consume(
         raise click.ClickException(f"{error.message}; {counted(reading.count)} printed") from None
     finally:
         reading.close()
+    if isinstance(formatter, CsvFormatter) and reading.count and formatter.unseen_columns:
+        names = ", ".join(sorted(formatter.unseen_columns))
+        click.echo(f"Warning: these columns are empty, because no value has such a field: {names}", err=True)
 
 
 def _write_to_terminal(data: bytes) -> int:

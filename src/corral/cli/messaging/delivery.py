@@ -62,6 +62,9 @@ class Delivery:
         if partitioner is not None:
             required["partitioner"] = PARTITIONERS[partitioner]
         defaults = {"queue.buffering.max.kbytes": _QUEUED_KIB, "batch.size": self._batch_bytes}
+        if cluster.properties.tuning.get("acks") in ("0", "1"):
+            # librdkafka refuses idempotence without acks=all.
+            defaults["enable.idempotence"] = False
         self._producer = make_producer(cluster.properties, defaults, required)
         self.partition_count = self._await_topic()
 
@@ -170,13 +173,15 @@ class Delivery:
             return zlib.crc32(key) % self.partition_count
         return partition_for_key(key, self.partition_count)
 
-    def _delivered(self, place: str, error: KafkaError | None, _: Message) -> None:
+    def _delivered(self, place: str, error: KafkaError | None, message: Message) -> None:
         if error is None:
             self.written += 1
             return
         self.failed += 1
         if self._first_error is None:
             hint = self._size_hint if error.name() == "MSG_SIZE_TOO_LARGE" else ""
+            if error.name() == "INVALID_RECORD" and message.key() is None:
+                hint = "; a compacted topic needs keys: see --key, --key-separator and --key-field"
             self._first_error = f"{place}: {explain(error)}{hint}"
 
     def _wait(self) -> None:

@@ -88,6 +88,8 @@ class CsvFormatter:
         self, columns: tuple[str, ...], null: str, decoders: Decoders | None, *, for_spreadsheet: bool
     ) -> None:
         self._columns = columns
+        self.unseen_columns = set(columns) - set(_RECORD_COLUMNS)
+        """Chosen columns that no value has had so far."""
         self._takes_all_fields = False
         self._null = null
         self._decoders = decoders
@@ -103,6 +105,7 @@ class CsvFormatter:
         record = _readable(self._decoders, record)
         key, value = (None if data is None else data.decode(errors="surrogateescape") for data in record[2:4])
         fields = _fields_of(value)
+        self.unseen_columns.difference_update(fields)
         if not self._columns:
             self._columns = tuple(fields or _RECORD_COLUMNS)
             self._takes_all_fields = bool(fields)

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 _UNIT_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _AGE: Final = re.compile(r"(\d+)(ms|s|m|h|d)")
+_TIME_LIKE: Final = 10**12
+"""In milliseconds it is the year 2001. Taken as an offset, such a time would skip all records."""
 _ENDS: Final = {"beginning": EARLIEST, "start": EARLIEST, "earliest": EARLIEST, "end": LATEST, "latest": LATEST}
 
 
@@ -109,6 +111,10 @@ def find_offsets(
         wanted = {key: max(0, origin + position.distance) for key, origin in origins.items()}
     else:
         assert position.offset is not None
+        if position.offset > max(_TIME_LIKE, *(end for _, end in ranges.values())):
+            raise click.ClickException(
+                f"{position.text} is read as an offset, which no partition has; write milliseconds as @{position.text}"
+            )
         wanted = dict.fromkeys(ranges, 0 if position.offset == EARLIEST else position.offset)
     # LATEST is also the result for a time after the last record.
     return {key: ranges[key].end if offset == LATEST else ranges[key].clamp(offset) for key, offset in wanted.items()}

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import click
 
 from corral.cli.combinations import Rule, enforce, given_options
-from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
+from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
 from corral.cli.messaging.delivery import PARTITIONERS, Delivery, DeliveryError
 from corral.cli.messaging.input_file import InputError, InputFile
 from corral.cli.messaging.input_formats import FORMATS, Layout, RecordReader
@@ -164,6 +164,12 @@ def produce(
     schemas are the latest of the subjects TOPIC-value and TOPIC-key. A schema file is added to the registry.
     """
     enforce(*_RULES)
+    for setting in ("compression.type", "compression.codec"):
+        if not given_options("--compression") and cluster.properties.tuning.get(setting) in COMPRESSIONS:
+            compression = cluster.properties.tuning[setting]
+        refuse_replaced_setting(setting, compression, "--compression")
+    if partitioner is not None:
+        refuse_replaced_setting("partitioner", PARTITIONERS[partitioner], "--partitioner")
     layout = Layout(null="" if has_empty_nulls else null, has_null_keys=has_empty_nulls, **options)
     if len(layout.csv_separator or ",") != 1:
         raise click.BadParameter("it must be one character", param_hint="--csv-separator")

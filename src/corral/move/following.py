@@ -10,16 +10,18 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any
 
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.errors import ErrorCode
 from corral.move.acls import copy_acls, read_acls
 from corral.move.checkpoints.topic import read_notes, write_notes
 from corral.move.client import MoveClient
 from corral.move.group_offsets import read_groups
 from corral.move.inventory import change_settings
 from corral.move.quotas import apply_quotas, fetch_quotas
-from corral.move.topic_settings import NOT_COPIED
+from corral.move.topic_settings import NOT_COPIED, is_optional
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Container, Mapping
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.plan import Plan
@@ -63,9 +65,8 @@ class Following:
             changed = changes(notes.get(inherited_key, inherited) | notes.get(own_key, own), inherited | own)
             known = plan.existing[name].all_settings if name in plan.existing else {}
             changed = {key: value for key, value in changed.items() if key in known or key in own}
-            if changed:
-                await asyncio.to_thread(change_settings, self._target, name, changed)
-                copied[name] = sorted(changed)
+            if changed and (accepted := await asyncio.to_thread(self._change, name, changed, known)):
+                copied[name] = sorted(accepted)
                 log.info("%s: changed settings copied: %s", name, ", ".join(copied[name]))
             news |= {key: now for key, now in ((own_key, own), (inherited_key, inherited)) if notes.get(key) != now}
         if self._has_quotas:
@@ -74,6 +75,22 @@ class Following:
         if self._has_rights:
             await asyncio.to_thread(self._copy_acls, plan)
         return copied
+
+    def _change(self, topic: str, changed: Mapping[str, str | None], listed: Container[str]) -> list[str]:
+        """Returns the settings that the target has taken. One for a feature that it lacks must not block the move."""
+        try:
+            change_settings(self._target, topic, changed)
+        except ClientError as error:
+            optional = [key for key in sorted(changed) if is_optional(key, listed)]
+            if error.code != ErrorCode.INVALID_CONFIG or not optional:
+                raise
+            if len(changed) == 1:
+                log.warning("%s loses %s=%s: %s", topic, optional[0], changed[optional[0]], error)
+                return []
+            parts = [{key: changed[key] for key in changed.keys() - optional}]
+            parts += [{key: changed[key]} for key in optional]
+            return [key for part in parts if part for key in self._change(topic, part, listed)]
+        return list(changed)
 
     async def _copy_quotas(
         self, client: MoveClient, notes: Mapping[tuple[str, ...], Any], news: dict[tuple[str, ...], Any]

@@ -10,7 +10,7 @@ from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs
 from corral.kafka.admin.group_offsets import HAS_MEMBERS, GroupOffset, alter_group_offsets, fetch_group_offsets
 from corral.kafka.admin.groups import Group as ListedGroup
 from corral.kafka.admin.groups import GroupType, describe_group, list_groups
-from corral.kafka.client.errors import UnsupportedError
+from corral.kafka.client.errors import ClientError, UnsupportedError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
 from corral.move.client import MoveClient, with_client
@@ -106,14 +106,23 @@ def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[PartitionK
             if isinstance(error, UnsupportedError) and group.kind == GroupType.SHARE:
                 raise MoveError(f"{action}: {client.address} has no share groups")
             raise error.about(f"{action} at {client.address}")
-        if group.settings:
-            changes = {ConfigResource(ConfigType.GROUP, group.name): group.settings}
-            for error in (await alter_configs(client, changes)).split()[1].values():
-                if error.is_retriable:
-                    raise error
-                # The group can work without them, and a cluster with other limits would refuse them for ever.
-                log.warning(
-                    "%s refuses the settings %s of the group %s: %s", client.address, group.settings, group.name, error
-                )
+        # A limit may depend on another setting, so the refused ones get a second turn.
+        refused = await _store_settings(client, group, group.settings)
+        for key, error in (await _store_settings(client, group, refused)).items():
+            # The group can work without it, and a cluster with other limits would refuse it for ever.
+            setting = f"{key}={group.settings[key]}"
+            log.warning("the group %s loses %s at %s: %s", group.name, setting, client.address, error)
 
     with_client(endpoint, store)
+
+
+async def _store_settings(client: MoveClient, group: Group, keys: Iterable[str]) -> dict[str, ClientError]:
+    """Returns the refused ones. Each has its own request, because a broker takes all of a request or nothing."""
+    refused = {}
+    for key in keys:
+        changes = {ConfigResource(ConfigType.GROUP, group.name): {key: group.settings[key]}}
+        for error in (await alter_configs(client, changes)).split()[1].values():
+            if error.is_retriable:
+                raise error
+            refused[key] = error
+    return refused

@@ -18,7 +18,7 @@ from corral.move.errors import MoveError
 from corral.move.topic_settings import is_inherited
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Container, Iterable, Mapping
 
     from corral.kafka.admin.cluster import ClusterState
     from corral.kafka.admin.results import Results
@@ -64,13 +64,26 @@ def read_cluster(endpoint: ClientProperties) -> ClusterState:
     return with_client(endpoint, describe_cluster)
 
 
+def _is_glob(pattern: str) -> bool:
+    """Names of topics have none of these characters."""
+    return any(sign in pattern for sign in "*?[")
+
+
+def describe_absent(endpoint: ClientProperties, patterns: Iterable[str], topics: Container[str]) -> list[str]:
+    """A message for each plain name that is not among the topics. Brokers hide those that a user may not describe."""
+    return [
+        f"{endpoint.bootstrap_servers} has no topic {name} that can be moved, or this user lacks the ACL Describe"
+        for name in sorted(set(patterns))
+        if not _is_glob(name) and name not in topics
+    ]
+
+
 def read_topics(endpoint: ClientProperties, patterns: Iterable[str]) -> dict[str, Topic]:
     """The topics that match a pattern, apart from those of the brokers themselves."""
     wanted = frozenset(patterns)
     if not wanted:
         return {}
-    # Names of topics have none of these characters.
-    globs = [pattern for pattern in wanted if any(sign in pattern for sign in "*?[")]
+    globs = list(filter(_is_glob, wanted))
     found = {
         name: topic
         for name, topic in read_cluster(endpoint).topics.items()

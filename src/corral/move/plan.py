@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.topics import NewTopic
 from corral.move.client import CLIENT_ID
-from corral.move.inventory import add_partitions, create_topics, read_cluster, read_ends, read_topics
+from corral.move.inventory import add_partitions, create_topics, describe_absent, read_cluster, read_ends, read_topics
 from corral.move.topic_settings import COPIED_BY, TargetDefaults, batch_limit, losses, time_rules
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Mapping
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import PartitionKey
@@ -54,7 +54,7 @@ class Plan:
 def make_plan(
     source: ClientProperties,
     target: ClientProperties,
-    patterns: Iterable[str],
+    patterns: Collection[str],
     *,
     is_begun: bool = False,
     created: Collection[str] = (),
@@ -65,6 +65,7 @@ def make_plan(
     """
     topics = read_topics(source, patterns)
     plan = Plan(topics, read_ends(source, topics.values()), read_topics(target, topics))
+    plan.warnings += describe_absent(source, patterns, topics)
     written = {} if is_begun else read_ends(target, plan.existing.values())
     for name in sorted({topic for (topic, _), (first, end) in written.items() if end > first}):
         plan.warnings.append(f"{name} has records at the target already; the copies come after them")

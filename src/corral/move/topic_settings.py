@@ -11,7 +11,7 @@ from corral.move.client import with_client
 from corral.move.copy.batches import NO_LIMIT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Container, Iterator, Mapping
 
     from corral.kafka.client.properties import ClientProperties
 
@@ -55,6 +55,11 @@ def is_inherited(key: str, *, is_default: bool) -> bool:
     return key in _CONTENT or not (is_default or key in NOT_COPIED or key == _FORMAT_VERSION)
 
 
+def is_optional(key: str, listed: Container[str]) -> bool:
+    """Whether a cluster that lists these settings may lack the feature of this one."""
+    return key not in listed or key.startswith(_TIERS)
+
+
 def time_rules(settings: Mapping[str, str]) -> dict[str, str]:
     """The settings by which a topic replaces or refuses timestamps."""
     return {key: settings[key] for key, free in NO_TIME_RULES.items() if settings.get(key, free) != free}
@@ -90,12 +95,21 @@ class TargetDefaults:
         self._target = target
         self._topic = topic
         self._replicas = replicas
+        self._unlisted: dict[tuple[str, str], bool] = {}
 
     @cached_property
     def values(self) -> dict[str, str]:
         """The default of each setting; empty if the cluster does not tell. Raises ClientError, MoveError."""
         defaults, _ = self._validate({})
         return defaults
+
+    def has_setting(self, key: str, value: str) -> bool:
+        """Brokers list some settings only for topics that have them, so those are tried. Raises ClientError."""
+        if key in self.values or not self.values:
+            return True
+        if (key, value) not in self._unlisted:
+            self._unlisted[key, value] = self._validate({key: value})[1] == ErrorCode.NONE
+        return self._unlisted[key, value]
 
     @cached_property
     def _has_tiers(self) -> bool:
@@ -134,7 +148,7 @@ class TargetDefaults:
         if settings.get("remote.storage.enable") == "true" and not self._has_tiers:
             settings = {key: value for key, value in settings.items() if not key.startswith(_TIERS)}
             warnings.append(f"{topic} keeps all records on the brokers' disks: the target has no tiered storage")
-        unknown = sorted(settings.keys() - defaults.keys()) if defaults else []
+        unknown = sorted(key for key, value in settings.items() if not self.has_setting(key, value))
         warnings += [f"{topic} loses {key}={settings[key]}: the target does not have this setting" for key in unknown]
         settings = {key: value for key, value in settings.items() if key not in unknown}
         if int((defaults | settings).get(_MIN_ISR, "1")) > replicas:

@@ -23,7 +23,7 @@ from corral.move.copy.time_rules import TimeRules, suspended_rules
 from corral.move.copy.writing import TakenOverError
 from corral.move.errors import MoveError
 from corral.move.following import Following
-from corral.move.inventory import OPEN_WAIT_S, describe_open, read_settled_ends
+from corral.move.inventory import OPEN_WAIT_S, describe_absent, describe_open, read_settled_ends
 from corral.move.opposite import fetch_copied_ends
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
@@ -308,6 +308,7 @@ class Worker:
             ends, hidden = await asyncio.to_thread(read_settled_ends, self._source, topics, self._wait_s)
             self._until = {place: end for place, (_, end) in ends.items()}
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
+            self._unread += describe_absent(self._source, self._patterns, plan.topics)
         self._place(plan)
 
     async def _update_target(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:

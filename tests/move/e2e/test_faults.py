@@ -6,6 +6,7 @@ import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
+from functools import partial
 
 import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
@@ -18,6 +19,7 @@ from corral.move.client import with_client
 from corral.move.copy import fetching, reading
 from corral.move.copy.writing import produce
 from corral.move.errors import PartitionError
+from corral.move.group_offsets import Group, commit
 from corral.move.inventory import change_settings
 from corral.move.verify import consuming
 from corral.move.worker import Worker
@@ -273,6 +275,45 @@ def test_a_streams_group_moves_with_its_settings_once_it_is_empty(brokers):
     heartbeat(target, "streams", "app", "__app", 0)
     assert target.groups()["app"].offsets == {("__app", 0): 7}
     wait_until(lambda: settings_of(target, "app", ConfigResource.Type.GROUP)["streams.num.standby.replicas"] == "1")
+
+
+def test_settings_that_a_broker_lists_only_if_they_are_set_travel(brokers):
+    key = "errors.deadletterqueue.group.enable"
+    brokers[0].create_topic("unlisted")
+    change_settings(endpoint(brokers[0]), "unlisted", {key: "true"})
+    wait_until(lambda: key in settings_of(brokers[0], "unlisted"))
+    move(brokers, "unlisted", "run", "--once")
+    assert settings_of(brokers[1], "unlisted")[key] == "true"
+
+
+def test_a_new_setting_that_the_target_refuses_does_not_block_the_move(brokers, tmp_path, caplog):
+    with Broker(remote_log_storage_system_enable="true", remote_log_storage_location=tmp_path.as_uri()) as source:
+        pair = source, brokers[1]
+        source.create_topic("later")
+        move(pair, "later", "run", "--once")
+        change_settings(endpoint(source), "later", {"remote.storage.enable": "true", "retention.ms": "-1"})
+        wait_until(lambda: settings_of(source, "later")["retention.ms"] == "-1")
+        write(source, "later", range(3))
+        output = move(pair, "later", "run", "--once")
+    assert "3 records copied" in output
+    assert "later loses remote.storage.enable=true" in output + caplog.text
+    wait_until(lambda: settings_of(brokers[1], "later")["retention.ms"] == "-1")
+
+
+def test_a_group_loses_only_the_setting_that_the_target_refuses(brokers):
+    target = brokers[1]
+    target.create_topic("partly")
+    settings = {"of.a.later.version": "1", "share.isolation.level": "read_committed"}
+    commit(endpoint(target), Group("partly", "share", {}, settings=settings), {("partly", 0): 0})
+    stored = partial(settings_of, target, "partly", ConfigResource.Type.GROUP)
+    wait_until(lambda: stored()["share.isolation.level"] == "read_committed")
+
+
+def test_a_named_topic_that_the_source_does_not_show_is_an_error(brokers):
+    brokers[0].create_topic("named")
+    for arguments in (("run", "--once"), ("verify",)):
+        assert "has no topic other" in move(brokers, "named", *arguments, "--topic", "other", status=1)
+    move(brokers, "named", "verify")
 
 
 def test_a_newer_format_is_refused(brokers):

@@ -96,6 +96,16 @@ def test_resume_refuses_a_topic_with_other_records(brokers, tmp_path):
     assert "other records" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
 
 
+def test_resume_does_not_take_deleted_records_for_restored_ones(brokers, tmp_path):
+    source = brokers[0]
+    source.create_topic("emptied")
+    fill(source, "emptied", range(10))
+    command("backup", tmp_path, "-b", source.address, "--topic", "emptied")
+    delete_records(source, ("emptied", 0), 10)
+    output = command("restore", tmp_path, "-b", source.address, "--yes", "--resume", status=3)
+    assert "has deleted the offsets below 10" in output
+
+
 def test_a_restore_repeats_no_record_after_errors(brokers, tmp_path):
     source, target = brokers
     source.create_topic("retried", max_message_bytes=2000)

@@ -199,7 +199,7 @@ def restore(
             with progress("checking", total, is_alone=True) as advance:
                 job = TopicRestore(archive, _endpoint(cluster), chosen, plan.groups, settings, advance, resume=resume)
             _preview(job)
-            missing += [message for topic in job.topics for message in topic.contents.missing]
+            missing += [message for topic in job.topics for message in topic.contents.missing] + job.missing
 
         def write_znodes(title: str, *, dry_run: bool) -> None:
             if znodes is not None and coordination is not None:

@@ -24,6 +24,7 @@ from corral.move.copy.time_rules import suspended_rules
 from corral.move.errors import MoveError
 from corral.move.estimate import make_estimate
 from corral.move.group_offsets import read_groups
+from corral.move.inventory import describe_absent
 from corral.move.plan import make_plan
 from corral.move.quotas import fetch_quotas
 from corral.move.status import Status
@@ -299,4 +300,5 @@ def verify(
     warnings = state.history()
     if state.other_topics:
         warnings.append(f"not part of this move, and not compared: {', '.join(state.other_topics)}")
-    _report(warnings, [f"partitions that are not the same: {different}"] if different else [])
+    errors = [f"partitions that are not the same: {different}"] if different else []
+    _report(warnings, [*describe_absent(source, patterns, state.topics), *errors])

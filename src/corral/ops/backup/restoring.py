@@ -12,7 +12,7 @@ from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.errors import ClientError
 from corral.move.errors import MoveError
 from corral.move.group_offsets import commit
-from corral.move.inventory import change_settings, create_topics, read_cluster, read_topics
+from corral.move.inventory import change_settings, create_topics, read_cluster, read_ends, read_topics
 from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules
 from corral.ops.backup.appending import Appender
 from corral.ops.backup.archive import BackupError, record_objects
@@ -97,6 +97,13 @@ class TopicRestore:
                 f"these topics exist at {target.bootstrap_servers}: {', '.join(self.existing)};"
                 " delete them, or choose others with --topic"
             )
+        self.missing = [
+            f"{name}-{partition}: {target.bootstrap_servers} has deleted the offsets below {first}, and --resume does"
+            " not write them again: delete the topic, and restore again"
+            for (name, partition), (first, _) in read_ends(target, self.existing.values()).items()
+            if first
+        ]
+        """A message for each partition that will lack records of the backup."""
         places = {(topic.name, partition) for topic in topics for partition in range(len(topic.partitions))}
         self.groups = [
             replace(group, offsets=offsets)
@@ -107,7 +114,7 @@ class TopicRestore:
         self.warnings: list[str] = []
         brokers = len(read_cluster(target).brokers)
         defaults = TargetDefaults(target, topics[0].name, min(topics[0].replication_factor, brokers))
-        if unknown := sorted(overrides.keys() - defaults.values.keys() if defaults.values else ()):
+        if unknown := sorted(key for key, value in overrides.items() if not defaults.has_setting(key, value)):
             raise BackupError(f"--config: topics at {target.bootstrap_servers} have no setting {', '.join(unknown)}")
         for topic in topics:
             there, partitions = self.existing.get(topic.name), len(topic.partitions)

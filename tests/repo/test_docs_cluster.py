@@ -7,15 +7,13 @@ import re
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
+from corral.testing import Broker
 from tests.support.paths import REPOSITORY
+from tests.support.schema_registry import schema_registry
 from tests.support.waiting import wait_until
-
-if TYPE_CHECKING:
-    from corral.testing import BrokerAddress
 
 pytestmark = pytest.mark.slow
 
@@ -78,16 +76,28 @@ def test_the_commands_of_the_page(tmp_path: Path) -> None:
         run("corral cluster stop shop")
 
 
-def test_the_commands_of_the_page_on_topics(kafka_shared: BrokerAddress) -> None:
+@pytest.fixture
+def servers():
+    with Broker() as broker, schema_registry() as registry:
+        yield broker, registry
+
+
+def test_the_commands_of_the_page_on_topics(servers, tmp_path: Path) -> None:
+    broker, registry = servers
+    (tmp_path / "invoices.csv").write_text("id\n7\n")
+    (tmp_path / "invoice.avsc").write_text(
+        '{"type": "record", "name": "I", "fields": [{"name": "id", "type": "long"}]}'
+    )
     typed = ["two apples", "2 pears"]
     environment = {
         **os.environ,
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-        "CORRAL_BOOTSTRAP": kafka_shared,
+        "CORRAL_BOOTSTRAP": broker.address,
     }
     for command, expected in steps((DOCS / "kafka" / "topics.md").read_text(encoding="utf-8")):
         done = subprocess.run(
-            ["bash", "-c", command],
+            ["bash", "-c", command.replace("http://localhost:8081", registry)],
+            cwd=tmp_path,
             env=environment,
             input="".join(f"{line}\n" for line in typed),
             capture_output=True,
@@ -101,4 +111,4 @@ def test_the_commands_of_the_page_on_topics(kafka_shared: BrokerAddress) -> None
             expected = [line for line in expected if line not in typed and "Ctrl-D" not in line]
         printed = (done.stdout + done.stderr).splitlines()
         assert set(expected) <= set(printed), f"{command}: {printed}"
-    assert {each.value for each in kafka_shared.broker.records("copy")} == {line.encode() for line in typed}
+    assert {each.value for each in broker.records("copy")} == {line.encode() for line in typed}

@@ -107,8 +107,8 @@ class RecordReader:
     def read_envelopes(self) -> Iterator[NewRecord]:
         """Each JSON object describes a whole record."""
         encode = self._encoders.encode_part if self._encoders.has_schemas else None
-        read_line: Callable[[str], NewRecord | str | None] = _whole_document if encode else _plain_record_or_document
-        for text in self._documents(read_line):
+        documents: Iterator[NewRecord | str] = self._documents(_whole_document if encode else _plain_record_or_document)
+        for text in documents:
             if isinstance(text, NewRecord):
                 yield text
                 continue

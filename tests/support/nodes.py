@@ -19,6 +19,13 @@ if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
 
 HOST = "127.0.0.1"
+AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+MODULES = {"PLAIN": "plain.PlainLoginModule", "SCRAM-SHA-512": "scram.ScramLoginModule"}
+
+
+def jaas(mechanism: str, user: str, password: str, more: str = "") -> str:
+    module = f"org.apache.kafka.common.security.{MODULES[mechanism]}"
+    return f'{module} required username="{user}" password="{password}" {more};'
 
 
 class Nodes:

@@ -12,15 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from corral.kafka.metadata.znodes import ZnodeDataError, config_path, decode_config, sanitize
 from corral.kafka.security.acl_store import decode_entries, znode_path
-from corral.kafka.security.acls import (
-    CLUSTER_NAME,
-    EVERYTHING,
-    AclTable,
-    Operation,
-    Pattern,
-    PatternType,
-    ResourceType,
-)
+from corral.kafka.security.acls import CLUSTER_PATTERNS, AclTable, Operation, ResourceType
 from corral.kafka.security.authorizer import Authorizer
 from corral.kafka.security.scram import encode_credential
 from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rules
@@ -44,11 +36,6 @@ log = logging.getLogger(__name__)
 
 _ANONYMOUS: Final = "User:ANONYMOUS"
 _SCRAM_ITERATIONS: Final = 4096
-_CLUSTER_PATTERNS: Final = (
-    Pattern(ResourceType.CLUSTER, CLUSTER_NAME),
-    Pattern(ResourceType.CLUSTER, EVERYTHING),
-    *(Pattern(ResourceType.CLUSTER, CLUSTER_NAME[: end + 1], PatternType.PREFIXED) for end in range(len(CLUSTER_NAME))),
-)
 
 
 class _Subject(NamedTuple):
@@ -77,7 +64,7 @@ class _ScramUsers:
 
 
 class ListenerAdmission:
-    """See :class:`corral.node.gate.Admission`."""
+    """The security of one listener."""
 
     def __init__(
         self, listener: ControllerListener, config: BrokerConfig, read: Callable[[str], bytes], machine: Machine
@@ -102,7 +89,7 @@ class ListenerAdmission:
             log.warning("connections.max.reauth.ms has no effect on the controller listener %s", listener.name)
         needs_certificate = listener.tls is not None and listener.tls.client_certificates == "need"
         has_authorizer = self._config.authorizer.authorizer_class_name is not None
-        if has_authorizer and not listener.mechanisms and not needs_certificate and self._allows(_ANONYMOUS, ""):
+        if has_authorizer and not listener.mechanisms and not needs_certificate and self.allows(_ANONYMOUS, ""):
             log.warning(
                 "every client that reaches the listener %s can change ACLs and users, because %s has ClusterAction."
                 " Give the listener SASL, or TLS with ssl.client.auth=required",
@@ -110,7 +97,7 @@ class ListenerAdmission:
             )
 
     async def admit(self, preamble: Preamble, mechanism: str | None) -> None:
-        """See :class:`corral.node.gate.Admission`."""
+        """Authenticate and authorize a connection. Raises RefusedError, and other OSErrors."""
         mechanisms = self._listener.mechanisms
         if mechanism is not None and mechanism in mechanisms:
             principal = await self._authenticate(preamble, mechanism)
@@ -120,8 +107,8 @@ class ListenerAdmission:
                 f"the listener {self._listener.name} {offered}, and the client uses {mechanism or 'none'}"
             )
         else:
-            principal = self._owner_of_certificate(preamble)
-        if not self._allows(principal, preamble.peer_host):
+            principal = self.owner_of_certificate(preamble)
+        if not self.allows(principal, preamble.peer_host):
             raise RefusedError(
                 f"{principal} lacks ClusterAction on the cluster; add it to super.users in the controllers' files"
             )
@@ -134,14 +121,18 @@ class ListenerAdmission:
                 preamble.send(Frame.TOKEN, exchange.answer(token))
             return f"User:{self.authentication.user_of(exchange)}"
         except AuthenticationError as error:
-            self.authentication.limited_log.warn(
-                f"controller {preamble.peer_host}", "%s fails to authenticate: %.200s", preamble.peer_host, error
-            )
-            await asyncio.sleep(self._config.authentication.connection_failed_authentication_delay_ms / 1000)
-            # The client does not learn whether the user exists.
-            raise RefusedError(f"authentication with {mechanism} has failed") from None
+            raise RefusedError(await self.refuse(preamble, mechanism, error)) from None
 
-    def _owner_of_certificate(self, preamble: Preamble) -> str:
+    async def refuse(self, preamble: Preamble, mechanism: str, error: AuthenticationError) -> str:
+        """Log and delay a failed authentication. Returns what the client is told: not whether the user exists."""
+        self.authentication.limited_log.warn(
+            f"controller {preamble.peer_host}", "%s fails to authenticate: %.200s", preamble.peer_host, error
+        )
+        await asyncio.sleep(self._config.authentication.connection_failed_authentication_delay_ms / 1000)
+        return f"authentication with {mechanism} has failed"
+
+    def owner_of_certificate(self, preamble: Preamble) -> str:
+        """The principal of a connection without SASL. Raises RefusedError."""
         secured = preamble.transport.get_extra_info("ssl_object")
         certificate = None if secured is None else secured.getpeercert(binary_form=True)
         if not certificate:
@@ -152,18 +143,17 @@ class ListenerAdmission:
             raise RefusedError(f"no rule of {KEY} matches {owner}")
         return f"User:{name}"
 
-    def _allows(self, principal: str, host: str) -> bool:
+    def allows(self, principal: str, host: str, operation: Operation = Operation.CLUSTER_ACTION) -> bool:
+        """Whether a principal may do something with the cluster."""
         settings = self._config.authorizer
         if settings.authorizer_class_name is None or principal in settings.super_users:
             return True
         acls = AclTable()
-        for pattern in _CLUSTER_PATTERNS:
+        for pattern in CLUSTER_PATTERNS:
             path = znode_path(pattern)
             try:
                 acls.replace(pattern, decode_entries(path, self._read(path)))
             except ZnodeDataError:
                 # It may have had a DENY.
                 return False
-        return Authorizer(settings, acls).allows(
-            _Subject(principal, host), Operation.CLUSTER_ACTION, ResourceType.CLUSTER
-        )
+        return Authorizer(settings, acls).allows(_Subject(principal, host), operation, ResourceType.CLUSTER)

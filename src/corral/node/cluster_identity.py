@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from corral.client import ConnectionLoss, NoNodeError, SessionExpired, TransactionError
 from corral.kafka.controller.member import IdentityError
-from corral.kafka.kraft.importing import finish_takeover
+from corral.kafka.kraft.importing import finish_takeover, was_taken_over
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.metadata.registration import random_id
-from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id, uuid_text
+from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id, known_broker_path, uuid_text
 from corral.node.record import make_directory
 from corral.system.disk.filesystem import replace_file
+from corral.system.errors import DiskError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -30,7 +32,9 @@ _RETRY_S: Final = 0.05
 async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Machine) -> str:
     """The id of the cluster. A controller creates it if it is missing, and a broker waits for that.
 
-    Raises IdentityError if the node belongs to another cluster.
+    From then on Apache Kafka cannot start on the node's directories.
+
+    Raises IdentityError if the node belongs to another cluster, or the controllers have lost their metadata.
     """
     zookeeper = quorum.zookeeper
     await finish_takeover(zookeeper, storage.takeover)
@@ -51,7 +55,42 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
             f"this node belongs to cluster {storage.cluster_id}, but its controllers to cluster {cluster_id}; correct"
             " the addresses of the controllers or cluster.id, or use other directories"
         )
+    if storage.broker_id is not None:
+        await _make_known(zookeeper, storage.broker_id, has_run=storage.has_run)
+    if storage.member is not None:
+        write_identity(storage.directories[0], storage.member.node_id, cluster_id, machine)
+        _fence(storage.directories[0], machine)
+    for directory in storage.directories:
+        # The broker goes on without a directory whose disk has failed.
+        with suppress(DiskError):
+            _fence(directory, machine)
     return cluster_id
+
+
+def _fence(directory: Path, machine: Machine) -> None:
+    """Apache Kafka would run with its old metadata or none, and set the logs of all other topics aside."""
+    path = directory / META_PROPERTIES
+    identity = MetaProperties.read(path)
+    if identity is not None and not identity.is_fenced:
+        replace_file(path, replace(identity, is_fenced=True).encode(), machine.filesystem)
+
+
+async def _make_known(zookeeper: Client, broker_id: int, *, has_run: bool) -> None:
+    """Raises IdentityError if the controllers have begun again with the same cluster id, as start scripts let them."""
+    path = known_broker_path(broker_id)
+    while True:
+        with suppress(ConnectionLoss, SessionExpired):
+            await zookeeper.sync(path)
+            if has_run and not (await zookeeper.exists(path) or await was_taken_over(zookeeper)):
+                raise IdentityError(
+                    f"log.dirs has partitions, but the controllers have never seen broker {broker_id}, so they lack its"
+                    " topics, users and ACLs. Is their metadata.log.dir right, and its disk mounted? If the metadata is"
+                    " lost, `corral recover --new-cluster` creates the topics again"
+                )
+            await zookeeper.ensure(path)
+            await zookeeper.set(path, b"")
+            return
+        await asyncio.sleep(_RETRY_S)
 
 
 async def _create_cluster(zookeeper: Client, cluster_id: str, znodes: Mapping[str, str]) -> None:

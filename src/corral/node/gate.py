@@ -1,50 +1,47 @@
 """The controller listeners of a member: admits each connection, and hands it to the protocol of its channel.
 
-A connection without a preamble is a ZooKeeper client. It is admitted only where TLS alone, or nothing, authenticates.
+A connection without a preamble is one of Kafka's tools, or a ZooKeeper client. The latter is admitted only where TLS
+alone, or nothing, authenticates.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from corral.system.net.listeners import close_listeners, listen
 from corral.system.net.preamble import MAGIC, Channel, Frame, Hello, Preamble, RefusedError
 from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
+    from corral.node.admission import ListenerAdmission
     from corral.system.host import Machine
     from corral.system.net.address import Address
     from corral.system.net.listeners import Listener
-    from corral.system.tls.handshakes import Handshakes
 
 log = logging.getLogger(__name__)
 
 _PREAMBLE_MAX_S: Final = 10.0
+"""Also the lifetime of a connection with Kafka's protocol. Clients reconnect when they need to."""
 _PENDING_MAX: Final = 1000
 """Connections that are not admitted yet. Beyond that the oldest is closed."""
 _REASON_MAX: Final = 300
 """Characters of a reason in the log. It may contain names that clients have sent."""
 
 
-class Admission(Protocol):
-    """The security of one listener."""
-
-    @property
-    def handshakes(self) -> Handshakes | None:
-        """None without TLS."""
-
-    async def admit(self, preamble: Preamble, mechanism: str | None) -> None:
-        """Authenticate and authorize a connection. Raises RefusedError, and other OSErrors."""
-
-
 class Gate:
     """See the module."""
 
-    def __init__(self, cluster_id: Callable[[], str | None], status: Callable[[], bytes], machine: Machine) -> None:
+    def __init__(
+        self,
+        cluster_id: Callable[[], str | None],
+        status: Callable[[], bytes],
+        serve_kafka: Callable[[Preamble, ListenerAdmission | None], Awaitable[None]],
+        machine: Machine,
+    ) -> None:
         self.routes: dict[Channel, Callable[[], asyncio.BaseProtocol]] = {}
         """Makes the protocols of the channels that are served now."""
         self.serves_clients: Callable[[], bool] = lambda: False
@@ -52,13 +49,14 @@ class Gate:
         """Whether a refused client should retry, because its user or ACL may be stored soon."""
         self._cluster_id = cluster_id
         self._status = status
+        self._serve_kafka = serve_kafka
         self._machine = machine
         self._limited_log = RateLimitedLog(machine.clock, log)
         self._listeners: list[Listener] = []
         self._pending: dict[Preamble, asyncio.Task[None]] = {}
         self._is_closed = False
 
-    async def listen(self, address: Address, admission: Admission | None) -> None:
+    async def listen(self, address: Address, admission: ListenerAdmission | None) -> None:
         """Without ``admission`` every connection is admitted. Raises OSError."""
         listener = await listen(self._machine, *address)
         self._listeners.append(listener)
@@ -76,7 +74,7 @@ class Gate:
         if self._pending:
             await asyncio.wait(list(self._pending.values()))
 
-    def _arrived(self, preamble: Preamble, admission: Admission | None) -> None:
+    def _arrived(self, preamble: Preamble, admission: ListenerAdmission | None) -> None:
         if self._is_closed:
             preamble.transport.abort()
             return
@@ -84,7 +82,7 @@ class Gate:
             next(iter(self._pending)).transport.abort()
         self._pending[preamble] = asyncio.get_running_loop().create_task(self._handle(preamble, admission))
 
-    async def _handle(self, preamble: Preamble, admission: Admission | None) -> None:
+    async def _handle(self, preamble: Preamble, admission: ListenerAdmission | None) -> None:
         host = preamble.peer_host
         try:
             async with asyncio.timeout(_PREAMBLE_MAX_S):
@@ -102,18 +100,17 @@ class Gate:
         finally:
             del self._pending[preamble]
 
-    async def _take_plain_client(self, preamble: Preamble, admission: Admission | None) -> None:
+    async def _take_plain_client(self, preamble: Preamble, admission: ListenerAdmission | None) -> None:
         # After its length, a ConnectRequest has protocol version 0, and a request of Kafka its API key.
         if not (await preamble.peek(4)).isalpha() and any((await preamble.peek(8))[4:]):
-            raise RefusedError(
-                "it seems to speak Kafka's protocol. Kafka's clients and tools use the listener of a broker"
-                " (--bootstrap-server), and Apache's nodes cannot join this cluster"
-            )
+            await self._serve_kafka(preamble, admission)
+            preamble.transport.close()
+            return
         if admission is not None:
             await admission.admit(preamble, None)
         self._hand_over(preamble, Channel.CLIENT)
 
-    async def _take_channel(self, preamble: Preamble, admission: Admission | None) -> None:
+    async def _take_channel(self, preamble: Preamble, admission: ListenerAdmission | None) -> None:
         await preamble.read(len(MAGIC))
         _, payload = await preamble.receive()
         hello = Hello.decode(payload)
@@ -133,7 +130,7 @@ class Gate:
             preamble.send(Frame.ACCEPTED)
             self._hand_over(preamble, hello.channel)
 
-    async def _admit(self, preamble: Preamble, hello: Hello, admission: Admission | None) -> None:
+    async def _admit(self, preamble: Preamble, hello: Hello, admission: ListenerAdmission | None) -> None:
         # The users and ACLs of a member that serves no clients may be out of date, so it must not refuse one.
         self._check_served(hello.channel)
         if admission is not None:

@@ -34,11 +34,12 @@ from corral.zookeeper.storage.files import CURRENT_EPOCH, MEMBERS, VERSION_DIREC
 if TYPE_CHECKING:
     from corral.node.admission import ListenerAdmission
     from corral.node.member_settings import MemberSettings
-    from corral.system.net.preamble import Hello
+    from corral.system.net.preamble import Hello, Preamble
 
 log = logging.getLogger(__name__)
 
 _CLUSTER_ID: Final = "/cluster/id"
+_BROKERS: Final = b"/brokers/ids"
 _TICK_MS: Final = 250
 _INIT_LIMIT_MS: Final = 20_000
 """For a follower to receive the leader's snapshot."""
@@ -58,7 +59,7 @@ class Member:
         self._machine = machine = machine or Machine()
         node = None if settings.secured is None else settings.secured.node
         self._dialer = Dialer(node, settings.cluster_id, machine, settings.node_id)
-        self._gate = Gate(self._cluster_id, lambda: self.status().encode(), machine)
+        self._gate = Gate(self._cluster_id, lambda: self.status().encode(), self._serve_kafka, machine)
         self._gate.is_too_early = self._is_too_early
         self._discovery = Discovery(settings)
         self._admissions: list[ListenerAdmission] = []
@@ -171,12 +172,24 @@ class Member:
             learners={learner.sid: learner.acknowledged for learner in learners if learner.is_synced},
         )
 
+    async def _serve_kafka(self, preamble: Preamble, admission: ListenerAdmission | None) -> None:
+        # Imported here because most members never need Kafka's messages.
+        from corral.node.kafka_requests import ControllerView, KafkaRequests
+
+        view = ControllerView(self._settings.listener_name, self.status, self._broker_ids, self._machine.clock)
+        await KafkaRequests(preamble, admission, view).serve()
+
+    def _broker_ids(self) -> list[int]:
+        znode = None if self.peer is None else self.peer.history.tree.nodes.get(_BROKERS)
+        paths = () if znode is None or znode.children is None else znode.children.paths
+        return [int(path.rpartition(b"/")[2]) for path in paths]
+
     def _read(self, path: str) -> bytes:
         """The data of a znode as this member has it, or as a new cluster will; empty if there is none."""
         nodes = self.peer.history.tree.nodes if self.peer is not None and self.peer.is_open else {}
         if (znode := nodes.get(path.encode())) is not None:
             return znode.data or b""
-        return b"" if _CLUSTER_ID.encode() in nodes else self._settings.record.znodes.get(path, "").encode()
+        return b"" if _CLUSTER_ID.encode() in nodes else self._settings.first_znodes.get(path, "").encode()
 
     def _is_too_early(self, hello: Hello) -> bool:
         """A broker may connect while the controllers still import the users and ACLs of a takeover."""

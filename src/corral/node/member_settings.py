@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
     from pathlib import Path
 
     from corral.kafka.server.config import BrokerConfig
@@ -22,6 +23,10 @@ class MemberSettings:
     """None until the member reads it from its tree."""
     directory: Path
     record: QuorumRecord
+    first_znodes: Mapping[str, str] = field(repr=False)
+    """The users and ACLs that admit connections until the cluster has its metadata."""
+    listener_name: str
+    """Of the first controller listener, which has the voters' addresses."""
     own_address: Address
     listens_at: tuple[Address, ...]
     controllers: tuple[Address, ...]

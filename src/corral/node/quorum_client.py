@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from corral import client
-from corral.kafka.server.quorum import QuorumError, QuorumState, ReplicaState
+from corral.kafka.server.quorum import QuorumError, QuorumState
 from corral.node.dialing import Dialer
 from corral.node.voters import server_line, voters_in
 from corral.system.net.preamble import RefusedError
@@ -141,17 +141,7 @@ class QuorumClient:
 
     async def describe(self) -> QuorumState:
         """See :class:`corral.kafka.server.quorum.Quorum`."""
-        leader = await self._leader()
-        zxids = {**leader.learners, leader.node_id: leader.last_zxid}
-        return QuorumState(
-            leader.node_id,
-            leader.epoch,
-            leader.last_zxid,
-            tuple(ReplicaState(node_id, address, zxids.get(node_id)) for node_id, address in leader.voters.items()),
-            tuple(
-                ReplicaState(node_id, None, zxids[node_id]) for node_id in sorted(zxids.keys() - leader.voters.keys())
-            ),
-        )
+        return (await self._leader()).quorum_state()
 
     async def add_voter(self, node_id: int, address: Address) -> None:
         """See :class:`corral.kafka.server.quorum.Quorum`."""

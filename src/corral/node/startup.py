@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from corral.kafka.kraft.guard import check_taken_over
 from corral.kafka.log.checkpoints import read_identities
 from corral.kafka.log.dirs.directory import QUORUM_DATA, partition_of
+from corral.kafka.security.acl_store import znode_path
+from corral.kafka.security.acls import CLUSTER_PATTERNS
 from corral.node.member_settings import MemberSettings
 from corral.node.record import QuorumRecord
 from corral.system.errors import StorageError
@@ -33,6 +35,12 @@ class NodeStorage(NamedTuple):
     """None on a node that is only a broker."""
     takeover: Takeover | None
     """Apache's metadata that is still to be imported."""
+    directories: tuple[Path, ...]
+    """See :func:`directories_of`."""
+    broker_id: int | None
+    """None on a node that is only a controller."""
+    has_run: bool
+    """Whether partitions prove that the controllers must know this broker."""
 
 
 def directories_of(config: BrokerConfig, node: NodeSettings) -> tuple[Path, ...]:
@@ -47,11 +55,15 @@ def open_storage(
 
     With ``accepts_loss``, partitions without metadata do not keep the controller from beginning a new cluster.
     """
-    takeover = check_taken_over(node.node_id, node.metadata_directory, config.storage.directories, node.voters)
+    listener = node.listeners[0].name
+    takeover = check_taken_over(
+        node.node_id, node.metadata_directory, config.storage.directories, node.voters, listener
+    )
     directories = directories_of(config, node)
     cluster_id = stored_cluster_id(node.node_id, directories) or config.cluster_id
+    has_run = not accepts_loss and any(map(has_partitions, directories))
     if not node.is_controller:
-        return NodeStorage(cluster_id, None, takeover)
+        return NodeStorage(cluster_id, None, takeover, directories, node.node_id, has_run)
     directory = node.metadata_directory / QUORUM_DATA
     stored = QuorumRecord.read(directory)
     record = _choose_record(node, stored, takeover)
@@ -60,7 +72,7 @@ def open_storage(
         raise StorageError(
             "quorum.json is missing; restore it, or remove this directory if others have the metadata", directory
         )
-    has_lost_data = not (has_data or takeover or accepts_loss) and any(map(has_partitions, directories))
+    has_lost_data = has_run and not (has_data or takeover)
     if has_lost_data and node.is_only_controller and record.voters.keys() <= {node.node_id}:
         raise StorageError(
             "log.dirs has partitions, but the only controller has no metadata. Is metadata.log.dir right, and its disk"
@@ -76,6 +88,8 @@ def open_storage(
         cluster_id=cluster_id,
         directory=directory,
         record=record,
+        first_znodes=record.znodes if takeover is None else _cluster_acls(takeover),
+        listener_name=listener,
         own_address=node.own_address,
         listens_at=tuple(each.address for each in node.listeners if each.address is not None),
         controllers=node.controllers,
@@ -83,7 +97,13 @@ def open_storage(
         fetch_timeout_ms=node.fetch_timeout_ms,
         secured=config if is_secured else None,
     )
-    return NodeStorage(cluster_id, member, takeover)
+    return NodeStorage(cluster_id, member, takeover, directories, node.node_id if node.is_broker else None, has_run)
+
+
+def _cluster_acls(takeover: Takeover) -> dict[str, str]:
+    """They decide who may connect, and the import itself needs a connection."""
+    znodes = takeover.read_znodes()
+    return {path: znodes[path].decode() for path in map(znode_path, CLUSTER_PATTERNS) if path in znodes}
 
 
 def stored_cluster_id(node_id: int, directories: Sequence[Path]) -> str | None:

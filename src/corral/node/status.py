@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.kafka.server.quorum import QuorumState, ReplicaState
 from corral.node.record import decode_voters, encode_voters
 
 if TYPE_CHECKING:
@@ -29,6 +30,17 @@ class MemberStatus(NamedTuple):
     last_zxid: int = 0
     learners: Mapping[int, int] = {}
     """On the leader, the last zxid that each connected controller has acknowledged."""
+
+    def quorum_state(self) -> QuorumState:
+        """Call it only on the status of the leader."""
+        zxids = {**self.learners, self.node_id: self.last_zxid}
+        return QuorumState(
+            self.node_id,
+            self.epoch,
+            self.last_zxid,
+            tuple(ReplicaState(node_id, address, zxids.get(node_id)) for node_id, address in self.voters.items()),
+            tuple(ReplicaState(node_id, None, zxids[node_id]) for node_id in sorted(zxids.keys() - self.voters.keys())),
+        )
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict() | {"voters": encode_voters(self.voters)}).encode()

@@ -87,7 +87,7 @@ def _plan(reporter: Reporter, config: BrokerConfig, node: NodeSettings, options:
     # Taken first, so that the guard notices a node that starts while this one reads.
     sizes = file_sizes(directory)
     log = read_metadata_log(directory)
-    voters = log.voters(node.voters)
+    voters = log.voters(node.voters, node.listeners[0].name)
     if node.is_controller and not voters:
         raise OpsError(f"neither the metadata in {directory} nor controller.quorum.voters names the voters")
     controllers = dict.fromkeys((*(Address(host, port) for _, host, port in voters), *node.controllers))

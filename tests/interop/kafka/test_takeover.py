@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import subprocess
 from contextlib import ExitStack
@@ -16,6 +17,7 @@ from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker
 from tests.support.interop.kraft_broker import JAVA, KraftBroker
 from tests.support.interop.peers import LOOPBACK, free_port
 from tests.support.kafka.kraft_logs import file_contents
+from tests.support.nodes import AUTHORIZER
 
 pytestmark = pytest.mark.interop
 
@@ -123,6 +125,21 @@ def take_over(nodes):
     start_together(nodes)
 
 
+def move_back(servers, login, apache):
+    clusters = ("--from", servers, "--from-config", login, "--to", apache)
+    old, new = ("--bootstrap-server", servers, "--command-config", login), ("--bootstrap-server", apache)
+    run("topic", "produce", "app-small", login, *old)
+    run("move", "run", "--once", *clusters)
+    run("move", "verify", *clusters)
+    run("move", "cutover", "app-classic", "app-consumer", "--wait", LIMIT_S, *clusters)
+    # The groups continue with the records that they have not read.
+    for group in "app-classic", "app-consumer":
+        assert run("topic", "consume", "app-small", "--group", group, *new) == login.read_text()
+    assert re.search(r"retention\.ms\W+-1", run("topic", "describe", "app-out", *new))
+    for listing in ("acl", "list", "--json"), ("quota", "list", "--json"):
+        assert sorted(run(*listing, *new).splitlines()) == sorted(run(*listing, *old).splitlines()) != []
+
+
 @pytest.mark.timeout(1200)
 def test_a_transactional_application_continues(tmp_path):
     nodes = formatted_nodes(tmp_path)
@@ -148,7 +165,6 @@ def test_a_transactional_application_continues(tmp_path):
         login = tmp_path / "admin.properties"
         login.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config={SCRAM}\n")
         (tmp_path / "new").mkdir()
-        apache = stack.enter_context(KraftBroker(tmp_path / "new"))
-        clusters = ("--from", servers, "--from-config", login, "--to", apache.address)
-        run("move", "run", "--once", "--no-rights", "--topic", "app-out", *clusters)
-        run("move", "verify", "--topic", "app-out", *clusters)
+        settings = {"authorizer_class_name": AUTHORIZER.partition("=")[2], "super_users": "User:ANONYMOUS"}
+        apache = stack.enter_context(KraftBroker(tmp_path / "new", **settings))
+        move_back(servers, login, apache.address)

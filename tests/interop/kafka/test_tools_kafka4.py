@@ -4,24 +4,26 @@ from __future__ import annotations
 
 import re
 import signal
+import subprocess
 
 import pytest
 from click.testing import CliRunner
 
 from corral.cli.main import corral
 from tests.support.interop.kafka4_tools import Tools
-from tests.support.interop.kafka_brokers import CORRAL
+from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S
 from tests.support.interop.kraft_broker import KraftBroker
+from tests.support.kafka.kraft_logs import file_contents
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.interop
 
 DESCRIBE_TOPIC = "TopicCommand {} --describe --topic t --partition-size-limit-per-response 2"
+DESCRIBE_QUORUM = ("MetadataQuorumCommand {} describe --status", "MetadataQuorumCommand {} describe --replication")
 BEFORE_UPGRADE = (
     DESCRIBE_TOPIC,
     # After the upgrade, Kafka's voters have directory ids.
-    "MetadataQuorumCommand {} describe --status",
-    "MetadataQuorumCommand {} describe --replication",
+    *DESCRIBE_QUORUM,
     "ConfigCommand {} --entity-type broker-loggers --entity-name 0 --alter --add-config root=WARN",
 )
 UPGRADE = "FeatureCommand {} upgrade --release-version 4.4"
@@ -29,11 +31,13 @@ DESCRIBE_FEATURES = "FeatureCommand {} describe"
 CHANGING = re.compile(r"(Epoch|HighWatermark): +\d+|(?<=\t)\d\d+ *(?=\t)|(?<=LogEndOffset) +")
 
 
-def outputs(tools, server):
+def outputs(tools, server, controller):
     wait_until(lambda: tools.run(DESCRIBE_TOPIC.format(server)).output.count("Leader: 0") == 5)
-    results = {command: tools.run(command.format(server)) for command in (*BEFORE_UPGRADE, UPGRADE)}
+    results = {f"{command} at the controller": tools.run(command.format(controller)) for command in DESCRIBE_QUORUM}
+    results |= {command: tools.run(command.format(server)) for command in (*BEFORE_UPGRADE, UPGRADE)}
     wait_until(lambda: "FinalizedVersionLevel: 0" not in tools.run(DESCRIBE_FEATURES.format(server)).output)
     results[DESCRIBE_FEATURES] = tools.run(DESCRIBE_FEATURES.format(server))
+    results["features at the controller"] = tools.run(DESCRIBE_FEATURES.format(controller))
     assert {result.status for result in results.values()} == {0}, results
     for refused in "upgrade --release-version 4.0", "upgrade --feature unknown=1":
         status, output = tools.run(f"FeatureCommand {server} {refused}")
@@ -44,7 +48,8 @@ def outputs(tools, server):
 @pytest.mark.timeout(900)
 def test_one_node(tmp_path):
     with KraftBroker(tmp_path) as node, Tools(tmp_path) as tools:
-        server = f"--bootstrap-server {node.address}"
+        server, controller = f"--bootstrap-server {node.address}", f"--bootstrap-controller {node.controller}"
+        apache = node.command
 
         def take_over():
             node.end(signal.SIGTERM)
@@ -57,14 +62,23 @@ def test_one_node(tmp_path):
         )
         take_over()
         node.start()
-        expected = outputs(tools, server)
+        expected = outputs(tools, server, controller)
+        unknown = tools.run(f"ClusterTool unregister {server} --id 7")
         take_over()
         node.command = CORRAL
         node.start()
-        for command, output in outputs(tools, server).items():
+        for command, output in outputs(tools, server, controller).items():
             assert output == expected[command], f"Corral:\n{output}Kafka:\n{expected[command]}"
 
-        assert tools.run(f"ClusterTool unregister {server} --id 7").status == 0
+        assert tools.run(f"ClusterTool unregister {server} --id 7") == unknown
         assert "Broker 0 is running" in tools.run(f"ClusterTool unregister {server} --id 0").output
         voter = "--controller-id 0 --controller-directory-id AAAAAAAAAAAAAAAAAAAAAA"
         assert tools.run(f"MetadataQuorumCommand {server} remove-controller {voter}").status == 1
+
+        # Apache Kafka does not know this topic, and would set it aside.
+        assert tools.run(f"TopicCommand {server} --create --topic new").status == 0
+        node.end(signal.SIGTERM)
+        before = file_contents(node.logs)
+        refused = subprocess.run([*apache, node.properties], check=False, capture_output=True, timeout=LIMIT_S)
+        assert refused.returncode == 1
+        assert file_contents(node.logs) == before

@@ -7,14 +7,18 @@ import shutil
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from corral import client
+from corral.cli.main import corral
+from corral.kafka.controller.member import IdentityError
 from corral.kafka.log.dirs.directory import QUORUM_DATA
 from corral.kafka.server.quorum import QuorumError
 from corral.node.dialing import Dialer
 from corral.node.formatting import format_node
 from corral.system.host import Machine
 from corral.system.net.address import parse_address
+from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.nodes import Nodes
 from tests.support.waiting import LIMIT_S, until
 
@@ -150,6 +154,31 @@ def test_a_killed_node_starts_with_another_address(tmp_path: Path) -> None:
             nodes.write(1, *lines, roles="broker,controller")
             await nodes.start(1)
             assert nodes.running[1].broker.is_started
+
+    asyncio.run(scenario())
+
+
+def test_a_broker_refuses_controllers_that_have_lost_the_metadata(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2)) as nodes:
+            nodes.write(1, nodes.voters(1), "cluster.id=same")
+            nodes.write(2, nodes.voters(1), roles="broker")
+            await nodes.start(1, 2)
+            async with await KafkaConnection.open(nodes.running[2]) as producer:
+                await producer.create_topic("t")
+                await until((nodes.data(2) / "t-0").exists)
+            await nodes.stop(2)
+            await nodes.lose_disk(1)
+            await nodes.start(1)
+            with pytest.raises(IdentityError, match="have never seen broker 2"):
+                await nodes.start(2)
+            await nodes.stop(2)
+            arguments = ["recover", str(nodes.path(2)), "--new-cluster"]
+            result = await asyncio.to_thread(CliRunner().invoke, corral, arguments)
+            assert result.exit_code == 0, result.output
+            await nodes.start(2)
+            await until(lambda: nodes.running[2].broker.metadata.leader("t", 0) == 2)
+            await nodes.stop(2)
 
     asyncio.run(scenario())
 

@@ -16,16 +16,8 @@ from corral.system.host import Machine
 from corral.system.net.address import parse_address
 from corral.system.net.preamble import Channel, RefusedError
 from tests.support.certificates import stranger, write_pem, write_trust
-from tests.support.nodes import Nodes
+from tests.support.nodes import AUTHORIZER, MODULES, Nodes, jaas
 from tests.support.waiting import LIMIT_S
-
-AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-MODULES = {"PLAIN": "plain.PlainLoginModule", "SCRAM-SHA-512": "scram.ScramLoginModule"}
-
-
-def jaas(mechanism: str, user: str, password: str, more: str = "") -> str:
-    module = f"org.apache.kafka.common.security.{MODULES[mechanism]}"
-    return f'{module} required username="{user}" password="{password}" {more};'
 
 
 async def read_id(address: str, properties: dict[str, str]) -> bytes:

@@ -18,8 +18,8 @@ _CLUSTER: Final = "a3Jha2VuLWNsdXN0ZXItMQ"
 class KraftBroker(KafkaBroker):
     """The only broker of a cluster, and its controller."""
 
-    def __init__(self, directory: Path) -> None:
-        controller = f"{LOOPBACK}:{free_port()}"
+    def __init__(self, directory: Path, **settings: object) -> None:
+        self.controller = controller = f"{LOOPBACK}:{free_port()}"
         super().__init__(
             (*JAVA, "kafka.Kafka"),
             "",
@@ -30,6 +30,7 @@ class KraftBroker(KafkaBroker):
             controller_listener_names="CONTROLLER",
             share_coordinator_state_topic_replication_factor=1,
             share_coordinator_state_topic_min_isr=1,
+            **settings,
         )
         text = self.properties.read_text().replace(
             f"listeners=PLAINTEXT://{self.address}", f"listeners=PLAINTEXT://{self.address},CONTROLLER://{controller}"

@@ -23,16 +23,21 @@ if TYPE_CHECKING:
 
 
 def check_taken_over(
-    node_id: int, metadata_dir: Path, log_dirs: Sequence[Path], static_voters: Mapping[int, tuple[str, int]]
+    node_id: int,
+    metadata_dir: Path,
+    log_dirs: Sequence[Path],
+    static_voters: Mapping[int, tuple[str, int]],
+    listener: str = "",
 ) -> Takeover | None:
     """Raise StorageError if the directories need ``corral takeover`` first. Changes nothing.
 
     Returns what is still to be imported; None if there is nothing. ``node_id`` is -1 if the configuration has none.
+    ``listener`` is the name of the first controller listener.
     """
     directories = list(dict.fromkeys((metadata_dir, *log_dirs)))
     takeover = next(filter(None, map(_read_unless_failed, directories)), None)
     if takeover is None:
-        takeover = _without_command(directories, static_voters)
+        takeover = _without_command(directories, static_voters, listener)
     elif not takeover.is_current:
         raise StorageError(f"Apache Kafka has run here since the takeover; run {COMMAND} again", takeover.directory)
     if takeover is not None and node_id not in (-1, takeover.node_id):
@@ -50,7 +55,9 @@ def _read_unless_failed(directory: Path) -> Takeover | None:
         return None
 
 
-def _without_command(directories: Sequence[Path], static_voters: Mapping[int, tuple[str, int]]) -> Takeover | None:
+def _without_command(
+    directories: Sequence[Path], static_voters: Mapping[int, tuple[str, int]], listener: str
+) -> Takeover | None:
     """Only directories that ``kafka-storage.sh format`` has prepared, and that were never used, need no command."""
     identities = read_identities(directories)
     of_kraft = [
@@ -77,7 +84,7 @@ def _without_command(directories: Sequence[Path], static_voters: Mapping[int, tu
         directories[0],
         identity.cluster_id,
         identity.broker_id,
-        log.voters(static_voters),
+        log.voters(static_voters, listener),
         log.end,
         file_sizes(directories[0]),
         initial_znodes=convert(log.image).znodes,

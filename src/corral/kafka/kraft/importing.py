@@ -59,6 +59,11 @@ async def finish_takeover(zookeeper: Client, takeover: Takeover | None) -> None:
         takeover.mark_imported()
 
 
+async def was_taken_over(zookeeper: Client) -> bool:
+    """Whether the cluster's metadata continues that of KRaft."""
+    return await zookeeper.exists(_DONE) is not None
+
+
 async def _advance(zookeeper: Client, takeover: Takeover | None) -> str | None:
     """Do what this node can do now. Returns what it has to wait for; None when the metadata is there."""
     await zookeeper.sync("/")
@@ -86,7 +91,7 @@ async def _check_cluster(zookeeper: Client, takeover: Takeover) -> None:
     cluster_id = decode_cluster_id((await zookeeper.get(CLUSTER_ID)).data)
     if cluster_id != takeover.cluster_id:
         problem = f"this node belongs to cluster {takeover.cluster_id}, but has reached cluster {cluster_id}"
-    elif takeover.initial_znodes is None and await zookeeper.exists(_DONE) is None:
+    elif takeover.initial_znodes is None and not await was_taken_over(zookeeper):
         problem = "the cluster has started without KRaft's metadata"
     else:
         return

@@ -34,12 +34,15 @@ class MetadataLog(NamedTuple):
     torn_bytes: int
     """The size of an incomplete last batch. The node had not acknowledged it."""
 
-    def voters(self, static: Mapping[int, tuple[str, int]]) -> tuple[tuple[int, str, int], ...]:
-        """Id, host and port of each voter. As in Kafka, those in the log replace ``controller.quorum.voters``."""
+    def voters(self, static: Mapping[int, tuple[str, int]], listener: str = "") -> tuple[tuple[int, str, int], ...]:
+        """Id, host and port of each voter. As in Kafka, those in the log replace ``controller.quorum.voters``.
+
+        A voter's endpoints are in no order, so the one of ``listener`` is preferred.
+        """
         dynamic = {
             voter.voter_id: (endpoint.host, endpoint.port)
             for voter in self.image.voters
-            for endpoint in voter.endpoints[:1]
+            for endpoint in sorted(voter.endpoints, key=lambda each: each.name.upper() != listener.upper())[:1]
         }
         return tuple((node_id, host, port) for node_id, (host, port) in sorted((dynamic or static).items()))
 

@@ -18,6 +18,8 @@ START_OFFSETS: Final = "log-start-offset-checkpoint"
 HIGH_WATERMARKS: Final = "replication-offset-checkpoint"
 CLEANED_OFFSETS: Final = "cleaner-offset-checkpoint"
 META_PROPERTIES: Final = "meta.properties"
+_FENCE: Final = " (used by Corral, so Apache Kafka must not start here)"
+"""Follows the version. Apache Kafka refuses such a file before it opens any log, and quotes this text."""
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
 PARTITION_METADATA: Final = "partition.metadata"
 
@@ -68,6 +70,8 @@ class MetaProperties:
     """What else stands in the file, such as ``directory.id``."""
     is_kraft: bool = False
     """Whether a KRaft node wrote the file."""
+    is_fenced: bool = False
+    """Whether the file keeps Apache Kafka out, because the metadata is in Corral's controllers."""
 
     @classmethod
     def read(cls, path: Path) -> MetaProperties | None:
@@ -77,17 +81,24 @@ class MetaProperties:
             return None
         try:
             values = settings(text)
-            version = int(values.pop("version", "0"))
+            written = values.pop("version", "0")
+            version = int(written.removesuffix(_FENCE))
             # Brokers with KRaft write version 1 and call it node.id.
             broker_id = values.pop("node.id" if version else "broker.id", None)
             cluster_id = values.pop("cluster.id", None)
-            return cls(None if broker_id is None else int(broker_id), cluster_id, values, is_kraft=version > 0)
+            number = None if broker_id is None else int(broker_id)
+            return cls(number, cluster_id, values, is_kraft=version > 0, is_fenced=written.endswith(_FENCE))
         except (ValueError, InvalidEscapeError) as error:
             raise StorageError(f"wrong content: {error}", path) from None
 
     def encode(self) -> bytes:
-        """The content of ``meta.properties``, version 0."""
-        values = {"version": "0", "broker.id": self.broker_id, "cluster.id": self.cluster_id, **self.others}
+        """The content of ``meta.properties``."""
+        values = {
+            "version": f"{self.is_kraft:d}{_FENCE if self.is_fenced else ''}",
+            "node.id" if self.is_kraft else "broker.id": self.broker_id,
+            "cluster.id": self.cluster_id,
+            **self.others,
+        }
         return "".join(f"{key}={value}\n" for key, value in values.items() if value is not None).encode()
 
 

@@ -164,6 +164,11 @@ class Registration(NamedTuple):
             return cls(broker_id, tuple(endpoints), value.get("rack"), features)
 
 
+def known_broker_path(broker_id: int) -> str:
+    """Only with ``process.roles``: exists once a broker has joined, and has data while it is unregistered."""
+    return f"/brokers/known/{broker_id}"
+
+
 def broker_path(broker_id: int) -> str:
     return f"{BROKERS}/{broker_id}"
 

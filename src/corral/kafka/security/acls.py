@@ -122,6 +122,14 @@ class Pattern(NamedTuple):
         return self.name in (name, EVERYTHING)
 
 
+CLUSTER_PATTERNS: Final = (
+    Pattern(ResourceType.CLUSTER, CLUSTER_NAME),
+    Pattern(ResourceType.CLUSTER, EVERYTHING),
+    *(Pattern(ResourceType.CLUSTER, CLUSTER_NAME[: end + 1], PatternType.PREFIXED) for end in range(len(CLUSTER_NAME))),
+)
+"""All patterns that match the cluster."""
+
+
 class Filter(NamedTuple):
     """Which entries a client asks for. None and :data:`ANY` stand for all."""
 

@@ -6,7 +6,19 @@ one there that it does not know.
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.protocol.messages.cluster import (
+    ApiVersion,
+    ApiVersionsResponse,
+    ApiVersionsSupportedFeatureKey,
+    FinalizedFeatureKey,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Mapping
+
+_LEVEL_0_SINCE: Final = 4
 
 
 class Feature(NamedTuple):
@@ -29,3 +41,26 @@ FEATURES: Final = (
     Feature("kraft.version", 0, 1, 1),
     Feature("metadata.version", 7, 33, 33),
 )
+
+
+def list_versions(
+    versions: Mapping[int, range], version: int, features_epoch: int, pending: Container[str] = ()
+) -> ApiVersionsResponse:
+    """The response to ApiVersions in ``version``. The ``pending`` features are supported, but not in force."""
+    return ApiVersionsResponse(
+        api_keys=[
+            ApiVersion(api_key=key, min_version=served[0], max_version=served[-1]) for key, served in versions.items()
+        ],
+        # Clients before version 4 take a range that begins at 0 for an error.
+        supported_features=[
+            ApiVersionsSupportedFeatureKey(name=each.name, min_version=each.minimum, max_version=each.maximum)
+            for each in FEATURES
+            if each.minimum > 0 or version >= _LEVEL_0_SINCE
+        ],
+        finalized_features_epoch=features_epoch,
+        finalized_features=[
+            FinalizedFeatureKey(name=each.name, min_version_level=each.level, max_version_level=each.level)
+            for each in FEATURES
+            if each.name not in pending
+        ],
+    )

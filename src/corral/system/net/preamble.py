@@ -61,7 +61,11 @@ class Hello(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> Hello:
         """Raises ValueError."""
-        match fields := json.loads(payload):
+        try:
+            fields = json.loads(payload)
+        except RecursionError:
+            fields = None
+        match fields:
             case {"channel": str(channel), "cluster_id": str() | None as cluster, "mechanism": str() | None as name}:
                 return cls(Channel(channel), cluster, name, fields.get("node_id"))
         raise ValueError("the first frame is not a HELLO")

@@ -17,10 +17,16 @@ from corral.kafka.metadata.config_changes import Change, Operation
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import quorum
 from corral.kafka.protocol.messages.security import DescribeUserScramCredentialsRequest
+from corral.node.dialing import Dialer
+from corral.node.member import Member
+from corral.node.startup import open_storage
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
+from corral.system.disk.filesystem import REAL
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
+from corral.system.host import Machine
+from corral.system.net.preamble import Channel, RefusedError
 from corral.testing import Server
 from tests.support.certificates import client_context, write_pem, write_trust
 from tests.support.interop.peers import free_port
@@ -38,7 +44,7 @@ from tests.support.kafka.kraft_logs import (
     write_snapshot,
 )
 from tests.support.kafka.running_broker import KafkaConnection, run
-from tests.support.waiting import until
+from tests.support.waiting import LIMIT_S, until
 
 
 class Node:
@@ -115,7 +121,10 @@ def test_a_node_starts_only_after_a_complete_and_current_takeover(tmp_path):
                 await client.create_topic(create)
             await until(lambda: set(services.broker.metadata.topics) == {"t", "later", "own"})
 
+    identity = node.logs / "meta.properties"
+    assert identity.read_bytes() == apache_files[identity]
     run(serve("own"))
+    assert identity.read_text().startswith("version=1 (used by Corral, so Apache Kafka must not start here)\nnode.id=1")
     assert not (node.logs / ZNODES_FILE).exists()
     assert "already taken over" in takeover(node)
 
@@ -177,6 +186,38 @@ def test_a_formatted_node_needs_no_command(tmp_path):
             described = await client.ask(DescribeUserScramCredentialsRequest(users=None), 0)
             assert [result.user for result in described.results] == ["ann"]
             assert services.broker.member.cluster_id == CLUSTER_ID
+
+    run(test())
+
+
+def test_voters_are_reached_at_the_first_controller_listener(tmp_path):
+    ports = {1: free_port()}
+    record = voters(ports)
+    record.voters[0].endpoints.insert(0, r.VoterEndpoint(name="ADMIN", host="127.0.0.1", port=free_port()))
+    node = Node(tmp_path, ports=ports, records=[record])
+    assert f"voters: 1@127.0.0.1:{ports[1]}\n" in takeover(node)
+
+
+def test_the_acls_of_the_cluster_apply_before_they_are_imported(tmp_path):
+    more = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
+    cluster_action = {"resource_type": 4, "operation": 9}
+    alone = Node(tmp_path, records=[acl("kafka-cluster", principal="User:ANONYMOUS", **cluster_action)], more=more)
+    ports = {2: free_port(), 3: free_port()}
+    more += "allow.everyone.if.no.acl.found=true\n"
+    waiting = Node(tmp_path, 2, "controller", ports, [acl("kafka-cluster", **cluster_action)], more)
+    takeover(alone, waiting)
+
+    async def test():
+        async with alone.running() as services:
+            assert services.broker.member.cluster_id == CLUSTER_ID
+        config = BrokerArguments(waiting.file).read().config
+        member = Member(open_storage(config, config.node, REAL).member)
+        await member.start()
+        try:
+            with pytest.raises(RefusedError, match="User:ANONYMOUS lacks ClusterAction"):
+                await Dialer(None, None, Machine()).open(config.node.own_address, Channel.STATUS, LIMIT_S)
+        finally:
+            await member.stop()
 
     run(test())
 

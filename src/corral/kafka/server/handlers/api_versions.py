@@ -9,16 +9,13 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.metadata.peer_features import NEW_TRANSACTIONS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
-    ApiVersion,
     ApiVersionsRequest,
     ApiVersionsResponse,
-    ApiVersionsSupportedFeatureKey,
-    FinalizedFeatureKey,
     UpdatableFeatureResult,
     UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 )
-from corral.kafka.server.features import FEATURES
+from corral.kafka.server.features import FEATURES, list_versions
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -28,7 +25,6 @@ if TYPE_CHECKING:
 
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 _NAMES_SOFTWARE_SINCE: Final = 3
-_LEVEL_0_SINCE: Final = 4
 _ONE_RESULT_SINCE: Final = 2
 
 
@@ -70,24 +66,8 @@ class ApiVersionsHandlers:
         request.reply(known[1])
 
     def _response(self, version: int) -> ApiVersionsResponse:
-        return ApiVersionsResponse(
-            api_keys=[
-                ApiVersion(api_key=key, min_version=versions[0], max_version=versions[-1])
-                for key, versions in self.versions.items()
-            ],
-            # Clients before version 4 take a range that begins at 0 for an error.
-            supported_features=[
-                ApiVersionsSupportedFeatureKey(name=each.name, min_version=each.minimum, max_version=each.maximum)
-                for each in FEATURES
-                if each.minimum > 0 or version >= _LEVEL_0_SINCE
-            ],
-            finalized_features_epoch=self.peers.epoch,
-            finalized_features=[
-                FinalizedFeatureKey(name=each.name, min_version_level=each.level, max_version_level=each.level)
-                for each in FEATURES
-                if each.name != NEW_TRANSACTIONS[0] or self.peers.have_new_transactions
-            ],
-        )
+        pending = () if self.peers.have_new_transactions else (NEW_TRANSACTIONS[0],)
+        return list_versions(self.versions, version, self.peers.epoch, pending)
 
     def update_features(self, request: Request) -> None:
         """Accept the levels that are in force, and refuse others."""

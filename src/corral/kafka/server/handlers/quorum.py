@@ -7,26 +7,22 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError
-from corral.kafka.metadata.znodes import broker_path
+from corral.kafka.metadata.znodes import broker_path, known_broker_path
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.quorum import (
     AddRaftVoterRequest,
     AddRaftVoterResponse,
     DescribeQuorumRequest,
     DescribeQuorumResponse,
-    DescribeQuorumResponsePartition,
-    DescribeQuorumResponseTopic,
-    QuorumListener,
-    QuorumNode,
     RemoveRaftVoterRequest,
     RemoveRaftVoterResponse,
-    ReplicaState,
     UnregisterBrokerRequest,
     UnregisterBrokerResponse,
     UnregisterControllerRequest,
     UnregisterControllerResponse,
 )
 from corral.kafka.server.quorum import QuorumError
+from corral.kafka.server.quorum_description import describe_quorum
 from corral.system.net.address import Address
 
 if TYPE_CHECKING:
@@ -34,11 +30,10 @@ if TYPE_CHECKING:
 
     from corral.client import Client
     from corral.kafka.metadata.cache import MetadataCache
-    from corral.kafka.server.quorum import Quorum, QuorumState
+    from corral.kafka.server.quorum import Quorum
     from corral.kafka.server.requests.request import Request
     from corral.system.clock import Clock
 
-METADATA_TOPIC: Final = "__cluster_metadata"
 _TIMEOUT_S: Final = 30.0
 """For requests without a timeout of their own: the default ``request.timeout.ms`` of clients."""
 
@@ -60,7 +55,7 @@ class QuorumHandlers:
     zookeeper: Client
 
     async def describe(self, request: Request) -> None:
-        """The leader's view of the ensemble. A zxid takes the place of an offset."""
+        """The leader's view of the ensemble."""
         message = request.message
         assert isinstance(message, DescribeQuorumRequest)
         response = DescribeQuorumResponse()
@@ -70,51 +65,8 @@ class QuorumHandlers:
 
     async def _describe(self, message: DescribeQuorumRequest, response: DescribeQuorumResponse) -> None:
         quorum = self._quorum()
-        wanted = [(topic.topic_name, each.partition_index) for topic in message.topics for each in topic.partitions]
-        if wanted != [(METADATA_TOPIC, 0)]:
-            for topic in message.topics:
-                unknown = [
-                    DescribeQuorumResponsePartition(
-                        partition_index=partition.partition_index,
-                        error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-                        error_message="This server does not host this topic-partition.",
-                    )
-                    for partition in topic.partitions
-                ]
-                response.topics.append(DescribeQuorumResponseTopic(topic_name=topic.topic_name, partitions=unknown))
-            return
         state = await quorum.describe()
-        response.topics = [DescribeQuorumResponseTopic(topic_name=METADATA_TOPIC, partitions=[self._partition(state)])]
-        response.nodes = [
-            QuorumNode(
-                node_id=voter.node_id,
-                listeners=[QuorumListener(name=quorum.listener, host=voter.address.host, port=voter.address.port)],
-            )
-            for voter in state.voters
-            if voter.address is not None
-        ]
-
-    def _partition(self, state: QuorumState) -> DescribeQuorumResponsePartition:
-        now_ms = self.clock.wall_ms()
-
-        def replica(node_id: int, zxid: int | None) -> ReplicaState:
-            if zxid is None:
-                return ReplicaState(replica_id=node_id, log_end_offset=-1)
-            return ReplicaState(
-                replica_id=node_id, log_end_offset=zxid, last_fetch_timestamp=now_ms, last_caught_up_timestamp=now_ms
-            )
-
-        # Brokers are observers in Kafka. Here they have no copy that could lag: they read from the controllers.
-        observers: dict[int, int | None] = dict.fromkeys(self.metadata.brokers, state.committed_zxid)
-        observers |= {observer.node_id: observer.last_zxid for observer in state.observers}
-        voters = {voter.node_id: voter.last_zxid for voter in state.voters}
-        return DescribeQuorumResponsePartition(
-            leader_id=state.leader_id,
-            leader_epoch=state.epoch,
-            high_watermark=state.committed_zxid,
-            current_voters=[replica(node_id, voters[node_id]) for node_id in sorted(voters)],
-            observers=[replica(node_id, observers[node_id]) for node_id in sorted(observers.keys() - voters.keys())],
-        )
+        describe_quorum(message, response, state, quorum.listener, self.metadata.brokers, self.clock.wall_ms())
 
     async def add_voter(self, request: Request) -> None:
         """Give a vote to a controller that follows the leader. Voters have no directory ids here."""
@@ -154,21 +106,28 @@ class QuorumHandlers:
         await quorum.remove_voter(message.voter_id)
 
     async def unregister_broker(self, request: Request) -> None:
-        """A registration ends with the broker's session, so this only confirms that it is gone."""
+        """A registration ends with the broker's session, so this only notes that a stopped one is gone."""
         message = request.message
         assert isinstance(message, UnregisterBrokerRequest)
         code, text = await _outcome(self._unregister_broker(message.broker_id))
         request.reply(UnregisterBrokerResponse(error_code=code, error_message=text))
 
     async def _unregister_broker(self, broker_id: int) -> None:
+        unknown = _RefusedError(
+            ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker ID {broker_id} is not currently registered"
+        )
         if broker_id < 0:
-            raise _RefusedError(
-                ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker ID {broker_id} is not currently registered"
-            )
+            raise unknown
         await self.zookeeper.sync(broker_path(broker_id))
         if await self.zookeeper.exists(broker_path(broker_id)) is not None:
             problem = f"Broker {broker_id} is running, or its session has not expired yet. Stop it, and try again."
             raise _RefusedError(ErrorCode.INVALID_REQUEST, problem)
+        # With ZooKeeper, nothing remains of a stopped broker.
+        if self.quorum is not None:
+            known = await self.zookeeper.exists(known_broker_path(broker_id))
+            if known is None or known.data_length:
+                raise unknown
+            await self.zookeeper.set(known_broker_path(broker_id), b"unregistered")
 
     async def unregister_controller(self, request: Request) -> None:
         """Nothing is stored about a controller without a vote, so this only confirms that it has none."""

@@ -1,0 +1,202 @@
+"""What Kafka's tools may ask a controller with ``--bootstrap-controller`` (KIP-919): its quorum and its features.
+
+Such a connection changes nothing, and never reaches the znodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.cluster import (
+    ApiVersionsRequest,
+    DescribeClusterBroker,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+)
+from corral.kafka.protocol.messages.quorum import DescribeQuorumRequest, DescribeQuorumResponse
+from corral.kafka.protocol.messages.security import (
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+    SaslHandshakeRequest,
+    SaslHandshakeResponse,
+)
+from corral.kafka.protocol.primitives import ProtocolError, Reader, skip_tags
+from corral.kafka.security.acls import Operation
+from corral.kafka.server.features import list_versions
+from corral.kafka.server.quorum_description import describe_quorum, refuse_partitions
+from corral.sasl.exchange import AuthenticationError
+from corral.system.net.preamble import RefusedError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from corral.kafka.protocol.schema import Message
+    from corral.node.admission import ListenerAdmission
+    from corral.node.status import MemberStatus
+    from corral.system.clock import Clock
+    from corral.system.net.preamble import Preamble
+
+_REQUESTS: Final[dict[int, type[Message]]] = {
+    kind.API_KEY: kind
+    for kind in (
+        ApiVersionsRequest,
+        SaslHandshakeRequest,
+        SaslAuthenticateRequest,
+        DescribeClusterRequest,
+        DescribeQuorumRequest,
+    )
+}
+_VERSIONS: Final = {key: kind.VERSIONS for key, kind in _REQUESTS.items()} | {SaslHandshakeRequest.API_KEY: range(1, 2)}
+"""After version 0 of SaslHandshake, tokens would come without a header."""
+_HEAD: Final = struct.Struct(">hh4sh")
+_CONTROLLERS: Final = 2
+"""The endpoint type."""
+# The event loop also runs elections, so a client that may not even be authenticated gets little of it.
+_REQUESTS_MAX: Final = 100
+_REQUEST_MAX_BYTES: Final = 1 << 16
+_ELEMENTS_MAX: Final = 100
+
+
+class ControllerView(NamedTuple):
+    """What a controller tells."""
+
+    listener: str
+    status: Callable[[], MemberStatus]
+    broker_ids: Callable[[], list[int]]
+    clock: Clock
+
+
+class KafkaRequests:
+    """Serves one connection."""
+
+    def __init__(self, preamble: Preamble, admission: ListenerAdmission | None, view: ControllerView) -> None:
+        self._preamble = preamble
+        self._admission = admission
+        self._view = view
+        self._principal = ""
+        self._requests = 0
+        self._version = 0
+        self._response_head = b""
+
+    async def serve(self) -> None:
+        """Raises RefusedError, and another OSError when the connection ends."""
+        admission = self._admission
+        if admission is not None and admission.authentication.mechanisms:
+            self._principal = await self._authenticate(admission)
+        elif admission is not None:
+            self._principal = admission.owner_of_certificate(self._preamble)
+        while True:
+            match await self._receive():
+                case DescribeClusterRequest() as request:
+                    self._respond(self._describe_cluster(request))
+                case DescribeQuorumRequest() as request:
+                    self._respond(self._describe_quorum(request))
+                case _:
+                    raise RefusedError("the client begins SASL, and this connection needs none")
+
+    async def _authenticate(self, admission: ListenerAdmission) -> str:
+        mechanisms = list(admission.authentication.mechanisms)
+        handshake = await self._receive()
+        if not isinstance(handshake, SaslHandshakeRequest):
+            raise RefusedError(f"the listener needs SASL with {' or '.join(mechanisms)}, and the client uses none")
+        if handshake.mechanism not in mechanisms:
+            self._respond(SaslHandshakeResponse(error_code=ErrorCode.UNSUPPORTED_SASL_MECHANISM, mechanisms=mechanisms))
+            raise RefusedError(f"the listener has no mechanism {handshake.mechanism!r}")
+        self._respond(SaslHandshakeResponse(mechanisms=mechanisms))
+        exchange = admission.authentication.exchange(handshake.mechanism)
+        try:
+            while not exchange.user:
+                request = await self._receive()
+                if not isinstance(request, SaslAuthenticateRequest):
+                    raise RefusedError("the client has sent another request before it was authenticated")
+                self._respond(SaslAuthenticateResponse(auth_bytes=exchange.answer(request.auth_bytes)))
+            return f"User:{admission.authentication.user_of(exchange)}"
+        except AuthenticationError as error:
+            reason = await admission.refuse(self._preamble, handshake.mechanism, error)
+            if not exchange.user:
+                code = ErrorCode.SASL_AUTHENTICATION_FAILED
+                self._respond(SaslAuthenticateResponse(error_code=code, error_message=reason))
+            raise RefusedError(reason) from None
+
+    async def _receive(self) -> Message:
+        """The next request other than ApiVersions, which is served at any time."""
+        while self._requests < _REQUESTS_MAX:
+            self._requests += 1
+            await asyncio.sleep(0)
+            size = int.from_bytes(await self._preamble.read(4))
+            if not _HEAD.size <= size <= _REQUEST_MAX_BYTES:
+                raise RefusedError(f"a request of {size} bytes is none that a controller serves")
+            try:
+                request = self._decode(await self._preamble.read(size))
+            except ProtocolError as error:
+                raise RefusedError(f"a request of Kafka's protocol is malformed: {error}") from None
+            if request is not None and not isinstance(request, ApiVersionsRequest):
+                return request
+            response = list_versions(_VERSIONS, self._version, features_epoch=0)
+            if request is None:
+                response.error_code = ErrorCode.UNSUPPORTED_VERSION
+            self._respond(response)
+        raise RefusedError(f"a connection may have {_REQUESTS_MAX} requests; the client has to reconnect")
+
+    def _decode(self, data: bytes) -> Message | None:
+        """None for an unknown version of ApiVersions, whose response has version 0."""
+        key, self._version, self._response_head, client_id_size = _HEAD.unpack_from(data)
+        if self._version not in _VERSIONS.get(key, ()):
+            if key != ApiVersionsRequest.API_KEY:
+                raise RefusedError(
+                    f"a controller does not serve version {self._version} of Kafka's API key {key}. Clients use the"
+                    " listener of a broker (--bootstrap-server), and Apache's nodes cannot join this cluster"
+                )
+            self._version = 0
+            return None
+        kind, reader = _REQUESTS[key], Reader(data, _HEAD.size + max(client_id_size, 0))
+        if self._version in kind.FLEXIBLE:
+            skip_tags(reader)
+            if kind is not ApiVersionsRequest:
+                self._response_head += b"\0"
+        return kind.decode(data, self._version, reader.position, _ELEMENTS_MAX)
+
+    def _respond(self, response: Message) -> None:
+        data = self._response_head + response.encode(self._version)
+        if not self._preamble.transport.is_closing():
+            self._preamble.transport.write(len(data).to_bytes(4) + data)
+
+    def _allows(self, operation: Operation) -> bool:
+        return self._admission is None or self._admission.allows(self._principal, self._preamble.peer_host, operation)
+
+    def _describe_cluster(self, request: DescribeClusterRequest) -> DescribeClusterResponse:
+        # Kafka's controllers demand Alter too, unlike its brokers.
+        if not self._allows(Operation.ALTER):
+            text = f"{self._principal} lacks Alter on the cluster."
+            return DescribeClusterResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=text)
+        if request.endpoint_type != _CONTROLLERS:
+            text = "This is a controller listener. Use the listener of a broker, or --bootstrap-controller."
+            return DescribeClusterResponse(error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE, error_message=text)
+        status = self._view.status()
+        return DescribeClusterResponse(
+            endpoint_type=_CONTROLLERS,
+            cluster_id=status.cluster_id or "",
+            # Clients ask again until there is an active controller.
+            controller_id=-1 if status.leader_id is None or status.cluster_id is None else status.leader_id,
+            brokers=[
+                DescribeClusterBroker(broker_id=node_id, host=host, port=port)
+                for node_id, (host, port) in status.voters.items()
+            ],
+        )
+
+    def _describe_quorum(self, request: DescribeQuorumRequest) -> DescribeQuorumResponse:
+        response, view = DescribeQuorumResponse(), self._view
+        status = view.status()
+        if not self._allows(Operation.DESCRIBE):
+            response.error_code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+            response.error_message = f"{self._principal} lacks Describe on the cluster."
+        elif status.leader_id != status.node_id:
+            text = f"Controller {status.node_id} is not the leader."
+            response.topics = refuse_partitions(request, ErrorCode.NOT_LEADER_OR_FOLLOWER, text)
+        else:
+            now_ms = view.clock.wall_ms()
+            describe_quorum(request, response, status.quorum_state(), view.listener, view.broker_ids(), now_ms)
+        return response

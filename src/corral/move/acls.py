@@ -1,4 +1,4 @@
-"""Copies the ACLs of topics and groups."""
+"""Copies the ACLs of topics and groups, and those of the transactional ids that their users have."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from corral.kafka.admin.acls import create_acls, describe_acls
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.security.acls import Filter, PatternType, ResourceType
+from corral.kafka.security.acls import EVERYBODY, Filter, PatternType, Permission, ResourceType
 from corral.move.client import with_client
 
 if TYPE_CHECKING:
@@ -39,7 +39,19 @@ def read_acls(
             return any(resource.startswith(name) for resource in names[resource_type])
         return name in names[resource_type]
 
-    return [rule for rule in rules if concerns(*rule.pattern)]
+    chosen = [rule for rule in rules if concerns(*rule.pattern)]
+    # Nothing ties a transactional id to a topic but the principals that have ACLs for both.
+    principals = {rule.entry.principal for rule in chosen}
+    return chosen + [
+        rule
+        for rule in rules
+        if rule.pattern.resource_type == ResourceType.TRANSACTIONAL_ID
+        and (
+            rule.entry.permission == Permission.DENY
+            or rule.entry.principal in principals
+            or EVERYBODY in (rule.entry.principal, *principals)
+        )
+    ]
 
 
 def copy_acls(target: ClientProperties, rules: list[AclBinding]) -> None:

@@ -66,14 +66,15 @@ $(INSTALLED): pyproject.toml constraints.txt setup.py $(wildcard native/*)
 	@$(PIP) --editable .
 	@touch $@
 
+# The first installation has left the C extension in src/. CORRAL_REQUIRE_NATIVE=0 keeps pip from compiling it again.
 $(VENV)/.demo: $(INSTALLED)
 	@echo "Installing the timeline's libraries."
-	@$(PIP) --editable '.[timeline]'
+	@CORRAL_REQUIRE_NATIVE=0 $(PIP) --editable '.[timeline]'
 	@touch $@
 
 $(READY): $(INSTALLED)
 	@echo "Installing the tools for development."
-	@$(PIP) --editable '.[dev]'
+	@CORRAL_REQUIRE_NATIVE=0 $(PIP) --editable '.[dev]'
 	@touch $@
 
 # One for each Python on this machine.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 from typing import TYPE_CHECKING, Final
 
@@ -15,6 +16,7 @@ from corral.system.errors import StorageError
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
+    from corral.kafka.monitor.admin_port import AdminPort
     from corral.kafka.server.config import BrokerConfig
     from corral.node.member_settings import MemberSettings
     from corral.system.program import Program
@@ -38,6 +40,7 @@ class Node(Services):
         self._tasks: list[asyncio.Task[None]] = []
         self._runs_broker = self.settings.is_broker
         self._accepts_loss = False
+        self._has_been_in_quorum = False
 
     @property
     def failed(self) -> Exception | None:
@@ -86,6 +89,28 @@ class Node(Services):
         from corral.node.member import Member
 
         return Member(settings, self._host)
+
+    def _make_admin_port(self) -> AdminPort:
+        port = super()._make_admin_port()
+        if self.settings.is_controller:
+            port.problems = functools.partial(self._problems, port)
+        return port
+
+    async def _problems(self, port: AdminPort) -> list[str]:
+        """A rolling restart must wait for this node's controller too: the broker may be using the other ones.
+
+        Later, only the broker decides on a combined node, because clients can use it without this controller.
+        """
+        problems = await port.broker_problems() if self.settings.is_broker else []
+        if problems or (self.settings.is_broker and self._has_been_in_quorum):
+            return problems
+        status = await self._quorum.dialer.status(self.settings.own_address)
+        if status is None:
+            return [f"the controller does not respond at {self.settings.own_address}"]
+        if status.leader_id is None or self._client is None:
+            return ["the controller neither leads nor follows a leader"]
+        self._has_been_in_quorum = True
+        return []
 
     async def _end_with(self, member: Program) -> None:
         await member.stopped.wait()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from http import HTTPStatus
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
@@ -45,6 +45,12 @@ class AdminPort:
         self._loop_watch = LoopWatch()
         self._readiness = Readiness()
         self._has_warned = False
+        self.problems: Callable[[], Awaitable[list[str]]] = self.broker_problems
+        """Why ``/readyz`` fails. A node with a controller replaces it."""
+
+    async def broker_problems(self) -> list[str]:
+        """What keeps the broker from serving clients."""
+        return self._readiness.problems(self._broker())
 
     @property
     def port(self) -> int:
@@ -98,7 +104,7 @@ class AdminPort:
             # An answer shows that the event loop turns. A restart would cure nothing else.
             return HttpResponse(b"ok\n")
         if path == "/readyz":
-            problems = self._readiness.problems(self._broker())
+            problems = await self.problems()
             if not problems:
                 return HttpResponse(b"ok\n")
             text = "".join(f"{problem}\n" for problem in problems)

@@ -51,7 +51,7 @@ _READ_BY_BROKERS: Final = (
     "unclean.leader.election.enable",
 )
 """Kafka's controllers read these keys. In Corral a broker does their work."""
-_BROKER_PORTS: Final = ("admin.server.port", "console.port")
+_CONSOLE_PORT: Final = "console.port"
 
 
 class NodeFile:
@@ -113,7 +113,7 @@ class NodeFile:
     def broker_texts(self) -> dict[str, str]:
         """The settings of the broker. Those of a node without one describe a broker that never starts."""
         texts = without_controller_listeners(self._texts, self._names)
-        dropped = () if self.is_broker else (*_BROKER_NETWORK, *_BROKER_PORTS)
+        dropped = () if self.is_broker else (*_BROKER_NETWORK, _CONSOLE_PORT)
         kept = {key: text for key, text in texts.items() if not key.startswith("zookeeper.") and key not in dropped}
         return NODE_DEFAULTS | kept
 
@@ -123,7 +123,7 @@ class NodeFile:
             return f"{key} has no effect, because the controllers keep the metadata"
         if self.is_broker:
             return None
-        if key in _BROKER_PORTS or (key in _READ_BY_BROKERS and text != known_keys()[key].default):
+        if key == _CONSOLE_PORT or (key in _READ_BY_BROKERS and text != known_keys()[key].default):
             return f"{key} has no effect on a node that is only a controller; set it on the brokers"
         return None
 

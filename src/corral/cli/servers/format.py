@@ -27,6 +27,12 @@ from corral.system.settings.errors import ConfigError
 )
 @click.option("--ignore-formatted", is_flag=True, help="Skip directories that are formatted already.")
 @click.option("--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties.")
+@click.option(
+    "--override-env",
+    metavar="KEY=VARIABLE",
+    multiple=True,
+    help="A setting whose value is in an environment variable. Use it for secrets.",
+)
 def format(  # noqa: A001 - the name of the command
     properties: Path,
     cluster_id: str | None,
@@ -36,13 +42,14 @@ def format(  # noqa: A001 - the name of the command
     scram_users: tuple[str, ...],
     ignore_formatted: bool,
     overrides: tuple[str, ...],
+    override_env: tuple[str, ...],
 ) -> None:
     """Prepare the directories of a Kafka 4 node, as kafka-storage.sh format does.
 
     PROPERTIES is its server.properties. Only the first voters of a cluster with controller.quorum.bootstrap.servers
     need this command. Static voters, a single node, brokers, and controllers that join later start without it.
     """
-    config = BrokerArguments(properties, overrides=overrides).read().config
+    config = BrokerArguments(properties, overrides=overrides, overrides_from_environment=override_env).read().config
     try:
         cluster_id, directories = format_node(
             config,

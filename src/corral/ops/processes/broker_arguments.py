@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 DATA_DIR: Final = "corral-data"
 PORT: Final = 9092
 ZOOKEEPER_PORT: Final = 2181
-_ONE_BROKER: Final = {
+ONE_BROKER: Final = {
     "offsets.topic.replication.factor": "1",
     "transaction.state.log.replication.factor": "1",
     "transaction.state.log.min.isr": "1",
@@ -101,7 +101,7 @@ class BrokerArguments(NamedTuple):
         elif self.data_dir is not None:
             settings["log.dirs"] = self.data_dir
         if self.has_own_zookeeper:
-            settings |= {**_ONE_BROKER, "zookeeper.connect": f"127.0.0.1:{self.own_zookeeper_port}"}
+            settings |= {**ONE_BROKER, "zookeeper.connect": f"127.0.0.1:{self.own_zookeeper_port}"}
         if self.zookeeper is not None:
             settings["zookeeper.connect"] = self.zookeeper
         if self.properties is None or self.host is not None or self.port is not None:

@@ -1,0 +1,93 @@
+"""The entry point of the container image.
+
+Without arguments, the variables choose between a coordination server and a broker. Arguments choose otherwise:
+``server``, ``broker``, any other command of ``corral``, a health check tool, or a shell.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from pathlib import Path
+from typing import Final, NoReturn
+
+from corral.ops.container.server import configuration_file, write_configuration
+from corral.ops.container.variables import role_of
+from corral.ops.errors import OpsError
+from corral.system.errors import StorageError
+from corral.system.settings.errors import ConfigError
+
+_START_SCRIPTS: Final = {
+    "/etc/kafka/docker/run": "broker",
+    "/opt/bitnami/scripts/kafka/run.sh": "broker",
+    "start-kafka.sh": "broker",
+    "/opt/bitnami/scripts/zookeeper/run.sh": "server",
+    "/etc/confluent/docker/run": None,
+}
+"""The commands of other images. None: the variables choose."""
+_TOOLS: Final = ("kafka-topics", "kafka-broker-api-versions", "kafka-cluster", "kafka-metadata-quorum", "cub")
+_SHELLS: Final = ("sh", "bash", "/bin/sh", "/bin/bash")
+
+
+def main() -> None:
+    """Replace this process by the server, so that it gets the signals of the container.
+
+    The image has links to this program under the names of other images' commands. Such a name is the first argument.
+    """
+    logging.basicConfig(format="entrypoint: %(message)s")
+    try:
+        _dispatch(sys.argv[1:] if Path(sys.argv[0]).name == "entrypoint.py" else sys.argv)
+    except (OpsError, ConfigError, StorageError, OSError) as error:
+        sys.exit(f"entrypoint: {error}")
+
+
+def _dispatch(arguments: list[str]) -> NoReturn:
+    command, *rest = arguments or [role_of(os.environ)]
+    if command in _START_SCRIPTS:
+        command = _START_SCRIPTS[command] or role_of(os.environ)
+    name = Path(command).name.removesuffix(".sh")
+    if command in ("broker", "takeover", "format"):
+        _run_for_broker(command, rest)
+    if name in ("server", "zkServer") and rest in ([], ["start-foreground"]):
+        # Confluent's image gives KAFKA_OPTS to ZooKeeper too, and it may name the JAAS file.
+        flags = (os.environ.get(variable, "") for variable in ("KAFKA_OPTS", "SERVER_JVMFLAGS"))
+        os.environ["SERVER_JVMFLAGS"] = " ".join(flags)
+        _run("server", str(write_configuration(os.environ)))
+    if name == "zkServer" and rest == ["status"]:
+        _run("status", str(configuration_file(os.environ)))
+    if name in _TOOLS:
+        # Imported here because servers start sooner without it.
+        from corral.cli.container.health_tools import tools
+
+        tools.main([name, *rest], prog_name="")
+    if command in _SHELLS:
+        os.execvp(command, arguments)
+    _run(*arguments)
+
+
+def _run_for_broker(command: str, own: list[str]) -> NoReturn:
+    # Imported here because a coordination server starts sooner without it.
+    from corral.ops.container.broker import plan_broker, prepare_directories
+
+    environment = dict(os.environ)
+    has_file = any(Path(word).is_file() for word in own)
+    plan = plan_broker(environment, own if command == "broker" or has_file else ())
+    os.environ.update(environment)
+    arguments = plan.arguments
+    if command == "broker":
+        prepare_directories(plan)
+    elif not has_file:
+        if not plan.is_node and not {"-h", "--help"} & set(own):
+            raise OpsError(f"`{command}` needs KAFKA_PROCESS_ROLES and the other variables of a node, or its file")
+        # The command demands a file, and the variables have all settings.
+        arguments = arguments._replace(properties=arguments.properties or Path(os.devnull), data_dir=None)
+    # The user's own options come later, and so they win.
+    file = [] if arguments.properties is None else [str(arguments.properties)]
+    _run(command, *arguments._replace(properties=None).as_arguments(), *own, *file)
+
+
+def _run(*arguments: str) -> NoReturn:
+    """Become ``corral`` with these arguments."""
+    command = [sys.executable, "-m", "corral", *arguments]
+    os.execv(command[0], command)

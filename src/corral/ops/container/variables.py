@@ -1,0 +1,59 @@
+"""Environment variables that are common to both roles."""
+
+from __future__ import annotations
+
+import re
+import socket
+from typing import TYPE_CHECKING, Final
+
+from corral.ops.errors import OpsError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+ADMIN_PORT: Final = "8080"
+"""The image's health check requests ``/readyz`` there."""
+_SERVICE_LINK: Final = re.compile(r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)")
+_NOT_SETTINGS: Final = re.compile(r"KAFKA_(VERSION|OPTS|\w*_OPTS|LOG4J_\w+|TOOLS_LOG4J_\w+|HOME|JMX_\w+|DATA_DIRS)")
+
+
+def is_service_link(name: str, value: str) -> bool:
+    """Whether Kubernetes has set a variable for a service, such as one that is called kafka."""
+    return _SERVICE_LINK.fullmatch(name) is not None or (name.endswith("_PORT") and value.startswith("tcp://"))
+
+
+def is_yes(value: str) -> bool:
+    """Whether a switch is on, in any spelling of Bitnami's images."""
+    return value.lower() in ("yes", "true", "1")
+
+
+def pod_ordinal(environment: Mapping[str, str]) -> int | None:
+    """The number of a pod of a StatefulSet; None for other containers."""
+    ordinal = re.search(r"-(\d{1,3})$", environment.get("HOSTNAME") or socket.gethostname())
+    return int(ordinal[1]) if ordinal else None
+
+
+def kafka_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """The names of the variables by their keys: one underscore is a dot, two are an underscore, three are a hyphen."""
+    variables: dict[str, str] = {}
+    for name, value in sorted(environment.items()):
+        if name.startswith("KAFKA_") and not _NOT_SETTINGS.fullmatch(name) and not is_service_link(name, value):
+            key = name.removeprefix("KAFKA_").removeprefix("CFG_").lower()
+            key = re.sub("_+", lambda run: {1: ".", 2: "_", 3: "-"}.get(len(run[0]), run[0]), key)
+            if name.startswith("KAFKA_CFG_"):
+                # Bitnami's image has this prefix, and keeps the names of these listeners whole.
+                key = re.sub(r"^(listener\.name\.sasl)\.(ssl|plaintext)\.", r"\1_\2.", key)
+            if environment[variables.setdefault(key, name)] != value:
+                raise OpsError(f"{variables[key]} and {name} give {key} different values; remove one")
+    return variables
+
+
+def role_of(environment: Mapping[str, str]) -> str:
+    """``broker`` or ``server``, for a container without a command. Raises OpsError if the variables are for both."""
+    variables = kafka_variables(environment)
+    for name in ("ZOO_SERVERS", "ZOOKEEPER_SERVERS"):
+        if variables and environment.get(name) and "zookeeper.connect" not in variables:
+            raise OpsError(
+                f"{name} is for a server, and {min(variables.values())} for a broker; name `server` or `broker`"
+            )
+    return "broker" if variables or environment.get("CLUSTER_ID") else "server"

@@ -8,7 +8,7 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from corral import client
-from corral.node.cluster_identity import join_cluster, write_identity
+from corral.node.cluster_identity import join_cluster
 from corral.node.quorum_client import QuorumClient
 from corral.node.startup import open_storage
 from corral.services import Services
@@ -125,9 +125,8 @@ class Node(Services):
             except client.ConnectionLoss as error:
                 log.warning("node %d waits for a majority of the controllers: %s", node.node_id, error)
         self._tasks.append(asyncio.create_task(quorum.follow_voters()))
-        quorum.dialer.cluster_id = cluster_id = await join_cluster(quorum, self._storage, self._host)
+        quorum.dialer.cluster_id = await join_cluster(quorum, self._storage, self._host)
         if node.is_controller:
-            write_identity(node.metadata_directory, node.node_id, cluster_id, self._host)
             self._tasks.append(asyncio.create_task(quorum.register_voter()))
         return self._client
 

@@ -70,6 +70,10 @@ class DamagedDataError(QueryError):
     """A file of a data set cannot be read."""
 
 
+class EngineUnavailableError(QueryError):
+    """The server that runs the queries cannot be reached, or is not set up for them."""
+
+
 class _Statement(NamedTuple):
     """What a statement reads."""
 
@@ -85,15 +89,33 @@ class Rows(NamedTuple):
     end_ms: int | None = None
 
 
-class _Query:
+class Query:
     """A query that can be cancelled while it runs."""
 
     def __init__(self, connection: duckdb.DuckDBPyConnection, time_limit_s: float) -> None:
         self.connection = connection
         self.time_limit_s = time_limit_s
         self.is_cancelled = False
+        self.columns: list[str] = []
+        self.types: list[str] = []
+
+    def execute(self, sql: str, parameters: Sequence[object] | Mapping[str, object]) -> None:
+        """Start a statement in DuckDB."""
+        description = self.connection.execute(sql, parameters).description or []
+        self.columns = [str(column[0]) for column in description]
+        self.types = [str(column[1]) for column in description]
+
+    def fetch(self, rows: int) -> list[tuple[Any, ...]]:
+        """The next rows; an empty list at the end."""
+        found: list[tuple[Any, ...]] = self.connection.fetchmany(rows)
+        return found
+
+    def close(self) -> None:
+        """Free what it holds."""
+        self.connection.close()
 
     def cancel(self) -> None:
+        """Interrupt it from another thread."""
         self.is_cancelled = True
         self.connection.interrupt()
 
@@ -128,13 +150,12 @@ def _first_part(error: duckdb.Error) -> str:
 class Result:
     """The answer to a query. Rows are computed while they are read. Close it, or use it as a context manager."""
 
-    def __init__(self, database: Database, query: _Query, query_id: str | None) -> None:
+    def __init__(self, database: Database, query: Query, query_id: str | None) -> None:
         self._database = database
         self._query = query
         self._id = query_id
-        description = query.connection.description or []
-        self.columns: list[str] = [str(column[0]) for column in description]
-        self.types: list[str] = [str(column[1]) for column in description]
+        self.columns = query.columns
+        self.types = query.types
         """DuckDB's names of the columns' types, such as BIGINT."""
 
     def __enter__(self) -> Self:
@@ -156,10 +177,9 @@ class Result:
         """The next rows; an empty list at the end. Raises QueryError."""
         self._query.check()
         try:
-            found: list[tuple[Any, ...]] = self._query.connection.fetchmany(rows)
+            return self._query.fetch(rows)
         except duckdb.Error as error:
             raise self._query.explain(error) from None
-        return found
 
     def close(self) -> None:
         """Free what the query holds. Rows that were not read are not computed."""
@@ -173,31 +193,36 @@ class Database:
     the state of its beginning.
     """
 
+    _query_class = Query
+
     def __init__(
         self, directory: Path, *, memory_limit: str = MEMORY_LIMIT, time_limit_s: float = TIME_LIMIT_S
     ) -> None:
         self.directory = directory.absolute()
         self.catalog = Catalog(self.directory)
         self.time_limit_s = time_limit_s
-        self._running: dict[str, set[_Query]] = {}
+        self._running: dict[str, set[Query]] = {}
         self._lock = threading.Lock()
         self._temporary = tempfile.TemporaryDirectory(prefix="corral-timeline-")
         self._root = connect(memory=memory_limit, temporary=Path(self._temporary.name, "spill"))
+        self._configure(self._root)
+        self._analyse = lru_cache(maxsize=1024)(partial(_analyse, self._root))
+
+    def _configure(self, root: duckdb.DuckDBPyConnection) -> None:
         for setting in (
             # DuckDB must not fetch anything from the internet because a query names an unknown function.
             "autoinstall_known_extensions=false",
             "autoload_known_extensions=false",
             "python_enable_replacements=false",
             "parquet_metadata_cache=true",
-            f"max_execution_time={_milliseconds(time_limit_s)}",
+            f"max_execution_time={_milliseconds(self.time_limit_s)}",
             # Only this setting can be changed afterwards.
             "allowed_configs=['max_execution_time']",
             f"allowed_directories=[{text(f'{self.directory}/')}, {text(REMOTE)}]",
             "enable_external_access=false",
             "lock_configuration=true",
         ):
-            self._root.execute(f"SET GLOBAL {setting}")
-        self._analyse = lru_cache(maxsize=1024)(partial(_analyse, self._root))
+            root.execute(f"SET GLOBAL {setting}")
 
     def __enter__(self) -> Self:
         return self
@@ -250,7 +275,7 @@ class Database:
         else:
             has_with = sql.startswith("WITH ")
         limit_s = min(time_limit_s or self.time_limit_s, self.time_limit_s)
-        query = _Query(self._root.cursor(), limit_s)
+        query = self._query_class(self._root.cursor(), limit_s)
         with self._lock:
             if query_id is not None:
                 self._running.setdefault(query_id, set()).add(query)
@@ -258,13 +283,7 @@ class Database:
             if limit_s < self.time_limit_s:
                 query.connection.execute(f"SET max_execution_time={_milliseconds(limit_s)}")
             query.check()
-            try:
-                query.connection.execute(self._with_tables(sql, tables, has_with=has_with), parameters)
-            except duckdb.IOException as error:
-                # The data set was changed after its manifest was read, and the old files are already deleted.
-                if _MISSING_FILE not in str(error):
-                    raise
-                query.connection.execute(self._with_tables(sql, tables, has_with=has_with), parameters)
+            self._execute(query, sql, parameters, tables, has_with=has_with)
             return Result(self, query, query_id)
         except duckdb.Error as error:
             self._end(query, query_id)
@@ -272,6 +291,23 @@ class Database:
         except BaseException:
             self._end(query, query_id)
             raise
+
+    def _execute(
+        self,
+        query: Query,
+        sql: str,
+        parameters: Sequence[object] | Mapping[str, object],
+        tables: Mapping[str, Rows],
+        *,
+        has_with: bool,
+    ) -> None:
+        try:
+            query.execute(self._with_tables(sql, tables, has_with=has_with), parameters)
+        except duckdb.IOException as error:
+            # The data set was changed after its manifest was read, and the old files are already deleted.
+            if _MISSING_FILE not in str(error):
+                raise
+            query.execute(self._with_tables(sql, tables, has_with=has_with), parameters)
 
     def evaluate(self, expression: str) -> Any:
         """The value of an expression of SQL without columns. None if it cannot be computed."""
@@ -304,13 +340,13 @@ class Database:
         for query in running:
             query.cancel()
 
-    def _end(self, query: _Query, query_id: str | None) -> None:
+    def _end(self, query: Query, query_id: str | None) -> None:
         with self._lock:
             if query_id is not None and query_id in self._running:
                 self._running[query_id].discard(query)
                 if not self._running[query_id]:
                     del self._running[query_id]
-        query.connection.close()
+        query.close()
 
     def _with_tables(self, sql: str, tables: Mapping[str, Rows], *, has_with: bool) -> str:
         """The statement, with the data sets that it reads as tables."""

@@ -55,6 +55,8 @@ class TableSnapshot(NamedTuple):
     snapshot_id: int | None
     field_ids: Mapping[str, int]
     """By the names of the stored columns. The table may have renamed its fields."""
+    field_names: Mapping[str, str]
+    """The present name in the table of each stored column."""
 
 
 class FieldReport(NamedTuple):

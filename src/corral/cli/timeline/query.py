@@ -11,6 +11,7 @@ from corral.cli.csv_output import CsvCells, spreadsheet_option
 from corral.cli.files.options import write_line
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.timeline.options import with_data
+from corral.cli.timeline.serve import spark_option
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -21,16 +22,19 @@ if TYPE_CHECKING:
 @click.option("--csv", "as_csv", is_flag=True, help="Print comma-separated values, with a line of names.")
 @spreadsheet_option
 @click.option("--time-zone", metavar="NAME", help="Such as Europe/Zurich, for times and days.  [default: UTC]")
+@spark_option
 @json_option
 @with_data
-def query(home: Path, sql: str, as_csv: bool, for_spreadsheet: bool, as_json: bool, time_zone: str | None) -> None:
+def query(
+    home: Path, sql: str, as_csv: bool, for_spreadsheet: bool, as_json: bool, time_zone: str | None, spark: str | None
+) -> None:
     """Answer a statement of Apache Druid's SQL. With - it is read from standard input.
 
     The tables are the data sets. No server is needed, and the data sets may be written meanwhile.
     """
     from corral.system.clock import Clock
-    from corral.timeline.database import Database
     from corral.timeline.http.formats import Headers, Writer
+    from corral.timeline.spark.opening import open_database
     from corral.timeline.sql.statement import prepare, run
 
     if as_csv and as_json:
@@ -41,7 +45,7 @@ def query(home: Path, sql: str, as_csv: bool, for_spreadsheet: bool, as_json: bo
         raise click.ClickException(f"there are no data sets: {home} does not exist")
     text = sys.stdin.read() if sql == "-" else sql
     context: dict[str, Any] = {"sqlTimeZone": time_zone}
-    with Database(home) as database:
+    with open_database(home, spark) as database:
         statement = prepare(database, text, now_ms=Clock().wall_ms(), context=context, shows_estimates=True)
         with run(database, statement) as result:
             writer = Writer(result, statement, "csv" if as_csv else "objectLines", Headers(names=as_csv))

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class Place(NamedTuple):
-    """Where to listen, and for which clients."""
+    """Where to listen, and for which clients, and where the queries run."""
 
     address: str
     port: int
@@ -41,6 +41,16 @@ class Place(NamedTuple):
     certificate: Path | None
     key: Path | None
     hosts: tuple[str, ...] = ()
+    spark: str | None = None
+
+
+spark_option = click.option(
+    "--spark",
+    metavar="URL",
+    envvar="CORRAL_SPARK",
+    show_envvar=True,
+    help="Run queries on this Spark Connect server, such as sc://localhost:15002.  [default: DuckDB, in this process]",
+)
 
 
 def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -52,6 +62,7 @@ def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option("--users", type=file, help="Ask for names and passwords; the file is that of the console.")
     @click.option("--certificate", type=file, help="PEM file; serves https.")
     @click.option("--key", type=file, help="The key of the certificate, in PEM.")
+    @spark_option
     @functools.wraps(command)
     def with_place(
         address: str,
@@ -59,9 +70,10 @@ def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         certificate: Path | None,
         key: Path | None,
         hosts: tuple[str, ...],
+        spark: str | None,
         **more: Any,
     ) -> None:
-        command(place=Place(address, 0, users, certificate, key, hosts), **more)
+        command(place=Place(address, 0, users, certificate, key, hosts, spark), **more)
 
     return with_place
 
@@ -84,6 +96,7 @@ def serving(
             key=place.key,
             tasks=tasks,
             supervisors=supervisors,
+            spark=place.spark,
         )
         server.start()
     except ConfigError as error:

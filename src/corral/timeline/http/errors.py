@@ -13,6 +13,7 @@ from corral.system.errors import StorageError
 from corral.timeline.catalog import UnknownDataSetError
 from corral.timeline.database import (
     DamagedDataError,
+    EngineUnavailableError,
     QueryCancelledError,
     QueryError,
     QueryTimeoutError,
@@ -51,6 +52,7 @@ _KINDS: Final[tuple[tuple[type[Exception], HTTPStatus, str], ...]] = (
     (QueryTimeoutError, HTTPStatus.GATEWAY_TIMEOUT, "Query timeout"),
     (ResourceLimitError, HTTPStatus.BAD_REQUEST, "Resource limit exceeded"),
     (DamagedDataError, HTTPStatus.INTERNAL_SERVER_ERROR, "Unknown exception"),
+    (EngineUnavailableError, HTTPStatus.INTERNAL_SERVER_ERROR, "Unknown exception"),
     (QueryError, HTTPStatus.BAD_REQUEST, "Plan validation failed"),
     (SpecificationError, HTTPStatus.BAD_REQUEST, "Plan validation failed"),
     (ChangeRefusedError, HTTPStatus.BAD_REQUEST, "Unsupported operation"),

@@ -12,10 +12,11 @@ from corral.system.http.web_server import WebServer
 from corral.system.net.address import Address
 from corral.system.net.urls import is_loopback
 from corral.system.program import run_on_fast_loop
-from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S, Database
+from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S
 from corral.timeline.http.app import make_app
 from corral.timeline.http.authorization import OPEN_PATHS
 from corral.timeline.http.execution import Execution
+from corral.timeline.spark.opening import open_database
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -42,17 +43,19 @@ class TimelineServer:
         supervisors: Supervisors | None = None,
         memory_limit: str = MEMORY_LIMIT,
         time_limit_s: float = TIME_LIMIT_S,
+        spark: str | None = None,
     ) -> None:
         """Port 0 is any free one. ``users`` is a file of :mod:`corral.system.http.users`. Raises ConfigError.
 
         ``hosts`` are further names under which clients reach the server, such as that of a proxy.
         ``supervisors`` runs the tasks that clients submit. Start it before, and close it afterwards.
+        ``spark`` is the address of a Spark Connect server that runs the queries; a wrong one raises TimelineError.
         """
         self.port = port
         self._address = address
         self._is_secure = certificate is not None
         known = UsersFile(users) if users is not None else None
-        self.database = Database(home, memory_limit=memory_limit, time_limit_s=time_limit_s)
+        self.database = open_database(home, spark, memory_limit=memory_limit, time_limit_s=time_limit_s)
         self._execution = Execution()
         app = make_app(
             self.database,

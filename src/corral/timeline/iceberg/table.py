@@ -168,11 +168,13 @@ class IcebergTable:
         files = [] if snapshot is None else read_manifest_list(table.io.new_input(snapshot.manifest_list))
         listed = [known.get(file.manifest_path) or self._list(table, file) for file in files]
         segments = sorted((each for file in listed for each in file.segments), key=lambda it: (it.start_ms, it.file))
+        names = {field.field_id: field.name for field in table.schema().fields}
         current = TableSnapshot(
             str(table.metadata.table_uuid),
             table.metadata_location,
             table.metadata.current_snapshot_id,
             {field.name: field.field_id for field in state.schema.fields},
+            {field.name: names[field.field_id] for field in state.schema.fields},
         )
         manifest = replace(state.manifest, segments=tuple(segments), table=current)
         self._latest = version = Version(table, state._replace(manifest=manifest), listed)

@@ -292,7 +292,8 @@ def _time_format(expressions: Expressions, arguments: Arguments) -> Value:
         local = expressions.to_local(time).sql
         minutes = f"date_diff('minute', {time.sql}, {local})"
         sign = f"CASE WHEN {minutes} < 0 THEN '-' ELSE '+' END"
-        offset = f"{sign} || printf('%02d:%02d', abs({minutes}) // 60, abs({minutes}) % 60)"
+        hours, rest = (f"lpad(CAST(abs({minutes}) {each} 60 AS VARCHAR), 2, '0')" for each in ("//", "%"))
+        offset = f"{sign} || {hours} || ':' || {rest}"
         return Value(f"(strftime({local}, '%Y-%m-%dT%H:%M:%S.%g') || {offset})", STRING)
     return expressions.call("timestamp_format", expressions.time(arguments[0]), pattern, zone or expressions.zone)
 

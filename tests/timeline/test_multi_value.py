@@ -95,6 +95,15 @@ BY_TAG = [(None, 1), ("a", 2), ("b", 1), ("c", 1)]
         ),
         ("SELECT COUNT(DISTINCT users) FROM clicks GROUP BY FLOOR(__time TO HOUR)", [(4,)]),
         ("SELECT SUM(n) FROM clicks GROUP BY FLOOR(__time TO MINUTE)", [(1,)] * 4),
+        (
+            "SELECT EARLIEST(tags), ANY_VALUE(tags), ANY_VALUE(tags, 9, false), LATEST(tags) FROM clicks WHERE id > 0",
+            [("[a, b]", "[a, b]", "a", None)],
+        ),
+        ("SELECT ANY_VALUE(more), STRING_AGG(id, ''), ARRAY_AGG(n - id) FROM clicks", [(None, "0123", [1, 0, -1, -2])]),
+        ("SELECT id FROM clicks LIMIT 2 OFFSET 1", [("1",), ("2",)]),
+        ("SELECT id FROM (SELECT * FROM clicks ORDER BY id DESC) LIMIT 1", [("3",)]),
+        ("SET skipEmptyBuckets = true; SELECT COUNT(*) FROM clicks WHERE id = 'x'", []),
+        ("SET skipEmptyBuckets = true; SELECT COUNT(*) FROM clicks HAVING SUM(n) > 1", [(4,)]),
     ],
 )
 def test_results(database, sql, rows):
@@ -105,6 +114,8 @@ def test_results(database, sql, rows):
     ("sql", "problem"),
     [
         ("SELECT 1 FROM clicks WHERE tags IN (SELECT 'b')", "multi-value"),
+        ("SELECT COALESCE(MV_FILTER_ONLY(tags, ARRAY['b']), 'x') FROM clicks", "COALESCE of MV_FILTER_ONLY"),
+        ("SELECT TIME_EXTRACT(__time) FROM clicks", "1 argument"),
         ("SELECT ARRAY_AGG(users) FROM clicks", "sketches"),
         ("SELECT MAX(tags) FROM clicks GROUP BY tags", "multi-value"),
         ("SELECT 1 FROM clicks a JOIN clicks b ON a.tags = b.tags", "multi-value"),

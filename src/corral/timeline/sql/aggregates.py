@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from sqlglot import exp
 
 from corral.timeline.columns import TIME as TIME_COLUMN
+from corral.timeline.expressions.multi_value import is_multi_value, to_list
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.expressions.values import (
     ARRAYS,
@@ -119,11 +120,21 @@ def _gather(kind: ValueType) -> Aggregate:
     return lambda expressions, call: states.gather(_one(expressions, call, 3), kind, call.suffix)
 
 
+def _as_one(value: Value, *, takes_first: bool = False) -> Value:
+    """Several values of a multi-value string become the text ``[a, b]``, as in Druid."""
+    if not is_multi_value(value.sql) or value.type is not STRING:
+        return value
+    values = to_list(value.sql)
+    joined = f"'[' || array_to_string(list_transform({values}, lambda item: coalesce(item, 'null')), ', ') || ']'"
+    first = f"({values})[1]"
+    return Value(first if takes_first else f"(CASE WHEN len({values}) > 1 THEN {joined} ELSE {first} END)", STRING)
+
+
 def _by_time(function: str, *, has_time: bool) -> Aggregate:
     """LATEST and EARLIEST: the value of one row, which can be null. The time of a stored last value is beside it."""
 
     def translate(expressions: Expressions, call: Call) -> Value:
-        value = _one(expressions, call, 3 if has_time else 2)
+        value = _as_one(_one(expressions, call, 3 if has_time else 2))
         if has_time:
             if len(call.arguments) == 1:
                 raise PlanError(f"{call.name} needs a time as its second argument")
@@ -145,13 +156,22 @@ def _by_time(function: str, *, has_time: bool) -> Aggregate:
 
 
 def _any(expressions: Expressions, call: Call) -> Value:
-    value = _one(expressions, call, 3)
-    return Value(f"any_value({value.sql}){call.suffix}", value.type)
+    # The third argument is Druid's aggregateMultipleValues.
+    value = _as_one(_one(expressions, call, 3), takes_first=call.arguments[2:] == (exp.false(),))
+    time = _row_time(expressions)
+    chosen = f"any_value({value.sql})" if time is None else f"arg_min_null({value.sql}, {time})"
+    return Value(chosen + call.suffix, value.type)
 
 
-def _order_of(call: Call, value: str) -> str:
-    """Different values are sorted, as in Druid."""
-    return f" ORDER BY {value} NULLS FIRST" if call.is_distinct and not call.order else call.order
+def _row_time(expressions: Expressions) -> str | None:
+    """A window has an order of its own, and its rows may be groups without a time."""
+    return expressions.names.row_time() if expressions.is_in_aggregate else None
+
+
+def _order_of(expressions: Expressions, call: Call, value: str | None) -> str:
+    """As in Druid, distinct values are sorted, and others are in the order of time."""
+    key = value if call.is_distinct else _row_time(expressions)
+    return call.order or ("" if key is None else f" ORDER BY {key} NULLS FIRST")
 
 
 def _element(expressions: Expressions, call: Call, most: int) -> Value:
@@ -165,13 +185,14 @@ def _element(expressions: Expressions, call: Call, most: int) -> Value:
 def _joined(expressions: Expressions, call: Call) -> Value:
     value = as_string(_element(expressions, call, 3))
     separator = as_string(expressions.value(call.arguments[1])) if len(call.arguments) > 1 else "''"
-    return Value(f"string_agg({_distinct(call)}{value}, {separator}{_order_of(call, value)}){call.suffix}", STRING)
+    order = _order_of(expressions, call, value)
+    return Value(f"string_agg({_distinct(call)}{value}, {separator}{order}){call.suffix}", STRING)
 
 
 def _listed(expressions: Expressions, call: Call) -> Value:
     value = plain(_element(expressions, call, 2))
     return Value(
-        f"list({_distinct(call)}{value.sql}{_order_of(call, value.sql)}){call.suffix}",
+        f"list({_distinct(call)}{value.sql}{_order_of(expressions, call, value.sql)}){call.suffix}",
         _ARRAY_OF.get(value.type, ValueType.STRINGS),
     )
 
@@ -180,7 +201,7 @@ def _concatenated(expressions: Expressions, call: Call) -> Value:
     value = _one(expressions, call, 2)
     if value.type not in ARRAYS:
         raise PlanError(f"{call.name} needs an array")
-    joined = f"flatten(list({value.sql}{call.order}){call.suffix})"
+    joined = f"flatten(list({value.sql}{_order_of(expressions, call, None)}){call.suffix})"
     if call.is_distinct:
         null = f"CASE WHEN list_position({joined}, NULL) IS NOT NULL THEN [NULL] ELSE [] END"
         joined = f"({null} || list_sort(list_distinct({joined})))"

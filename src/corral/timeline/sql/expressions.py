@@ -71,6 +71,8 @@ class Expressions:
         """Nearly all times are in it, if that is known. It must be the same for SELECT and GROUP BY."""
         self.is_in_aggregate = False
         """Within an aggregate function the conditions of CASE are filters."""
+        self.is_aggregated = False
+        """Whether an aggregate function without OVER was translated."""
         self.columns_used = 0
         """Counts the columns in all translated expressions. A constant does not change it."""
 

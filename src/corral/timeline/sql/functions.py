@@ -64,6 +64,7 @@ def translate_function(expressions: Expressions, node: exp.Expr) -> Value:
     name = str(node.this).upper()
     over = "" if window is None else f" OVER {_window(expressions, window)}"
     if name in AGGREGATES or (window is not None and name in WINDOW_FUNCTIONS):
+        expressions.is_aggregated |= window is None
         call = _read_call(expressions, name, node.expressions, order)
         table = AGGREGATES if name in AGGREGATES else WINDOW_FUNCTIONS
         before, expressions.is_in_aggregate = expressions.is_in_aggregate, window is None
@@ -163,6 +164,11 @@ def _null_if(expressions: Expressions, arguments: Arguments) -> Value:
 
 def _first_given(expressions: Expressions, arguments: Arguments) -> Value:
     values = same_type([expressions.value(each) for each in arguments])
+    first = arguments[0]
+    is_filtered = isinstance(first, exp.Anonymous) and first.name.upper().startswith("MV_FILTER_")
+    if is_filtered and is_multi_value(expressions.value(first.expressions[0]).sql):
+        # Druid ignores the default for most such rows, depending on whether the record had [] or null.
+        raise UnsupportedError(f"COALESCE of {first.name.upper()} is not supported; use it on a subquery's result")
     return Value(f"coalesce({', '.join(each.sql for each in values)})", values[0].type)
 
 
@@ -516,7 +522,7 @@ SCALARS: Final[dict[str, Function]] = {
     "TIME_SHIFT": Function(_time_shift, 3, 4),
     "TIMESTAMPADD": Function(_timestamp_add, 3, 3),
     "TIMESTAMPDIFF": Function(_timestamp_difference, 3, 3),
-    "TIME_EXTRACT": Function(_time_extract, 1, 3),
+    "TIME_EXTRACT": Function(_time_extract, 2, 3),
     "TIME_PARSE": Function(_time_parse, 1, 3),
     "TIME_FORMAT": Function(_time_format, 1, 3),
     "TIME_IN_INTERVAL": Function(_time_in_interval, 2, 2),

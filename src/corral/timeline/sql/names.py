@@ -47,6 +47,8 @@ class Relation:
     """For columns that keep a first or last value: the SQL of the time of that value."""
     merged: set[str] = field(default_factory=set)
     """Columns that USING made one with those of an earlier relation."""
+    row_time: str | None = None
+    """SQL for the time of a datasource. A subquery has none, because it may have an order of its own."""
 
 
 def data_set_relation(reading: Reading, alias: str) -> Relation:
@@ -61,6 +63,7 @@ def data_set_relation(reading: Reading, alias: str) -> Relation:
             for column in reading.manifest.columns
             if column.merge in {Merge.FIRST, Merge.LAST}
         },
+        row_time=prefix + quote(TIME),
     )
 
 
@@ -125,6 +128,11 @@ class Names:
             return None
         (reading,) = readings.values()
         return reading.manifest.times(reading.start_ms, reading.end_ms)
+
+    def row_time(self) -> str | None:
+        """SQL for the time of each row, if exactly one relation is a datasource. Druid reads in its order."""
+        times = [relation.row_time for relation in self.relations if relation.row_time is not None]
+        return times[0] if len(times) == 1 else None
 
     def _levels(self) -> Iterator[Names]:
         level: Names | None = self

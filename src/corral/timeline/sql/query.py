@@ -172,11 +172,13 @@ class Queries:
         parts = []
         if groups:
             parts.append(f" GROUP BY {', '.join(groups)}")
-        parts += [
-            f" {word.upper()} {expressions.condition(node.args[word].this)}"
-            for word in ("having", "qualify")
-            if node.args.get(word) is not None
-        ]
+        having = [expressions.condition(node.args["having"].this)] if node.args.get("having") is not None else []
+        if self._settings.skips_empty_buckets and expressions.is_aggregated and group is None:
+            having.append("count(*) > 0")
+        if having:
+            parts.append(f" HAVING {' AND '.join(having)}")
+        if node.args.get("qualify") is not None:
+            parts.append(f" QUALIFY {expressions.condition(node.args['qualify'].this)}")
         if defined:
             parts.append(f" WINDOW {', '.join(defined)}")
         limits = _limits(node)
@@ -184,6 +186,8 @@ class Queries:
         keys = _sort_keys(node, groups) if node.parent is None or limits else []
         if node.args.get("order") is not None:
             keys.insert(0, self._order(expressions, node.args["order"], list(items)))
+        elif limits and not (distinct or group or expressions.is_aggregated) and (time := names.row_time()):
+            keys.append(f"{time} NULLS FIRST")  # Druid's scan gives the earliest rows
         if keys:
             parts.append(f" ORDER BY {', '.join(keys)}")
         parts += limits

@@ -23,6 +23,7 @@ class Settings:
     """For times without an offset, and for the beginnings of days; None for UTC."""
     has_approximate_distinct: bool = True
     stringify_arrays: bool = True
+    skips_empty_buckets: bool = False
     outer_limit: int | None = None
     time_limit_s: float | None = None
     query_id: str | None = None
@@ -42,6 +43,7 @@ class Settings:
             zone=zone,
             has_approximate_distinct=_flag(context, "useApproximateCountDistinct"),
             stringify_arrays=_flag(context, "sqlStringifyArrays"),
+            skips_empty_buckets=str(context.get("skipEmptyBuckets")).lower() == "true",
             outer_limit=limit,
             # 0 means no limit of its own.
             time_limit_s=timeout_ms / 1000 if timeout_ms else None,

@@ -32,7 +32,9 @@ def empty_bucket(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     data = tmp_path / "store"
     data.mkdir()
     port = free_port()
-    ports = [f"-{part}.port={free_port()}" for part in ("master", "volume", "filer")]
+    # By default a gRPC port is 10,000 above its HTTP port, where another process may have it.
+    names = [f"{part}.port{kind}" for part in ("master", "volume", "filer") for kind in ("", ".grpc")]
+    ports = [f"-{name}={free_port()}" for name in (*names, "s3.port.grpc", "s3.port.iceberg")]
     command = [str(WEED), "server", f"-dir={data}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", *ports]
     with (tmp_path / "log").open("wb") as log:
         process = subprocess.Popen(

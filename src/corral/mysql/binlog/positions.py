@@ -28,11 +28,13 @@ class Position:
     """The server to which file and offset belong."""
     announced: str = ""
     """A schema change that comes next in the log, and is already where the changes go: it has come from there."""
+    file_created: int = 0
+    """Without GTIDs: when the server began the file, in seconds since 1970. RESET MASTER uses the names again."""
 
     @classmethod
-    def without_gtids(cls, file: str, offset: int, server: str) -> Position:
+    def without_gtids(cls, file: str, offset: int, server: str, file_created: int = 0) -> Position:
         """A position that is bound to one server."""
-        return cls(file, offset, f"{file}:{offset}", server)
+        return cls(file, offset, f"{file}:{offset}", server, file_created=file_created)
 
     def __str__(self) -> str:
         return f"{self.gtids} ({self.file}:{self.offset})" if self.file and self.has_gtids else self.gtids
@@ -57,7 +59,11 @@ class Position:
 
     def to_json(self) -> str:
         """The position as text."""
-        return json.dumps(asdict(self))
+        fields = asdict(self)
+        if not self.file_created:
+            # Older workers refuse another field. They cannot run the tasks that need this one.
+            del fields["file_created"]
+        return json.dumps(fields)
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Position:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from corral.mysql.binlog.events import Commit, Heartbeat, Query, Rotation, Rows, TransactionStart, XaPrepare
+from corral.mysql.binlog.events import Commit, Format, Heartbeat, Query, Rotation, Rows, TransactionStart, XaPrepare
 from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError
@@ -41,6 +41,7 @@ class Tracker:
         self._server = server.identity
         self._gtids = parse_position(start.gtids, is_mariadb=server.is_mariadb) if start.has_gtids else None
         self._file, self._offset = start.file, start.offset
+        self._file_created = start.file_created
         self._stands_alone = False
         self.transaction = Transaction("", start.file)
         """The one that has begun last."""
@@ -51,7 +52,7 @@ class Tracker:
     def position(self) -> Position:
         """The end of the last event that was followed. Valid between transactions."""
         if self._gtids is None:
-            return Position.without_gtids(self._file, self._offset, self._server)
+            return Position.without_gtids(self._file, self._offset, self._server, self._file_created)
         return Position(self._file, self._offset, str(self._gtids), self._server)
 
     def follow(self, event: Event) -> bool:
@@ -60,8 +61,12 @@ class Tracker:
             return False
         if isinstance(event, _MOVES):
             if event.file and not (self.is_in_transaction and isinstance(event, Heartbeat)):
+                if event.file != self._file:
+                    self._file_created = 0
                 self._file, self._offset = event.file, event.position
             return False
+        if isinstance(event, Format) and self._gtids is None:
+            self._identify_file(event.header.timestamp)
         self._offset = event.header.position or self._offset
         if isinstance(event, TransactionStart):
             self._begin(event)
@@ -74,6 +79,16 @@ class Tracker:
                 return False
             return self._end() if not self.is_in_transaction or event.text.upper() in _ENDS else False
         return self._end() if isinstance(event, _COMMITS) else False
+
+    def _identify_file(self, created: int) -> None:
+        """A server sends the first event of a file wherever the reader begins in it."""
+        if self._file_created not in (0, created):
+            raise ReplicationError(
+                f"the source's {self._file} is another file than the one that was read up to {self._offset}, as after"
+                " RESET MASTER: `task rewind` to the beginning of the new log (FILE:4), and run"
+                " 'corral replicator verify --repair' or take new snapshots"
+            )
+        self._file_created = created
 
     def _begin(self, event: TransactionStart) -> None:
         name = f"{self._file}:{self._offset}" if self._gtids is None else event.gtid

@@ -231,9 +231,16 @@ def check_filters(settings: TaskSettings, source: Source, names: list[TableName]
             )
     for name in filter(selection.condition, names):
         if (schema := source.cached_schema(name)) is not None:
-            table = source.reader(schema, with_generated=settings.writes_records).table
+            reader, condition = source.reader(schema, with_generated=settings.writes_records), selection.condition(name)
             try:
-                RowFilter(source, name, table, selection.condition(name)).select([(None,) * len(table.columns)])
+                row_filter = RowFilter(source, name, reader.table, condition)
+                row_filter.select([(None,) * len(reader.table.columns)])
+                if not row_filter.is_faithful(reader):
+                    yield Finding(
+                        True,
+                        f"where: {condition} would select other rows of {name} than a SELECT does",
+                        "compare ENUM and SET with text, and other columns with values of their own type",
+                    )
             except ReplicationError as error:
                 yield Finding(
                     True, str(error), "name columns without their table, and no generated ones for a database"

@@ -8,8 +8,9 @@ import re
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
+from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import make_consumer
 from corral.mysql.binlog.positions import Position
@@ -20,7 +21,7 @@ from corral.mysql.pipeline.record_applier import RecordApplier
 from corral.mysql.pipeline.run import Replication
 from corral.mysql.pipeline.status import Reporter, Status
 from corral.mysql.sinks.database.target import Target
-from corral.mysql.sinks.topic_clients import client_properties, list_table_topics
+from corral.mysql.sinks.topic_clients import client_properties, list_table_topics, table_of_topic
 from corral.mysql.source.database import Source
 from corral.system.settings.errors import ConfigError
 
@@ -65,6 +66,7 @@ class TopicReplication(Replication):
             consumer = make_consumer(client_properties(settings.source_topics), defaults, required)
             opened.callback(consumer.close)
             follower = _Follower(settings, consumer, target, tables, self._start or start, self._report)
+            follower.begin(is_rewound=self._start is not None)
             follower.skips, self._start, self._skips = self._skips, None, False
             while not self._stopped.is_set():
                 follower.step()
@@ -97,6 +99,10 @@ class _Follower:
         self._records = 0
         self._refresh_due_s = 0.0
         self.skips = False
+
+    def begin(self, *, is_rewound: bool) -> None:
+        """Store the position. After a rewind, a partition without an offset begins at the oldest record that it has."""
+        self._refresh(is_rewound=is_rewound)
         self._commit()
 
     def step(self) -> None:
@@ -113,9 +119,18 @@ class _Follower:
             self._reporter.measure(None)
         self._reporter.tick()
 
-    def _refresh(self) -> None:
-        assert self._settings.source_topics is not None
-        for name, topic in list_table_topics(self._settings.source_topics, self._settings.selection).items():
+    def _refresh(self, *, is_rewound: bool = False) -> None:
+        source, selection = self._settings.source_topics, self._settings.selection
+        assert source is not None
+        listed = list_table_topics(source, selection)
+        for gone in self._topic_ids.keys() - {topic.name for topic in listed.values()}:
+            # It may pass: a broker that has just started knows no topic yet.
+            if (table := table_of_topic(source.prefix, gone)) and selection.has(table):
+                raise UnreachableError(
+                    f"the topic {gone} was deleted, or the task lacks the ACL Describe for it: exclude {table}, or"
+                    " `task rewind` to a position without it"
+                )
+        for name, topic in listed.items():
             if self._topic_ids.setdefault(topic.name, topic.topic_id.hex()) != topic.topic_id.hex():
                 raise ReplicationError(
                     f"the topic {topic.name} was created again, so its offsets mean nothing: `task rewind` to a"
@@ -124,12 +139,34 @@ class _Follower:
             known = self._topics[topic.name][1] if topic.name in self._topics else 0
             new = [(topic.name, number) for number in range(known, len(topic.partitions))]
             if new:
+                if not is_rewound:
+                    self._check_order(topic.name, new)
                 self._topics[topic.name] = name, len(topic.partitions)
-                self._behind.update(new)
-                self._consumer.incremental_assign(
-                    [TopicPartition(*each, self._offsets.get(each, OFFSET_BEGINNING)) for each in new]
-                )
+                self._assign(new, is_rewound=is_rewound)
         self._refresh_due_s = time.monotonic() + _REFRESH_S
+
+    def _check_order(self, topic: str, new: list[tuple[str, int]]) -> None:
+        """With more partitions, keys move. So an older record of a row could be applied after a newer one."""
+        old = [partition for partition in self._offsets if partition[0] == topic]
+        was_current = topic in self._topics and self._behind.isdisjoint(old)
+        if old and not was_current and not self._offsets.keys() >= set(new):
+            raise ReplicationError(
+                f"the topic {topic} got more partitions while the task was behind, so the records of a row may be out"
+                " of order: `task rewind` to its position, let it catch up, and take a new snapshot at their producer"
+            )
+
+    def _assign(self, partitions: list[tuple[str, int]], *, is_rewound: bool) -> None:
+        for each in partitions:
+            if each not in self._offsets:
+                self._offsets[each] = self._first_offset(each) if is_rewound else 0
+        self._behind.update(partitions)
+        self._consumer.incremental_assign([TopicPartition(*each, self._offsets[each]) for each in partitions])
+
+    def _first_offset(self, partition: tuple[str, int]) -> int:
+        watermarks: Any = self._consumer.get_watermark_offsets(TopicPartition(*partition), TIMEOUT_S)
+        if watermarks is None or watermarks[0] < 0:
+            raise UnreachableError(f"the brokers do not tell the offsets of {partition[0]}-{partition[1]}")
+        return int(watermarks[0])
 
     def _take(self, message: Any) -> None:
         error, partition = message.error(), (message.topic(), message.partition())
@@ -145,7 +182,8 @@ class _Follower:
         elif error.code() == KafkaError._AUTO_OFFSET_RESET:
             raise PurgedError(
                 f"partition {partition[1]} of {partition[0]} has no offset {self._offsets.get(partition)}, so records"
-                " were deleted before they were applied: take a new snapshot at their producer, and `task rewind`"
+                " were deleted before they were applied: take a new snapshot at their producer, and `task rewind` to"
+                f" {partition[0]}:{partition[1]}:{self._first_offset(partition)}, with the offsets of the others"
             )
         # The group is never joined, so the task needs no ACL for it.
         elif error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:

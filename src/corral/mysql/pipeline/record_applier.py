@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from corral.mysql.errors import ReplicationError
-from corral.mysql.pipeline.record_rows import ImageReader
+from corral.mysql.pipeline.record_rows import ImageReader, scale_of
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
@@ -64,12 +64,13 @@ class RecordApplier:
         fields = schema.get("fields", ())
         form = (name, *image, *[f"{each['name']}{each.get('parameters')}" for each in fields if "name" in each])
         if form not in self._readers:
-            self._readers[form] = ImageReader(self._table(name, list(image)), fields)
+            table, scales = self._table(name, list(image))
+            self._readers[form] = ImageReader(table, fields, scales)
         reader = self._readers[form]
         return reader.table, reader.row(image)
 
-    def _table(self, name: TableName, fields: list[str]) -> Table:
-        """The columns of the target that take these fields, with the names that they have in records."""
+    def _table(self, name: TableName, fields: list[str]) -> tuple[Table, dict[str, int | None]]:
+        """The columns of the target that take these fields, with the names that they have in records, and scales."""
         target, names = self._selection.target(name), self._selection.column_names(name)
         # Other fields than before: a person may just have altered the table.
         self._target.forget_schemas()
@@ -84,7 +85,9 @@ class RecordApplier:
             if wanted not in known:
                 raise ReplicationError(f"{target} at the target lacks the column {wanted}: add it")
             columns.append(replace(known[wanted], name=field))
-        return replace(table, schema=name.schema, name=name.table, columns=tuple(columns))
+        by_name = {column.name: scale_of(column) for column in schema.columns}
+        scales = {field: by_name[names.get(field.lower(), field)] for field in fields}
+        return replace(table, schema=name.schema, name=name.table, columns=tuple(columns)), scales
 
 
 def _unwrapped(data: bytes) -> tuple[dict[str, Any], dict[str, Any]]:

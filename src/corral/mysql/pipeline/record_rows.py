@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 import struct
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -17,8 +18,10 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column, Table
+    from corral.mysql.schema.tables import TableColumn
 
 _UTF8MB4: Final = 45
+_SCALE: Final = re.compile(r"(\d+)\)")
 _CONNECT: Final = "org.apache.kafka.connect.data"
 _MILLISECOND, _MICROSECOND = timedelta(milliseconds=1), timedelta(microseconds=1)
 _UNITS: Final = {
@@ -32,15 +35,23 @@ _UNITS: Final = {
 class ImageReader:
     """Reads images that have the same fields."""
 
-    def __init__(self, table: Table, fields: Sequence[Mapping[str, Any]]) -> None:
-        """``table`` has the target's column for each field, and ``fields`` their schemas, if records carry them."""
+    def __init__(
+        self, table: Table, fields: Sequence[Mapping[str, Any]], scales: Mapping[str, int | None] | None = None
+    ) -> None:
+        """``table`` has the target's column for each field, and ``fields`` their schemas, if records carry them.
+
+        ``scales`` has :func:`scale_of` for each field.
+        """
         columns = tuple(
             replace(column, collation=_UTF8MB4) if column.kind is Kind.STRING and column.collation != BINARY else column
             for column in table.columns
         )
         self.table = replace(table, columns=columns, primary_key=None)
         schemas = {field["field"]: field for field in fields}
-        self._readers = [_reader(column, schemas.get(column.name, {})) for column in columns]
+        self._readers = [
+            _unrounded(_reader(column, schemas.get(column.name, {})), (scales or {}).get(str(column.name)))
+            for column in columns
+        ]
 
     def row(self, image: Mapping[str, Any]) -> Row:
         """Raises ValueError with the column that does not fit."""
@@ -51,6 +62,29 @@ class ImageReader:
             except (ValueError, TypeError, AttributeError, LookupError, ArithmeticError, struct.error) as error:
                 raise ValueError(f"{value!r:.100} does not fit the type of the column {name} at the target") from error
         return tuple(values)
+
+
+def scale_of(column: TableColumn) -> int | None:
+    """How many digits after the point a DECIMAL or a time keeps; None for other types."""
+    if column.kind not in (Kind.DECIMAL, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP):
+        return None
+    match = _SCALE.search(column.full_type)
+    return int(match[1]) if match else 0
+
+
+def _unrounded(read: Callable[[Any], Any], scale: int | None) -> Callable[[Any], Any]:
+    """Even a strict server rounds without an error, as after an ALTER TABLE that only the source has had."""
+    if scale is None:
+        return read
+
+    def read_exactly(field: Any) -> Any:
+        value = read(field)
+        text = f"{value:f}" if isinstance(value, Decimal) else value
+        if len(text.partition(".")[2].rstrip("0")) > scale:
+            raise ValueError(field)
+        return value
+
+    return read_exactly
 
 
 def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:

@@ -40,6 +40,12 @@ def topic_name(prefix: str, table: TableName) -> str:
     return _ILLEGAL.sub("_", f"{prefix}.{table}")[:_NAME_MAX]
 
 
+def table_of_topic(prefix: str, topic: str) -> TableName | None:
+    """The table of a topic ``PREFIX.DATABASE.TABLE``; None for another topic."""
+    schema, _, table = topic.removeprefix(f"{prefix}.").partition(".")
+    return TableName(schema, table) if table and topic.startswith(f"{prefix}.") else None
+
+
 def client_properties(topics: Topics) -> ClientProperties:
     """How a task reaches its brokers. Raises ConfigError."""
     return parse_client_properties({**topics.properties, "bootstrap.servers": topics.brokers}, "topics.properties")
@@ -50,9 +56,8 @@ def list_table_topics(topics: Topics, selection: Selection) -> dict[TableName, T
     client = KafkaClient(client_properties(topics), CLIENT_ID, retry_s=_CHECK_S, fail_fast=True)
     found = {}
     for topic in run_blocking(client, describe_cluster).topics.values():
-        schema, _, table = topic.name.removeprefix(f"{topics.prefix}.").partition(".")
-        if topic.name.startswith(f"{topics.prefix}.") and table and selection.has(TableName(schema, table)):
-            found[TableName(schema, table)] = topic
+        if (table := table_of_topic(topics.prefix, topic.name)) and selection.has(table):
+            found[table] = topic
     return found
 
 

@@ -6,6 +6,7 @@ collations. A row that enters the filter by an update is inserted, and one that 
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,7 +15,7 @@ import pymysql
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
-from corral.mysql.schema.literals import literal_writer
+from corral.mysql.schema.literals import json_expression, literal_writer
 from corral.mysql.schema.statement_tokens import names_in, read_tokens
 from corral.mysql.servers import quoted, text_literal
 
@@ -25,16 +26,17 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column, Table
     from corral.mysql.schema.selection import TableName
-    from corral.mysql.source.database import Source
+    from corral.mysql.source.database import Source, TableReader
 
 _UNSTABLE_WORDS: Final = frozenset(
-    {"SELECT", "@", ";", "CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP", "CURRENT_USER", "LOCALTIME"}
+    {"SELECT", "TABLE", "@", ";", "CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP", "CURRENT_USER", "LOCALTIME"}
     | {"LOCALTIMESTAMP", "UTC_DATE", "UTC_TIME", "UTC_TIMESTAMP"}
 )
 _UNSTABLE_CALLS: Final = frozenset({"NOW", "SYSDATE", "CURDATE", "CURTIME", "RAND", "UUID", "UUID_SHORT"})
 _CASTS: Final = {Kind.DATE: "DATE", Kind.TIME: "TIME({})", Kind.DATETIME: "DATETIME({})", Kind.JSON: "JSON"}
 _ROWS_PER_QUERY: Final = 200
 _BYTES_PER_QUERY: Final = 256 * 1024
+_SAMPLED_ROWS: Final = 200
 _CACHED_ROWS: Final = 10_000
 _CACHED_BYTES: Final = 256
 """Longer values are asked for again."""
@@ -86,6 +88,29 @@ class RowFilter:
                 part.checks_foreign_keys = False
             yield part
 
+    def is_faithful(self, reader: TableReader) -> bool:
+        """Whether this judges the first rows of the table as a SELECT does. Raises ReplicationError.
+
+        A literal cannot have all traits of a column, such as the number of an ENUM's member, or ZEROFILL.
+        """
+        with self._naming_errors():
+            last = reader.read_key(None, _SAMPLED_ROWS) if reader.table.primary_key else None
+            sample = "TRUE" if last is None else f"NOT ({reader.rest_after(last)})"
+            inside, outside = (
+                reader.read_where(f"{sample} AND ({self._condition}){test} LIMIT {_SAMPLED_ROWS}")
+                for test in ("", " IS NOT TRUE")
+            )
+        return all(self._test(inside)) and not any(self._test(outside))
+
+    @contextmanager
+    def _naming_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except pymysql.DatabaseError as error:
+            if error.args[0] in _PASSING:
+                raise
+            raise ReplicationError(f"where: {self._condition} fails for {self._name}: {error.args[-1]}") from error
+
     def _test(self, rows: Sequence[Row]) -> list[bool]:
         keys = [tuple([row[index] for index in self._indexes]) for row in rows]
         if len(self._known) > _CACHED_ROWS:
@@ -111,26 +136,24 @@ class RowFilter:
         if ABSENT in values:
             raise ReplicationError(f"where: the log lacks columns of {self._name}: set binlog_row_image=FULL")
         return b"".join(
-            b", " + (b"NULL" if value is None else write(value)) + label
+            b", " + write(value) + label
             for value, write, label in zip(values, self._writers, self._labels, strict=True)
         )
 
     def _ask(self, batch: dict[Row, bytes]) -> None:
         rows = b" UNION ALL ".join(b"SELECT %d AS `#`%s" % pair for pair in enumerate(batch.values()))
-        try:
+        # The limit keeps MySQL from pushing the condition down into each row, which it does by parsing it again.
+        rows += b" LIMIT %d" % len(batch)
+        with self._naming_errors():
             found = self._source.query(b"SELECT `#` FROM (%s) AS `#` WHERE %s" % (rows, self._condition.encode()))
-        except pymysql.DatabaseError as error:
-            if error.args[0] in _PASSING:
-                raise
-            raise ReplicationError(f"where: {self._condition} fails for {self._name}: {error.args[-1]}") from error
         passed = {int(number) for (number,) in found}
         self._known |= {key: number in passed for number, key in enumerate(batch)}
 
     def _writer(self, column: Column) -> Callable[[Any], bytes]:
-        """The function that writes a value with the type of its column."""
+        """The function that writes a value with the type of its column. NULL needs the type, too."""
         if column.kind in (Kind.STRING, Kind.ENUM, Kind.SET):
             return self._text_writer(column)
-        write = literal_writer(column.kind, None)
+        write = json_expression if column.kind is Kind.JSON else literal_writer(column.kind, None)
         cast = _CASTS.get(Kind.DATETIME if column.kind is Kind.TIMESTAMP else column.kind)
         if cast is None:
             return write
@@ -139,22 +162,29 @@ class RowFilter:
 
     def _text_writer(self, column: Column) -> Callable[[Any], bytes]:
         source, is_string = self._source, column.kind is Kind.STRING
+        schema = source.cached_schema(self._name)
+        current = None if schema is None else schema.column(str(column.name))
+        if is_string and current is not None and current.binary_size is not None:
+            # The log has UUID, INET4 and INET6 as bytes, and conditions compare them with text.
+            write, type_ = literal_writer(Kind.STRING, None), current.data_type.encode()
+            return lambda value: b"CAST(%s AS %s)" % (write(value), type_)
         if self.table.body and column.collation is not None and (is_string or column.members is not None):
             collation, charset = source.collations[column.collation]
             members = list(map(source.decoder(column.collation), column.members or ()))
         else:
             # The snapshot, or a log without binlog_row_metadata=FULL.
-            schema = source.cached_schema(self._name)
-            current = None if schema is None else schema.column(str(column.name))
             if current is None:
                 raise ReplicationError(f"where: the source has no column {column.name} in {self._name}: change where")
             collation, charset = current.collation or "binary", current.charset or "binary"
             members = [] if is_string else [each.decode() for each in source.members(self._name, current)]
         collate = f" COLLATE {quoted(collation)}"
+        null = f"CONVERT(NULL USING {charset}){collate}".encode()
         if is_string:
-            return lambda value: f"_{charset} X'{value.hex()}'{collate}".encode()
+            return lambda value: null if value is None else f"_{charset} X'{value.hex()}'{collate}".encode()
 
-        def write_members(value: int) -> bytes:
+        def write_members(value: int | None) -> bytes:
+            if value is None:
+                return null
             bits = value if column.kind is Kind.SET else 1 << value >> 1
             text = ",".join(member for bit, member in enumerate(members) if bits >> bit & 1)
             return f"CONVERT({text_literal(text)} USING {charset}){collate}".encode()

@@ -49,7 +49,10 @@ def read_groups(endpoint: ClientProperties, topics: Iterable[str], only: Collect
     async def read(client: MoveClient) -> dict[str, Group]:
         # First the members, then the offsets: a consumer commits before it leaves.
         listed = await _list_groups(client, only)
-        stored = (await fetch_group_offsets(client, listed)).complete("cannot read the offsets of {}")
+        # A transaction can outlive its consumers, and then commit offsets of a group that has moved.
+        is_final = bool(only) and not any(group.has_members for group in listed)
+        results = await fetch_group_offsets(client, listed, require_stable=is_final)
+        stored = results.complete("cannot read the offsets of {}")
         groups = {}
         for group in sorted(listed):
             if chosen := {partition: row for partition, row in stored[group.name].items() if partition.topic in wanted}:

@@ -9,11 +9,12 @@ from contextlib import nullcontext
 from functools import partial
 
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.records.batch import Record, build_batch
-from corral.move import status
+from corral.move import client, group_offsets, status
 from corral.move.checkpoints.topic import write_notes
 from corral.move.client import with_client
 from corral.move.copy import fetching, reading
@@ -307,6 +308,26 @@ def test_a_group_loses_only_the_setting_that_the_target_refuses(brokers):
     commit(endpoint(target), Group("partly", "share", {}, settings=settings), {("partly", 0): 0})
     stored = partial(settings_of, target, "partly", ConfigResource.Type.GROUP)
     wait_until(lambda: stored()["share.isolation.level"] == "read_committed")
+
+
+def test_a_group_does_not_move_while_a_transaction_has_its_offsets(brokers, monkeypatch):
+    source, target = brokers
+    source.create_topic("pending")
+    write(source, "pending", range(10))
+    create_group(source, "classic", "pending", ("pending", 0), 3)
+    move(brokers, "pending", "run", "--once")
+    producer = producer_of(source, **{"transactional.id": "pending", "transaction.timeout.ms": 600_000})
+    producer.init_transactions()
+    producer.begin_transaction()
+    with Consumer({"bootstrap.servers": source.address, "group.id": "pending"}) as consumer:
+        producer.send_offsets_to_transaction([TopicPartition("pending", 0, 8)], consumer.consumer_group_metadata())
+    with monkeypatch.context() as patch:
+        patch.setattr(group_offsets, "fetch_group_offsets", partial(group_offsets.fetch_group_offsets, retry_s=0))
+        patch.setattr(client, "TIMEOUT_S", 0.5)
+        assert "cannot read the offsets of pending" in move(brokers, "pending", "cutover", "pending", status=None)
+    producer.commit_transaction()
+    move(brokers, "pending", "cutover", "pending")
+    assert target.groups()["pending"].offsets == {("pending", 0): 8}
 
 
 def test_a_named_topic_that_the_source_does_not_show_is_an_error(brokers):

@@ -146,7 +146,10 @@ def _report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
 @move.command()
 @click.option("--once", is_flag=True, help="End when everything is copied that is there now, instead of following.")
 @click.option(
-    "--rights/--no-rights", default=True, show_default=True, help="Copy the access rules of topics and groups."
+    "--rights/--no-rights",
+    default=True,
+    show_default=True,
+    help="Copy the ACLs of topics, groups and transactional ids.",
 )
 @click.option(
     "--quotas/--no-quotas", default=True, show_default=True, help="Copy the quotas of users, clients and addresses."

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 HAS_MEMBERS: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.NON_EMPTY_GROUP, ErrorCode.STALE_MEMBER_EPOCH)
 """The errors of changes to a group that has members."""
+_KNOWS_STABLE: Final = 7
 _BATCHES_GROUPS: Final = 8
 """The first version of OffsetFetch with several groups (KIP-709)."""
 _GROUPS_PER_REQUEST: Final = 500
@@ -58,9 +59,12 @@ GroupOffsets = dict[TopicPartition, GroupOffset]
 
 
 async def fetch_group_offsets(
-    client: KafkaClient, groups: Iterable[Group], *, retry_s: float | None = None
+    client: KafkaClient, groups: Iterable[Group], *, retry_s: float | None = None, require_stable: bool = False
 ) -> Results[str, GroupOffsets]:
-    """All offsets of groups, by name. An error in one partition is an error of its whole group."""
+    """All offsets of groups, by name. An error in one partition is an error of its whole group.
+
+    With ``require_stable``, an offset in an open transaction is a retriable error (KIP-447).
+    """
     by_name = {group.name: group for group in groups}
     listed = {name: group.coordinator for name, group in by_name.items() if group.coordinator is not None}
 
@@ -70,7 +74,8 @@ async def fetch_group_offsets(
         return {**known, **await find_coordinators(client, (name for name in names if name not in known))}
 
     async def send(connection: BrokerConnection, names: list[str]) -> dict[str, GroupOffsets | ClientError]:
-        outcomes = await _fetch_committed(connection, [name for name in names if by_name[name].type != GroupType.SHARE])
+        committing = [name for name in names if by_name[name].type != GroupType.SHARE]
+        outcomes = await _fetch_committed(connection, committing, require_stable=require_stable)
         for name in names:
             if by_name[name].type == GroupType.SHARE:
                 outcomes[name] = await _fetch_start_offsets(connection, name)
@@ -79,16 +84,20 @@ async def fetch_group_offsets(
     return await scatter(client, by_name, route, send, retry_s=retry_s)
 
 
-async def _fetch_committed(connection: BrokerConnection, names: list[str]) -> dict[str, GroupOffsets | ClientError]:
+async def _fetch_committed(
+    connection: BrokerConnection, names: list[str], *, require_stable: bool
+) -> dict[str, GroupOffsets | ClientError]:
     outcomes = {}
+    require_stable &= connection.version(OffsetFetchRequest) >= _KNOWS_STABLE
     if connection.version(OffsetFetchRequest) < _BATCHES_GROUPS:
         for name in names:
-            request = OffsetFetchRequest(group_id=name, topics=None)
+            request = OffsetFetchRequest(group_id=name, topics=None, require_stable=require_stable)
             outcomes[name] = _committed(await connection.request(request, OffsetFetchResponse))
         return outcomes
     for start in range(0, len(names), _GROUPS_PER_REQUEST):
         batch = names[start : start + _GROUPS_PER_REQUEST]
-        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=name, topics=None) for name in batch])
+        groups = [OffsetFetchRequestGroup(group_id=name, topics=None) for name in batch]
+        request = OffsetFetchRequest(groups=groups, require_stable=require_stable)
         response = await connection.request(request, OffsetFetchResponse)
         outcomes |= {group.group_id: _committed(group) for group in response.groups}
     return outcomes

@@ -31,8 +31,8 @@ PartitionSlots in_partition = {{"_broker_id"}, {"_coming"},     {"_end_watchers"
 FollowersSlots in_followers = {{"_counted"}, {"_followers"}, {"isr"}};
 FollowerSlots in_follower = {{"broker_epoch"}, {"caught_up_ms"}, {"end_offset"},
                              {"fetched_ms"},   {"leader_end"},   {"start_offset"}};
-FetcherSlots in_fetcher = {{"_changed"},   {"_limits"},        {"_names"},      {"_partitions"},
-                           {"_pauses_ms"}, {"_session_epoch"}, {"_session_id"}, {"lags"}};
+FetcherSlots in_fetcher = {{"_changed"},       {"_limits"},     {"_names"}, {"_partitions"}, {"_partition_backoffs"},
+                           {"_session_epoch"}, {"_session_id"}, {"lags"}};
 RateSlots in_rate = {{"_sums"}, {"_total"}, {"_window_ms"}, {"_windows"}};
 TopicTrafficSlots in_traffic = {{"bytes_out"}, {"fetch_requests"}, {"replication_bytes_out"}};
 FetchSessionSlots in_fetch_session = {{"due"},           {"epoch"},   {"is_follower"}, {"is_woken"}, {"positions"},

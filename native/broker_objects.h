@@ -96,7 +96,7 @@ typedef struct {
 extern FollowerSlots in_follower;
 
 typedef struct {
-    Slot changed, limits, names, partitions, pauses_ms, session_epoch, session_id, lags;
+    Slot changed, limits, names, partitions, partition_backoffs, session_epoch, session_id, lags;
 } FetcherSlots;
 extern FetcherSlots in_fetcher;
 

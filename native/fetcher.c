@@ -165,7 +165,7 @@ static Outcome replicate(PyObject *fetcher, PyObject *key, PyObject *partition, 
     PyObject *lag = INT(leaders_watermark > end ? leaders_watermark - end : 0);
     bool has_failed = !lag || PyDict_SetItem(SLOT(fetcher, in_fetcher.lags), key, lag) < 0 ||
                       (end != old_end && PyDict_SetItem(SLOT(fetcher, in_fetcher.changed), key, Py_None) < 0) ||
-                      discard_key(SLOT(fetcher, in_fetcher.pauses_ms), key) < 0;
+                      discard_key(SLOT(fetcher, in_fetcher.partition_backoffs), key) < 0;
     Py_XDECREF(lag);
     return has_failed ? RAISED : HANDLED;
 }

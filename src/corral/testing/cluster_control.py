@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.replication.coordinators import coordinator_partition
 from corral.testing.errors import ServerError
 
@@ -21,11 +22,11 @@ class ClusterView:
     """The brokers that are registered."""
     controller: int
     controller_epoch: int
-    partitions: frozenset[tuple[str, int]]
+    partitions: frozenset[PartitionKey]
     """All partitions that the broker has heard of."""
-    leads: dict[tuple[str, int], int]
+    leads: dict[PartitionKey, int]
     """The leader epoch of each partition that this broker leads."""
-    out_of_sync: frozenset[tuple[str, int]]
+    out_of_sync: frozenset[PartitionKey]
     """Partitions that this broker leads, and of which a replica on a registered broker is not in sync."""
 
 

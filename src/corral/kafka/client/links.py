@@ -12,12 +12,10 @@ from corral.kafka.client.connection import AuthenticationFailedError, Authentica
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
+    from corral.system.net.address import Address
     from corral.system.tls.contexts import Contexts
 
 log = logging.getLogger(__name__)
-
-Address = tuple[str, int]
-"""Host and port."""
 
 
 class Link:

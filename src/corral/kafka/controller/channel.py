@@ -8,7 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.client.links import Address, Link
+from corral.kafka.client.links import Link
+from corral.system.net.address import Address
 
 if TYPE_CHECKING:
     from corral.kafka.client.connection import Authenticator, Done
@@ -54,7 +55,7 @@ class ControllerChannel:
     def _address(self, broker_id: int) -> Address | None:
         live = self._find(broker_id)
         endpoints = live.registration.endpoints if live is not None else ()
-        return next(((each.host, each.port) for each in endpoints if each.listener == self._listener), None)
+        return next((Address(each.host, each.port) for each in endpoints if each.listener == self._listener), None)
 
     def _epoch(self, broker_id: int) -> int | None:
         live = self._find(broker_id)

@@ -16,6 +16,7 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.replication import fetch_messages
 from corral.kafka.replication.fetch_messages import Limits
+from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
 from corral.system.repeated_warnings import RateLimitedLog
@@ -56,6 +57,7 @@ class Fetcher:
     """
 
     __slots__ = (
+        "_backoff",
         "_changed",
         "_clock",
         "_forgotten",
@@ -71,10 +73,9 @@ class Fetcher:
         "_links",
         "_loop",
         "_names",
+        "_partition_backoffs",
         "_partitions",
-        "_pause_ms",
         "_paused",
-        "_pauses_ms",
         "_quota",
         "_session_epoch",
         "_session_id",
@@ -112,7 +113,7 @@ class Fetcher:
         """What is fetched now."""
         self._paused: dict[PartitionKey, tuple[Partition, asyncio.TimerHandle]] = {}
         self._limited_log = RateLimitedLog(clock)
-        self._pauses_ms: dict[PartitionKey, int] = {}
+        self._partition_backoffs: dict[PartitionKey, Backoff] = {}
         """The last pause of partitions with errors."""
         self.lags: dict[PartitionKey, int] = {}
         """How many records of its leader each partition lacked after the last answer."""
@@ -128,7 +129,7 @@ class Fetcher:
         self._interrupted_s = -_INTERRUPTION_S
         self._unwritten = 0
         """How many partitions wait for the disk. The next request would say that this broker has their records."""
-        self._pause_ms = 0
+        self._backoff = self._new_backoff()
         self._is_closed = False
 
     def __len__(self) -> int:
@@ -174,7 +175,7 @@ class Fetcher:
     def remove(self, partition: Partition) -> None:
         """Do not follow the leader any more."""
         key = partition.topic, partition.index
-        self._pauses_ms.pop(key, None)
+        self._partition_backoffs.pop(key, None)
         self.lags.pop(key, None)
         if key in self._paused:
             self._paused.pop(key)[1].cancel()
@@ -257,10 +258,9 @@ class Fetcher:
                 # The leader has dropped the session, and begins another one.
                 self._fetch()
                 return
-            self._pause_ms = min(max(2 * self._pause_ms, _FIRST_PAUSE_MS), self._settings.replica_fetch_backoff_ms)
-            self._loop.call_later(self._pause_ms / 1000, self._fetch)
+            self._loop.call_later(self._backoff.next() / 1000, self._fetch)
             return
-        self._pause_ms = 0
+        self._backoff.reset()
         self._session_id = answer.session_id
         self._session_epoch = self._session_epoch + 1 if answer.session_id else 0
         self._replicate(answer.partitions)
@@ -304,7 +304,7 @@ class Fetcher:
                         self._unwritten += 1
                         partition.when_written(partition_log.end_offset, self._written)
                 self.lags[key] = max(result.high_watermark - partition_log.end_offset, 0)
-                self._pauses_ms.pop(key, None)
+                self._partition_backoffs.pop(key, None)
                 if self._quota.is_limited and len(result.records):
                     self._charge(partition, len(result.records), result.high_watermark)
         except AppendError as error:
@@ -331,13 +331,14 @@ class Fetcher:
         if not self._unwritten:
             self._fetch()
 
+    def _new_backoff(self) -> Backoff:
+        """Its pauses are in milliseconds."""
+        return Backoff(_FIRST_PAUSE_MS, max(self._settings.replica_fetch_backoff_ms, 1))
+
     def _pause(self, partition: Partition, reason: str) -> None:
         """Try again later with a partition that has an error."""
         key = partition.topic, partition.index
-        pause_ms = min(
-            max(2 * self._pauses_ms.get(key, 0), _FIRST_PAUSE_MS), max(self._settings.replica_fetch_backoff_ms, 1)
-        )
-        self._pauses_ms[key] = pause_ms
+        pause_ms = int(self._partition_backoffs.setdefault(key, self._new_backoff()).next())
         if pause_ms >= self._settings.replica_fetch_backoff_ms:
             self._limited_log.warn(
                 "pause", "broker %d, which leads %r, sends no records: %s", *(self._leader, partition, reason)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.client import Client
 from corral.kafka.client.authentication import make_authenticator
-from corral.kafka.client.links import Address, Links
+from corral.kafka.client.links import Links
 from corral.kafka.controller.channel import ControllerChannel
 from corral.kafka.controller.lost_disks import wait_for_other_leaders
 from corral.kafka.controller.member import ClusterMember
@@ -90,6 +90,7 @@ from corral.kafka.server.timer import Timer
 from corral.kafka.server.transactions import Transactions
 from corral.system.errors import StorageError
 from corral.system.host import Machine
+from corral.system.net.address import Address
 from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
@@ -218,7 +219,7 @@ class Broker:
 
         def address(broker_id: int) -> Address | None:
             endpoint = self.metadata.endpoint(broker_id, listener)
-            return None if endpoint is None else (endpoint.host, endpoint.port)
+            return None if endpoint is None else Address(endpoint.host, endpoint.port)
 
         def identity() -> tuple[int, int]:
             return self.node_id, self.controller.broker_epoch

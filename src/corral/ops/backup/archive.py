@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.tiers.stores import Bucket, Folder, Store, check_location
 
 if TYPE_CHECKING:
@@ -58,9 +59,9 @@ class RecordObject(NamedTuple):
         return f"{_RECORDS}{self.topic}/{self.partition}/{self.offsets.start:020}-{self.offsets.stop:020}.{self.suffix}"
 
 
-def record_objects(names: Iterable[str]) -> defaultdict[tuple[str, int], list[RecordObject]]:
+def record_objects(names: Iterable[str]) -> defaultdict[PartitionKey, list[RecordObject]]:
     """The objects of each partition, in the order of their offsets. Raises BackupError."""
-    objects: defaultdict[tuple[str, int], list[RecordObject]] = defaultdict(list)
+    objects: defaultdict[PartitionKey, list[RecordObject]] = defaultdict(list)
     for name in sorted(name for name in names if name.startswith(_RECORDS)):
         try:
             _, topic, partition, file = name.split("/")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import cramjam
 
 from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
@@ -139,7 +140,7 @@ class Contents:
 def inspect_topic(
     archive: Archive,
     topic: Topic,
-    objects: Mapping[tuple[str, int], Sequence[RecordObject]],
+    objects: Mapping[PartitionKey, Sequence[RecordObject]],
     settings: Mapping[str, str],
     advance: Callable[[int], None],
     *,

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from corral import client
+from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.server.broker import Broker
 from corral.node.member import Member
 from corral.node.node import Node
@@ -203,7 +204,7 @@ class BrokerComputer(Computer[BrokerProgram]):
         return self._config.broker_id
 
     @property
-    def leaders(self) -> dict[tuple[str, int], tuple[int, int]]:
+    def leaders(self) -> dict[PartitionKey, tuple[int, int]]:
         """By partition, the leader epoch and the leader that the broker knows."""
         broker = self.program.broker if self.program is not None else None
         if broker is None:

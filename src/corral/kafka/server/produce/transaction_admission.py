@@ -22,6 +22,7 @@ from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
 from corral.kafka.server.gathered_requests import GatheredRequests
 from corral.kafka.transactions.transaction import SECOND_PROTOCOL
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     import asyncio
@@ -182,16 +183,14 @@ class TransactionAdmission:
         """Add partitions. If the transaction before is just ending, that is worth a moment of waiting."""
         loop = self._loop
         give_up_at = loop.time() + _RETRY_MAX_S
-        pause_s = _FIRST_RETRY_S
+        backoff = Backoff(_FIRST_RETRY_S, _RETRY_MAX_S)
 
         def attempt() -> None:
             self._ask(transactional_id, producer, partitions, answered, adds=True)
 
         def answered(codes: Refused) -> None:
-            nonlocal pause_s
             if ErrorCode.CONCURRENT_TRANSACTIONS in codes.values() and loop.time() < give_up_at:
-                loop.call_later(pause_s, attempt)
-                pause_s *= 2
+                loop.call_later(backoff.next(), attempt)
             else:
                 done(codes)
 

@@ -285,7 +285,7 @@ def test_a_conversion_keeps_everything_and_can_be_repeated(tmp_path, load, monke
     rows = ask(tmp_path, everything)
     assert "with 3 rows" in run(tmp_path, "convert", "visits")
     assert "already" in run(tmp_path, "convert", "visits")
-    for file in (tmp_path / "visits").glob("*.parquet"):
+    for file in (tmp_path / "visits").glob("*.segment"):
         file.unlink()
     assert ask(tmp_path, everything) == rows
     manifest = Catalog(tmp_path).manifest("visits")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 
 import pytest
 
@@ -119,7 +120,28 @@ def test_replaced_files_stay_for_queries(tmp_path):
         assert data_set.delete_replaced() == 0
         assert data_set.delete_replaced(keep_s=0) == 3
         listed = {each.file for each in data_set.manifest.segments}
-        assert {path.name for path in (tmp_path / "visits").glob("*.parquet")} == listed
+        assert {path.name for path in (tmp_path / "visits").glob("*.segment")} == listed
+
+
+@pytest.mark.parametrize("keeps_links", [True, False])
+def test_other_programs_find_each_row_once(tmp_path, keeps_links):
+    make_data_set(tmp_path, "visits", ROWS)
+    folder = shutil.copytree(tmp_path / "visits", tmp_path / "copy/visits", symlinks=keeps_links)
+
+    def total(pattern="*.parquet"):
+        with connect() as connection:
+            return connection.execute(f"SELECT sum(count) FROM '{folder}/{pattern}'").fetchall()[0][0]
+
+    with DataSet(folder) as data_set, connect() as connection:
+        assert (data_set.delete_replaced(keep_s=0), total()) == (0, 18)
+        add_rows(data_set, ROWS[:3], remove=[each.file for each in data_set.manifest.segments])
+        connection.execute(f"CREATE VIEW uncommitted AS {data_set.select(connection, data_set.manifest.segments)}")
+        data_set.write(connection, "uncommitted")
+        assert (total(), total("**/*.parquet")) == (12, 12)
+    # As after a crash between the manifest and the links.
+    next(folder.glob("*.parquet")).unlink()
+    DataSet(folder).close()
+    assert total() == 12
 
 
 class FullDisk(FileSystem):

@@ -3,6 +3,8 @@
 A data set is a folder with Parquet files and a manifest that names them. New files are written and synced first, then
 the manifest changes at once. So after a crash a file without an entry in the manifest is rubbish, and the next writer
 deletes it. Files that were replaced stay for a while, because queries may still read them.
+
+So other programs must not find these files as ``*.parquet``. Such names are symbolic links to the current ones.
 """
 
 from __future__ import annotations
@@ -33,6 +35,9 @@ from corral.timeline.writer import KEEP_REPLACED_S, Writer
 
 log = logging.getLogger(__name__)
 
+SEGMENT_SUFFIX: Final = ".segment"
+_PARQUET: Final = ".parquet"
+"""Of links, and of the segments that earlier versions wrote."""
 _LOCK_WAIT_S: Final = 0.3
 _LOCK_AGAIN_S: Final = 0.03
 _NAME: Final = re.compile(r"[^\s./\\\x00-\x1f][^/\\\x00-\x1f]{0,199}")
@@ -52,8 +57,10 @@ class DataSet(Writer):
         self._clock = clock or Clock()
         self._lock = lock_patiently(directory)
         self._uncommitted: set[str] = set()
+        self._has_warned = False
         try:
             self.manifest = manifests.read(directory)
+            self._link_segments()
             self.delete_replaced()
         except BaseException:
             self.close()
@@ -115,7 +122,7 @@ class DataSet(Writer):
         is_sorted: bool = True,
     ) -> list[Segment]:
         def path_for(start_ms: int, _end_ms: int) -> Path:
-            file = f"{datetime.fromtimestamp(start_ms / 1000, UTC):%Y-%m-%dT%H}-{self.new_file_name('.parquet')}"
+            file = f"{datetime.fromtimestamp(start_ms / 1000, UTC):%Y-%m-%dT%H}-{self.new_file_name(SEGMENT_SUFFIX)}"
             self._uncommitted.add(file)
             return self.directory / file
 
@@ -140,6 +147,23 @@ class DataSet(Writer):
         manifests.write(self.directory, changed, self._filesystem)
         self.manifest = changed
         self._uncommitted -= listed
+        self._link_segments()
+
+    def _link_segments(self) -> None:
+        """Give each current segment a link, and no other. Links are not synced: the next writer repairs them."""
+        files = [segment.file for segment in self.manifest.segments if segment.file.endswith(SEGMENT_SUFFIX)]
+        wanted = {file.removesuffix(SEGMENT_SUFFIX) + _PARQUET: file for file in files}
+        try:
+            present = {path.name for path in self.directory.glob(f"*{_PARQUET}")}
+            for name in present - wanted.keys():
+                if _is_link(self.directory / name):
+                    (self.directory / name).unlink()
+            for name in wanted.keys() - present:
+                (self.directory / name).symlink_to(wanted[name])
+        except OSError as error:
+            if not self._has_warned:
+                self._has_warned = True
+                log.warning("other programs must read the files that %s names: %s", manifests.FILE, error)
 
     def discard(self, segments: Iterable[Segment]) -> None:
         """Delete files that were written and will not be committed."""
@@ -151,8 +175,8 @@ class DataSet(Writer):
         listed = {segment.file for segment in self.manifest.segments} | self._uncommitted
         limit = self._clock.wall_ms() / 1000 - keep_s
         deleted = 0
-        for path in self.directory.glob("*.parquet"):
-            if path.name not in listed and path.stat().st_mtime <= limit:
+        for path in [*self.directory.glob(f"*{SEGMENT_SUFFIX}"), *self.directory.glob(f"*{_PARQUET}")]:
+            if path.name not in listed and not _is_link(path) and path.stat().st_mtime <= limit:
                 log.info("deleting %s, which the manifest does not list", path)
                 remove_if_present(path, self._filesystem)
                 deleted += 1
@@ -173,6 +197,13 @@ class DataSet(Writer):
             self._filesystem.sync_directory(self.directory)
         except OSError as error:
             raise DiskError("write the folder to the disk", error, self.directory) from error
+
+
+def _is_link(path: Path) -> bool:
+    """Whether a file stands for a segment. A copy of the folder may have turned the link into a file."""
+    if path.suffix != _PARQUET:
+        return False
+    return path.readlink().suffix == SEGMENT_SUFFIX if path.is_symlink() else path.with_suffix(SEGMENT_SUFFIX).exists()
 
 
 def checked_name(name: str) -> str:

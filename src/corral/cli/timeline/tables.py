@@ -37,7 +37,9 @@ def convert(home: Path, names: Sequence[str], link: Link | None) -> None:
             click.echo(f"{name} is an Iceberg table already")
             continue
         rows = sum(segment.rows for segment in convert_folder(home / name, link or Link()).segments)
-        click.echo(f"{name} is an Iceberg table with {rows:,} rows. You can delete {home / name}/*.parquet")
+        click.echo(
+            f"{name} is an Iceberg table with {rows:,} rows. You can delete *.parquet and *.segment in {home / name}"
+        )
 
 
 @click.command()

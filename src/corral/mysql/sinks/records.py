@@ -49,6 +49,12 @@ class RecordSink(Sink):
     def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
         """Take records for a table's name after ``rename``. They are of the snapshot if ``gtid`` is None."""
 
+    def note_unlogged(self, table: TableName, cause: str, *, unless_empty: bool = False) -> None:
+        """Tell consumers, if the sink can, that rows of a table may have changed without records.
+
+        With ``unless_empty`` only if the table has had records: a dump begins with DROP TABLE IF EXISTS.
+        """
+
     def start(self, position: Position, *, is_new: bool) -> None:
         for name in [name for name in self._snapshot.pending if not self._selection.has(name)]:
             self._snapshot.update(name, None)
@@ -67,10 +73,12 @@ class RecordSink(Sink):
         return self._source.cached_schema(name) if self._source.server.is_mariadb else None
 
     def follow_cascades(self, event: Rows, name: TableName) -> None:
-        if name in self._warned:
-            return
         children = list(filter(self._selection.has, unlogged_effects(self._source, self._selection, event, name)))
-        if children:
+        for child in children:
+            self.note_unlogged(
+                self._selection.target(child), f"a foreign key may have changed {child} when {name} changed"
+            )
+        if children and name not in self._warned:
             self._warned.add(name)
             log.warning(
                 "a change of %s can change %s through a foreign key. The log does not show that, so no records do",
@@ -89,6 +97,9 @@ class RecordSink(Sink):
         emptied = [name for name in _emptied(statement) if self._selection.has(name)]
         if emptied and not self._settings.truncates:
             log.warning("rows have changed without records (set truncates = true to get them): %s", statement.text)
+            for name in emptied:
+                cause = f"TRUNCATE or other DDL has removed rows of {name}, and the task lacks truncates = true"
+                self.note_unlogged(self._selection.target(name), cause, unless_empty=True)
         for name in emptied if self._settings.truncates else ():
             target = self._selection.target(name)
             record = Envelopes(self._server, *name).truncate(event.header, transaction)

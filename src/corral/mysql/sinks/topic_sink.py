@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import threading
 import time
 from contextlib import contextmanager, suppress
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record, RecordEncoder
+
+log = logging.getLogger("corral.replicator")
 
 _LIMIT_S: Final = 30.0
 _ABORT_S: Final = 5.0
@@ -81,6 +84,8 @@ class TopicSink(RecordSink):
         self._tables: dict[str, TableName] = {}
         """The table of each topic."""
         self._topic_names: dict[TableName, str] = {}
+        self._noted: set[str] = set()
+        """The topics for which this run has written a notice."""
         self._owner = threading.get_ident()
         self._is_open = False
         self._opened = 0.0
@@ -192,13 +197,7 @@ class TopicSink(RecordSink):
     async def _end_of_positions(self, client: KafkaClient) -> int:
         """The high watermark of the topic of the positions. Creates the topic if it is missing."""
         name = self._positions
-        _, errors = (await describe_topics(client, [name])).split()
-        if errors:
-            new = NewTopic(partitions=1, configs={"cleanup.policy": "compact"})
-            _, errors = (await create_topics(client, {name: new})).split()
-            if errors and errors[name].code != ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise errors[name].about(f"cannot create {name}")
-            await wait_for_leaders(client, {name: 1})
+        await _create_compacted(client, name)
         (end,) = (await list_offsets(client, [TopicPartition(name, 0)], LATEST)).complete().values()
         return end
 
@@ -302,6 +301,31 @@ class TopicSink(RecordSink):
             self._topic_names[table] = topic
         self._produce(topic, records)
 
+    def note_unlogged(self, table: TableName, cause: str, *, unless_empty: bool = False) -> None:
+        """The notice has a topic of its own, because consumers of the table's topic expect only Debezium's records."""
+        topic, notices = topic_name(self._prefix, table), f"{self._prefix}.unlogged"
+        if topic in self._noted:
+            return
+
+        async def prepare(client: KafkaClient) -> bool:
+            if unless_empty and topic not in self._tables and not await _has_records(client, topic):
+                return False
+            await _create_compacted(client, notices)
+            return True
+
+        with self._explained():
+            try:
+                is_due = run_blocking(KafkaClient(self._properties, CLIENT_ID), prepare)
+            except ClientError as error:
+                if error.is_retriable:
+                    raise
+                log.warning("consumers cannot be told that %s: %s", cause, error)
+                self._noted.add(topic)
+                return
+        if is_due:
+            self._noted.add(topic)
+            self._produce(notices, [(topic.encode(), cause.encode(), None)])
+
     def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
         if not self._topics.schemas:
             return records
@@ -366,6 +390,24 @@ class TopicSink(RecordSink):
                 raise KafkaException(self._error[0])
             self._producer.commit_transaction(_LIMIT_S)
         self._is_open, self._queued_bytes = False, 0
+
+
+async def _create_compacted(client: KafkaClient, name: str) -> None:
+    """Create a topic with one partition, if it is missing."""
+    _, errors = (await describe_topics(client, [name])).split()
+    if errors:
+        new = NewTopic(partitions=1, configs={"cleanup.policy": "compact"})
+        _, errors = (await create_topics(client, {name: new})).split()
+        if errors and errors[name].code != ErrorCode.TOPIC_ALREADY_EXISTS:
+            raise errors[name].about(f"cannot create {name}")
+        await wait_for_leaders(client, {name: 1})
+
+
+async def _has_records(client: KafkaClient, name: str) -> bool:
+    """Whether a topic has ever had a record."""
+    topics, _ = (await describe_topics(client, [name])).split()
+    partitions = [partition for topic in topics.values() for partition in topic.topic_partitions]
+    return any((await list_offsets(client, partitions, LATEST)).complete().values())
 
 
 def _checkpoint(data: bytes) -> Checkpoint:

@@ -24,18 +24,20 @@ class Sent(NamedTuple):
     number: int = 0
     name: bytes | None = None
     more: list[tuple[str, bytes]] | None = None
+    topic_partition: int = 3
+    sent_ms: int = NOON_MS
 
     def topic(self):
         return "clicks"
 
     def partition(self):
-        return 3
+        return self.topic_partition
 
     def offset(self):
         return self.number
 
     def timestamp(self):
-        return 1, NOON_MS
+        return 1, self.sent_ms
 
     def key(self):
         return self.name
@@ -81,6 +83,7 @@ def store(home, given, *runs):
                 roller.merge_pending()
                 data_set.commit(
                     data_set.write(connection, "pending", columns=roller.columns),
+                    [segment.file for segment in data_set.manifest.segments if roller.is_truncated],
                     columns=roller.columns,
                     state_files=()
                     if state is None

@@ -14,7 +14,7 @@ from corral.timeline.catalog import Catalog
 from corral.timeline.columns import Column, ColumnType
 from corral.timeline.database import Database
 from corral.timeline.engine import connect
-from corral.timeline.errors import SpecificationError, TimelineError
+from corral.timeline.errors import SpecificationError
 from corral.timeline.rollup.roller import Roller
 from corral.timeline.rollup.times import explain_unreadable, read_time
 from corral.timeline.sql.statement import prepare, run
@@ -224,8 +224,6 @@ def test_debeziums_schema_envelope(tmp_path):
     changes = [change("r", 1, 1000), change("c", 2, 500), change("c", 3, -10), change("u", 1, 1230)]
     store(tmp_path, given, [changes[:3], [changes[3], change("d", 2, before={"id": 2})]])
     assert stored_rows(tmp_path, "SELECT __time::VARCHAR, n, amount") == [("2024-03-15 00:00:00", 2, 12.2)]
-    with pytest.raises(TimelineError, match="truncated"):
-        store(tmp_path / "other", given, [sent({"op": "t", "before": None, "after": None})])
 
 
 def test_this_duckdb_reads_the_sketches_of_released_data_sets():

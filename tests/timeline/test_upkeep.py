@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from corral.timeline import problems
 from corral.timeline.catalog import Catalog
 from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.engine import connect
+from corral.timeline.expressions.periods import parse_instant
 from corral.timeline.manifest import Segment
 from corral.timeline.specification.short import read_short
 from corral.timeline.storage import DataSet
@@ -65,6 +68,24 @@ def test_old_files_are_removed(tmp_path):
         start_ms = data_set.manifest.segments[0].start_ms
         assert remove_old(data_set, given, start_ms + 4 * DAY_MS + 1) == 2
         assert [each.start_ms - start_ms for each in data_set.manifest.segments] == [2 * DAY_MS, 3 * DAY_MS, 4 * DAY_MS]
+
+
+@pytest.mark.parametrize(
+    ("options", "start", "end"),
+    [
+        ({"step": "1mo", "step_zone": "Asia/Tokyo"}, "2025-12-31T15:00:00Z", "2026-01-31T15:00:00Z"),
+        ({"step": "1w", "file": "day"}, "2026-01-05T00:00:00Z", "2026-01-12T00:00:00Z"),
+        ({"step": "12h", "file": "hour"}, "2026-01-05T12:00:00Z", "2026-01-06T00:00:00Z"),
+        ({"step": "1h", "sketch_step": "1mo"}, "2026-01-01T00:00:00Z", "2026-02-01T00:00:00Z"),
+    ],
+)
+def test_a_row_stays_while_its_newest_records_are_retained(tmp_path, options, start, end):
+    given = read_short({name: GIVEN[name] for name in ("topic", "retention", "measures")} | options, tmp_path)
+    with DataSet.create(tmp_path, "visits", given.columns()) as data_set:
+        add_rows(data_set, [{TIME: start, "n": 1}], unit=given.unit)
+        expiry_ms = parse_instant(end) + 2 * DAY_MS
+        assert remove_old(data_set, given, expiry_ms - 1) == 0
+        assert remove_old(data_set, given, expiry_ms) == 1
 
 
 def test_reasons_are_kept_once(tmp_path):

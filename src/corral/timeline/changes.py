@@ -37,6 +37,10 @@ class Image(NamedTuple):
     """The topic and the primary key. The image then replaces whatever was added for this key."""
 
 
+TRUNCATION: Final = Image({}, 0, "*")
+"""All rows of the table are gone. No row has this key."""
+
+
 def is_change(record: Record) -> bool:
     """Whether a record is a change record, with or without Kafka Connect's schema envelope."""
     change = _payload(record)
@@ -60,6 +64,9 @@ def read_images(decoder: Decoder, topic: str, key: bytes | None, value: bytes | 
         # "m" is a message in PostgreSQL's log, which changes no row.
         if change is None or change.get("op") == "m":
             images.append(Image({}, None, identity if primary_key and change is None else ""))
+            continue
+        if change.get("op") == "t":
+            images.append(TRUNCATION)
             continue
         rows = _read_rows(change)
         newest = rows.get("after", rows.get("before"))
@@ -92,13 +99,8 @@ def _read_key(decoder: Decoder, key: bytes | None) -> Record:
 def _read_rows(change: Record) -> dict[str, Any]:
     """The images that the operation needs, by name; None for one that is missing."""
     operation = change.get("op")
-    if operation == "t":
-        raise TimelineError(
-            "the table was truncated, and the record does not say which rows it had. "
-            "Delete the data set, and fill it from a new snapshot of the table"
-        )
     if not isinstance(operation, str) or operation not in _IMAGES:
-        raise UnreadableError(f"not a change record: op is {operation!r}, not c, r, u or d")
+        raise UnreadableError(f"not a change record: op is {operation!r}, not c, r, u, d or t")
     return {name: change[name] if isinstance(change.get(name), dict) else None for name in _IMAGES[operation]}
 
 

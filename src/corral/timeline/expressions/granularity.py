@@ -88,6 +88,15 @@ class Granularity:
         length = f"{period.months} months" if period.months else f"{period.weeks * 7 + period.days} days"
         return f"time_bucket(INTERVAL '{length}', {time}, {literal(self._local_origin_ms())})"
 
+    def start(self, moment_ms: int) -> int:
+        """The beginning of the bucket of a time."""
+        period = self.period
+        assert period is not None
+        if period.milliseconds:
+            return moment_ms - (moment_ms - self._origin_ms()) % period.milliseconds
+        local_ms = self._local_bucket(moment_ms)
+        return local_ms if self.zone is None else self._to_utc(local_ms)
+
     def next(self, bucket_ms: int) -> int:
         """The beginning of the bucket after the one that begins at ``bucket_ms``."""
         period = self.period
@@ -101,7 +110,7 @@ class Granularity:
         """The beginning of a bucket of days or months, on the clocks of the zone, as if they showed UTC."""
         period = self.period
         assert period is not None
-        local = to_datetime(moment_ms).astimezone(self.zone).replace(tzinfo=UTC)
+        local = to_datetime(moment_ms).astimezone(self.zone or UTC).replace(tzinfo=UTC)
         first = _MONDAY_MS if period == _WEEK and self.origin_ms is None else self._local_origin_ms()
         if period.months:
             origin = to_datetime(first)

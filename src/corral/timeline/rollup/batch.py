@@ -21,7 +21,14 @@ _SEPARATOR: Final = "\x1e"
 """JSON text cannot contain it."""
 _PIECE: Final = 1024
 """Records in one text. DuckDB splits texts of this size three times as fast as one text with all."""
-_DEFAULTS: Final = {"message": "record", "kafka": "NULL", "weight": "1", "row_key": "NULL::VARCHAR"}
+_DEFAULTS: Final = {
+    "message": "record",
+    "kafka": "NULL",
+    "weight": "1",
+    "row_key": "NULL::VARCHAR",
+    "topic_partition": "NULL",
+    "sent_ms": "NULL",
+}
 
 T = TypeVar("T")
 
@@ -62,7 +69,8 @@ class Loader:
     """Puts messages into the table ``messages``: a row for each record.
 
     Its columns are the position of the ``message``, the ``value`` and the ``kafka`` fields as JSON, and the ``weight``
-    and ``row_key`` of a :class:`~corral.timeline.changes.Image`.
+    and ``row_key`` of a :class:`~corral.timeline.changes.Image`, with its ``topic_partition`` and Kafka's
+    timestamp ``sent_ms``.
     """
 
     def __init__(
@@ -134,7 +142,12 @@ class Loader:
         pieces = [_SEPARATOR.join(piece).encode("utf-8", "replace").decode() for piece in _divide(texts)]
         columns: dict[str, Iterable[object]] = {"message": places}
         if images:
-            columns |= {"weight": (image.weight for image in images), "row_key": (image.key for image in images)}
+            columns |= {
+                "weight": (image.weight for image in images),
+                "row_key": (image.key for image in images),
+                "topic_partition": (messages[position].partition() for position in places),
+                "sent_ms": (messages[position].timestamp()[1] for position in places),
+            }
         self._fill(messages, pieces, places, columns)
         return problems
 
@@ -159,7 +172,9 @@ class Loader:
             "CREATE OR REPLACE TEMP TABLE messages AS SELECT row_number() OVER () - 1 AS record, "
             f"TRY_CAST({selected['message']} AS INTEGER) AS message, value, "
             f"CAST({selected['kafka']} AS VARCHAR) AS kafka, "
-            f"TRY_CAST({selected['weight']} AS INTEGER) AS weight, {selected['row_key']} AS row_key "
+            f"TRY_CAST({selected['weight']} AS INTEGER) AS weight, {selected['row_key']} AS row_key, "
+            f"CAST({selected['topic_partition']} AS INTEGER) AS topic_partition, "
+            f"CAST({selected['sent_ms']} AS BIGINT) AS sent_ms "
             f"FROM (SELECT {split} FROM (SELECT {joined}))",
             list(texts.values()),
         )

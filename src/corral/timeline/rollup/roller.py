@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.timeline.changes import TRUNCATION
 from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, Merge, quote, stored_types
 from corral.timeline.decoding import make_decoder
 from corral.timeline.expressions.scope import Value, ValueType
@@ -75,6 +76,8 @@ class Roller:
         self.has_sketches = any(measure.column.merge is Merge.STATE for measure in specification.measures)
         self.report = FieldReport()
         """Which fields of the specification records have had."""
+        self.is_truncated = False
+        """Whether the source table was truncated, so that the pending rows replace all stored ones."""
         self._dimensions = Dimensions(specification)
         in_transforms, in_filters = names_in_transforms(specification), names_in_filters(specification)
         self._in_expressions = {*in_transforms, *in_filters}
@@ -207,7 +210,7 @@ class Roller:
         if given.retention is None:
             return "true"
         end = f"date_trunc('{given.unit}', {TIME}) + INTERVAL '1 {given.unit}'"
-        return f"epoch_ms({end}) > {given.retention.after(now_ms, times=-1)}"
+        return f"epoch_ms({end}) > {given.retained_from(now_ms)}"
 
     def _change_columns(self, columns: tuple[Column, ...]) -> None:
         """Give the rows in memory other columns."""
@@ -223,15 +226,27 @@ class Roller:
     def _add_changes(self, state: row_state.RowState, dimensions: Sequence[str], is_used: str, now_ms: int) -> None:
         """Add the newest image of each key, and retract what the key had added. Images without a key have a sign."""
         execute = self._connection.execute
+        [(truncation,)] = execute("SELECT max(record) FROM records WHERE row_key = ?", [TRUNCATION.key]).fetchall()
+        is_current = "true"
+        if truncation is not None:
+            self.clear()
+            state.clear()
+            self.is_truncated, is_current = True, f"records.record > {truncation}"
         time = f"CASE WHEN {is_used} AND weight <> 0 THEN {TIME} END AS {TIME}"
         measures = [
             f"weight * coalesce({quote(input_of(index))}, 0) AS {quote(measure.name)}"
             for index, measure in enumerate(self._given.measures)
         ]
         selected = ", ".join([time, *dimensions, *measures])
+        last = "SELECT max(record) FROM messages WHERE row_key <> '' GROUP BY row_key, topic_partition"
+        newest = (
+            f"SELECT record, topic_partition, sent_ms FROM messages WHERE record IN ({last}) "
+            "QUALIFY row_number() OVER (PARTITION BY row_key ORDER BY sent_ms DESC, record DESC) = 1"
+        )
         execute(
-            f"CREATE OR REPLACE TEMP TABLE newest AS SELECT row_key AS {row_state.KEY}, {selected} FROM records "
-            "WHERE records.record IN (SELECT max(record) FROM records WHERE row_key <> '' GROUP BY row_key)"
+            f"CREATE OR REPLACE TEMP TABLE newest AS SELECT records.row_key AS {row_state.KEY}, "
+            f"chosen.topic_partition AS {row_state.PARTITION}, chosen.sent_ms AS {row_state.SENT}, {selected} "
+            f"FROM records JOIN ({newest}) AS chosen ON records.record = chosen.record WHERE {is_current}"
         )
         negated = ", ".join(
             f"{'' if column.merge is None else '-'}{quote(column.name)} AS {quote(column.name)}"
@@ -239,8 +254,8 @@ class Roller:
         )
         for rows in (
             f"SELECT {negated} FROM {state.replace('newest')}",
-            f"SELECT * EXCLUDE ({row_state.KEY}) FROM newest",
-            f"SELECT {selected} FROM records WHERE records.row_key = ''",
+            f"SELECT * EXCLUDE ({row_state.KEY}, {row_state.PARTITION}, {row_state.SENT}) FROM newest",
+            f"SELECT {selected} FROM records WHERE records.row_key = '' AND {is_current}",
         ):
             execute(
                 f"INSERT INTO pending BY NAME FROM ({rows}) WHERE {TIME} IS NOT NULL AND {self._is_retained(now_ms)}"
@@ -287,5 +302,6 @@ class Roller:
 
     def clear(self) -> None:
         """Forget the pending rows."""
+        self.is_truncated = False
         # TRUNCATE would only mark them as deleted, and keep their memory.
         self._connection.execute("CREATE OR REPLACE TABLE pending AS FROM pending LIMIT 0")

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 
 TABLE: Final = "row_state"
 KEY: Final = quote(" key")
+PARTITION: Final = quote(" partition")
+SENT: Final = quote(" sent")
+"""Kafka's timestamp. It orders the changes of a key that has moved, because partitions were added to its topic."""
 _VERSION: Final = quote(" version")
 """Grows with each checkpoint. The newest version of a key counts; one without a time is a deleted row."""
 SUFFIX: Final = ".state"
@@ -45,7 +48,8 @@ class RowState:
         self._files: list[StateFile] = []
         self._version = 0
         types = ", ".join(f"{quote(name)} {kind}" for name, kind in stored_types(columns).items())
-        connection.execute(f"CREATE TABLE {TABLE} ({KEY} VARCHAR, {_VERSION} BIGINT, {types})")
+        own = f"{KEY} VARCHAR, {PARTITION} INTEGER, {SENT} BIGINT, {_VERSION} BIGINT"
+        connection.execute(f"CREATE TABLE {TABLE} ({own}, {types})")
 
     def load(self, directory: Path, files: Sequence[StateFile]) -> None:
         """Continue from a checkpoint."""
@@ -57,8 +61,15 @@ class RowState:
             self._version = file.last_version + 1
 
     def replace(self, source: str) -> str:
-        """Take the rows of a table with one row for each key. Returns a table with the rows that they replace."""
+        """Take the rows of a table with one row for each key. Returns a table with the rows that they replace.
+
+        Rows that are older than what another topic partition has said are deleted from ``source``.
+        """
         execute = self._connection.execute
+        execute(
+            f"DELETE FROM {source} AS new USING {TABLE} AS old "
+            f"WHERE new.{KEY} = old.{KEY} AND new.{PARTITION} <> old.{PARTITION} AND new.{SENT} < old.{SENT}"
+        )
         is_replaced = f"{KEY} IN (SELECT {KEY} FROM {source})"
         execute(
             f"CREATE OR REPLACE TEMP TABLE replaced AS SELECT * EXCLUDE ({_VERSION}) FROM {TABLE} WHERE {is_replaced}"
@@ -67,8 +78,16 @@ class RowState:
         execute(f"INSERT INTO {TABLE} BY NAME SELECT *, {self._version} AS {_VERSION} FROM {source}")
         return "replaced"
 
-    def checkpoint(self, path: Path) -> tuple[StateFile, ...]:
-        """Write and sync the changed rows in ``path``, and return the files for the manifest. Raises StorageError."""
+    def clear(self) -> None:
+        """Forget all rows. The next checkpoint names none of the earlier files."""
+        self._connection.execute(f"CREATE OR REPLACE TABLE {TABLE} AS FROM {TABLE} LIMIT 0")
+        self._files = []
+
+    def checkpoint(self, path: Path, *, is_caught_up: bool = False) -> tuple[StateFile, ...]:
+        """Write and sync the changed rows in ``path``, and return the files for the manifest. Raises StorageError.
+
+        Until the task ``is_caught_up`` it keeps deleted rows: another topic partition may have older changes of them.
+        """
         execute = self._connection.execute
         first = self._version
         [(rows,)] = execute(f"SELECT count(*) FROM {TABLE} WHERE {_VERSION} = {first}").fetchall()
@@ -78,7 +97,7 @@ class RowState:
         while self._files and self._files[-1].rows <= 2 * rows:
             absorbed = self._files.pop()
             first, rows = absorbed.first_version, rows + absorbed.rows
-        if not self._files:
+        if not self._files and is_caught_up:
             execute(f"DELETE FROM {TABLE} WHERE {TIME} IS NULL")
         try:
             [(rows,)] = execute(

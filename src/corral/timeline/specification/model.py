@@ -180,3 +180,13 @@ class Specification:
     def columns(self) -> tuple[Column, ...]:
         """The columns of the data set, except for dimensions that are not known yet."""
         return (Column(TIME, ColumnType.TIME), *self.dimensions, *(measure.column for measure in self.measures))
+
+    def retained_from(self, now_ms: int) -> int | None:
+        """Files that end after this time are kept. A row has the time at which its step begins, not its records'."""
+        if self.retention is None:
+            return None
+        limit_ms = self.retention.after(now_ms, times=-1)
+        for step in (self.step, self.sketch_step):
+            if step is not None and step.period is not None:
+                limit_ms = step.start(limit_ms)
+        return limit_ms

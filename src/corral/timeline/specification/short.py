@@ -126,6 +126,11 @@ def reads_changes(given: Mapping[str, Any]) -> bool:
     return str(options.get("type")).lower() in _CHANGE_FORMATS or options.get("changes") is True
 
 
+def stored_retention(given: Mapping[str, Any]) -> Period | None:
+    """The retention in the specification of a data set."""
+    return read_stored_length(given["retention"]) if "retention" in given else None
+
+
 def _check_retractable(given: Specification) -> None:
     """Refuse what would make the figures differ from those of the table."""
     for measure in given.measures:

@@ -27,6 +27,8 @@ class Progress:
         self.identities: Mapping[str, Identity] = {}
         self.counts = Counts()
         self.missed = 0
+        self.is_caught_up = False
+        """Whether the task has been at the ends of all its topic partitions."""
         self._base_offsets = dict(stored.offsets)
         """Where the records begin that are not committed."""
         self._base_identities = dict(stored.identities)

@@ -18,6 +18,7 @@ from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.errors import ErrorCode
 from corral.timeline.errors import TimelineError
 from corral.timeline.tasks.sharing import EVERYTHING, Share
+from corral.timeline.tasks.unlogged_changes import Notices
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
@@ -81,8 +82,10 @@ class Reader:
         self._given = specification
         self._stopped = stopped
         self._address = properties.bootstrap_servers
+        group = f"corral-timeline-{specification.name}"
+        self._notices = Notices(properties, group)
         own = {
-            "group.id": f"corral-timeline-{specification.name}",
+            "group.id": group,
             "queued.max.messages.kbytes": 32 << 10,
             "queued.min.messages": 50_000,
             # By default a full queue stops fetching for a second, in which a task could read several batches.
@@ -133,6 +136,16 @@ class Reader:
         self._is_first = False
         if new:
             self._consumer.incremental_assign(new)
+        if self._given.reads_changes and not self._given.allows_gaps:
+            self._check_notices({topic for topic, _ in self.positions})
+
+    def _check_notices(self, topics: Collection[str]) -> None:
+        causes = self._notices.read(self._request(lambda client: self._notices.find_partitions(client, topics)))
+        for topic in sorted(causes.keys() & topics):
+            raise TimelineError(
+                f"{topic} lacks changes of its table, so the figures can be wrong: {causes[topic]}. Fill a new "
+                "datasource from a new replicator task with another prefix. To go on anyway, set allow_gaps = true"
+            )
 
     def _bind(self, places: Collection[PartitionKey]) -> None:
         """Learn the identities of topics before they are read. Stored offsets are valid only in their own log."""

@@ -25,7 +25,7 @@ from corral.timeline.rollup import row_state
 from corral.timeline.rollup.missing import describe
 from corral.timeline.rollup.roller import Counts, Roller
 from corral.timeline.sketch_format import current_format, find_conflict
-from corral.timeline.specification.short import reads_changes
+from corral.timeline.specification.short import reads_changes, stored_retention
 from corral.timeline.storage import checked_name
 from corral.timeline.tasks.progress import Progress
 from corral.timeline.tasks.reader import Reader, Rebind
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from corral.timeline.manifest import Manifest
     from corral.timeline.rollup.batch import Problem
     from corral.timeline.specification.model import Specification
-    from corral.timeline.writer import Writer
+    from corral.timeline.writer import Offsets, Writer
 
 log = logging.getLogger("corral.timeline")
 
@@ -174,6 +174,7 @@ class Task:
         self.state = "STOPPING"
 
     def _run(self) -> None:
+        may_conflict = self._zookeeper is not None
         with self._open() as data_set, self._join(data_set.manifest) as current_share:
             while True:
                 try:
@@ -181,13 +182,16 @@ class Task:
                     if self._run_share(data_set, current_share):
                         return
                 except ConflictError as error:
-                    if self._zookeeper is None:
+                    if not may_conflict:
                         raise
+                    may_conflict = self._zookeeper is not None
                     log.info("%s: continuing at the stored offsets: %s", self.name, error)
                 except TableUnavailableError as error:
                     if not self._follows or self.state == "PENDING" or self._stopped.is_set():
                         raise
                     self.state = "UNHEALTHY_TASKS"
+                    # A commit without a response can still take effect after the task has read the offsets again.
+                    may_conflict = True
                     log.warning("%s; trying again", error)
                     self._stopped.wait(_RETRY_S)
                 if self._stopped.is_set():
@@ -249,6 +253,14 @@ class Task:
             raise TimelineError(
                 f"{stored.name} cannot mix events and change records: delete the data set, or give the new one a name"
             )
+        former = stored_retention(stored.specification) if self.specification.reads_changes else None
+        if former is not None and stored.state_files:
+            now_ms, wanted = self._clock.wall_ms(), self.specification.retention
+            if wanted is None or wanted.after(now_ms, times=-1) < former.after(now_ms, times=-1):
+                raise TimelineError(
+                    f"the retention of {stored.name} cannot become longer, because changes would be retracted from "
+                    "rows that it has deleted: fill a new datasource"
+                )
 
     def _columns(self, stored: Sequence[Column]) -> tuple[Column, ...]:
         """Those of the data set and of the specification, which may be newer."""
@@ -289,7 +301,10 @@ class Task:
                 coming = ahead.submit(gather)
                 if gathered.messages:
                     self._add(run, gathered.messages)
+                if roller.is_truncated:
+                    self._check_truncation(gathered.offsets, data_set.manifest.offsets)
                 progress.offsets, progress.identities = gathered.offsets, gathered.identities
+                progress.is_caught_up |= gathered.is_at_end
                 progress.missed += gathered.missed
                 self.missed += gathered.missed
                 self.lag = gathered.lag
@@ -309,6 +324,16 @@ class Task:
             if self._zookeeper is None or not progress.is_empty:
                 self._store(run)
         return self._stopped.is_set()
+
+    def _check_truncation(self, *offsets: Offsets) -> None:
+        """Raise TimelineError unless all rows are those of the truncated table, and in order with the truncation."""
+        partitions = {(topic, number) for each in offsets for topic in each for number in each[topic]}
+        if len(partitions) > 1:
+            raise TimelineError(
+                f"a table of {self.name} was truncated, and among {len(partitions)} topic partitions it is not known "
+                "which changes came before that. Fill a new datasource from a new snapshot, in a topic with one "
+                "partition: there a truncation is retracted"
+            )
 
     @staticmethod
     def _is_full(roller: Roller, rows_max: int) -> bool:
@@ -360,9 +385,10 @@ class Task:
             fields["state_files"] = ()
         elif progress.offsets:
             path = data_set.work_directory / data_set.new_file_name(row_state.SUFFIX)
-            fields["state_files"] = roller.row_state.checkpoint(path)
+            fields["state_files"] = roller.row_state.checkpoint(path, is_caught_up=progress.is_caught_up)
         update = partial(progress.apply, report=roller.report)
-        data_set.commit(add=written, update=update, sketch_format=current_format(), **fields)
+        truncated = [segment.file for segment in data_set.manifest.segments] if roller.is_truncated else []
+        data_set.commit(written, truncated, update=update, sketch_format=current_format(), **fields)
         progress.mark_committed()
         row_state.delete_unlisted(data_set.work_directory, data_set.manifest.state_files)
         self._warn(describe(data_set.manifest.report))

@@ -100,9 +100,9 @@ def merge_files(
 
 def remove_old(data_set: Writer, given: Specification, now_ms: int) -> int:
     """Remove the files whose rows are all older than the retention. Returns their number."""
-    if given.retention is None:
+    limit_ms = given.retained_from(now_ms)
+    if limit_ms is None:
         return 0
-    limit_ms = given.retention.after(now_ms, times=-1)
     old = [segment.file for segment in data_set.manifest.segments if segment.end_ms <= limit_ms]
     if old:
         data_set.commit(remove=old)

@@ -1,0 +1,72 @@
+"""Finds the replicator's notices that a table has changed without change records, as by TRUNCATE or a cascade."""
+
+from __future__ import annotations
+
+import logging
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.admin.cluster import describe_topics
+from corral.kafka.client.librdkafka import make_consumer
+from corral.kafka.protocol.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from corral.kafka.client.client import KafkaClient
+    from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import PartitionKey
+
+log = logging.getLogger("corral.timeline")
+
+_TIMEOUT_S: Final = 30.0
+
+
+class Notices:
+    """Reads ``PREFIX.unlogged`` for topics ``PREFIX.DATABASE.TABLE``. A key there is a topic, and a value the cause."""
+
+    def __init__(self, properties: ClientProperties, group: str) -> None:
+        self._properties = properties
+        self._group = group
+        self._reported: set[str] = set()
+
+    async def find_partitions(self, client: KafkaClient, topics: Iterable[str]) -> list[PartitionKey]:
+        """Where notices about these topics can be. The replicator creates its topic with the first notice."""
+        names = {f"{topic.rsplit('.', 2)[0]}.unlogged" for topic in topics if topic.count(".") >= 2}
+        if not names:
+            return []
+        described, errors = (await describe_topics(client, sorted(names))).split()
+        for name, error in errors.items():
+            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and name not in self._reported:
+                self._reported.add(name)
+                log.warning("cannot read %s, so a TRUNCATE or a cascade may go unnoticed: %s", name, error)
+        return [partition for topic in described.values() for partition in topic.topic_partitions]
+
+    def read(self, partitions: Collection[PartitionKey]) -> dict[str, str]:
+        """The cause for each topic that has a notice. Raises KafkaException."""
+        from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
+
+        causes: dict[str, str] = {}
+        if not partitions:
+            return causes
+        required = {"group.id": self._group, "enable.auto.commit": False, "enable.partition.eof": True}
+        with closing(make_consumer(self._properties, required=required)) as consumer:
+            consumer.assign([TopicPartition(*partition, OFFSET_BEGINNING) for partition in partitions])
+            unread, limit_s = set(partitions), time.monotonic() + _TIMEOUT_S
+            while unread:
+                message = consumer.poll(max(0.0, limit_s - time.monotonic()))
+                if message is None:
+                    raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"cannot read {min(unread)[0]} in time"))
+                error = message.error()
+                if error is None:
+                    key, value = (
+                        bytes(each or b"").decode(errors="replace") for each in (message.key(), message.value())
+                    )
+                    causes[key] = value
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    unread.discard((message.topic() or "", message.partition() or 0))
+                elif not error.retriable() and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
+                    raise KafkaException(error)
+        # A tombstone withdraws a notice.
+        return {topic: cause for topic, cause in causes.items() if cause}

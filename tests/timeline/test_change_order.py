@@ -1,0 +1,54 @@
+"""Change records around a truncation, and of keys that have moved to another topic partition."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections import Counter
+
+import pytest
+
+from tests.support.timeline_messages import NOON_MS, Sent, short, store, stored_rows
+
+# Columns may have the names that the roll-up uses itself.
+GIVEN = short(format="changes", time="at", dimensions=["record"], measures={"sent_ms": "sum(amount) as long"})
+
+
+def change(chance, table, number, *, has_key=True):
+    """Change a row of the table at random."""
+    before, after = table.pop(number, None), None
+    if before is None or chance.random() < 0.6:
+        after = {"id": number, "at": NOON_MS, "record": chance.choice("ab"), "amount": chance.randrange(1, 1000)}
+        table[number] = after
+    value = {"before": before, "after": after, "op": "c" if before is None else "u" if after else "d"}
+    return Sent(json.dumps(value).encode(), name=json.dumps({"id": number}).encode() if has_key else None)
+
+
+def check(home, table, messages):
+    expected = Counter()
+    for row in table.values():
+        expected[row["record"]] += row["amount"]
+    batches = [messages[start : start + 15] for start in range(0, len(messages), 15)]
+    for name, runs in {"one": [[messages]], "many": [batches[n : n + 2] for n in range(0, len(batches), 2)]}.items():
+        counts, problems = store(home / name, GIVEN, *runs)
+        assert (counts.processed, problems) == (len(messages), [])
+        assert Counter(dict(stored_rows(home / name, "SELECT record, sum(sent_ms)", "GROUP BY 1"))) == expected
+
+
+@pytest.mark.parametrize("has_key", [True, False])
+def test_a_truncation_retracts_all_rows(tmp_path, has_key):
+    chance, table, messages = random.Random(1), {}, []
+    for count in (35, 3, 12):
+        messages += [change(chance, table, chance.randrange(20), has_key=has_key) for _ in range(count)]
+        messages.append(Sent(json.dumps({"op": "t", "before": None, "after": None}).encode()))
+        table.clear()
+    messages += [change(chance, table, chance.randrange(20), has_key=has_key) for _ in range(20)]
+    check(tmp_path, table, messages)
+
+
+def test_the_newest_change_counts_after_partitions_were_added(tmp_path):
+    chance, table, messages = random.Random(2), {}, []
+    for time_ms in range(120):
+        number, partitions = chance.randrange(12), 2 if time_ms < 70 else 3
+        messages.append(change(chance, table, number)._replace(topic_partition=number % partitions, sent_ms=time_ms))
+    check(tmp_path, table, sorted(messages, key=lambda message: -message.topic_partition))

@@ -8,10 +8,8 @@ import weakref
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
-from urllib.parse import quote
 
 import duckdb
-from pyiceberg.catalog import load_catalog
 from pyiceberg.conversions import from_bytes
 from pyiceberg.exceptions import NoSuchTableError, TableAlreadyExistsError
 from pyiceberg.manifest import FileFormat, ManifestContent, read_manifest_list
@@ -26,7 +24,7 @@ from corral.timeline import manifest as manifests
 from corral.timeline.errors import TableUnavailableError, TimelineError
 from corral.timeline.expressions.periods import DAY_MS
 from corral.timeline.iceberg import remote_files
-from corral.timeline.iceberg.file_io import TableIO
+from corral.timeline.iceberg.catalogs import LOCKED_S, explain_lock, open_catalog
 from corral.timeline.iceberg.link import write_link
 from corral.timeline.iceberg.schema import TIME_ID, evolve
 from corral.timeline.iceberg.state import PROPERTY, State
@@ -37,7 +35,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from pyiceberg.catalog import Catalog
     from pyiceberg.manifest import DataFile, ManifestEntry, ManifestFile
     from pyiceberg.table import Table
 
@@ -49,8 +46,8 @@ OWN_FOLDER: Final = ".iceberg"
 KEPT_SNAPSHOTS: Final = "history.expire.min-snapshots-to-keep"
 _PROPERTIES: Final = {KEPT_SNAPSHOTS: "10", "write.metadata.previous-versions-max": "5", "format-version": "2"}
 _INTERVAL: Final = re.compile(r"/corral-[^/]*_(-?\d+)_(-?\d+)\.parquet$")
-_LOCKED_S: Final = 30
-"""How long to wait while another process commits to the SQLite catalog."""
+_LOCK_WAITS_MAX: Final = 10
+"""After this many a task ends, instead of trying again."""
 
 
 class Listed(NamedTuple):
@@ -81,27 +78,14 @@ class IcebergTable:
         self.identifier = (*link.namespace.split("."), re.sub(r"[^a-z0-9_]", "_", directory.name.lower()))
         self._own_folder = directory.parent.resolve() / OWN_FOLDER
         self._latest: Version | None = None
+        self._lock_waits = 0
+        """Requests since the last commit that have waited for the SQLite catalog in vain."""
         with self.explained():
-            self.catalog = self._load_catalog()
+            self.catalog = open_catalog(link.catalog, self._own_folder)
         weakref.finalize(self, self.catalog.close)
 
     def __str__(self) -> str:
         return f"the Iceberg table {'.'.join(self.identifier)}"
-
-    def _load_catalog(self) -> Catalog:
-        properties = {"py-io-impl": f"{TableIO.__module__}.{TableIO.__name__}"}
-        if self.link.catalog is not None:
-            return load_catalog(self.link.catalog, **properties)
-        from pyiceberg.catalog.sql import SqlCatalog
-
-        file = self._own_folder / "catalog.db"
-        uri = f"sqlite:///{quote(str(file))}?timeout={_LOCKED_S}"
-        if file.exists() and file.stat().st_size:
-            with suppress(Exception):  # Another process may be creating its tables.
-                return SqlCatalog("corral", uri=uri, **properties)
-        self._own_folder.mkdir(parents=True, exist_ok=True)
-        with lock_patiently(self._own_folder, _LOCKED_S):
-            return SqlCatalog("corral", uri=uri, **properties)
 
     @contextmanager
     def explained(self) -> Iterator[None]:
@@ -113,8 +97,11 @@ class IcebergTable:
         except NoSuchTableError:
             raise self.refusal(f"does not exist in its catalog ({self.link.options()})") from None
         except Exception as error:
-            reason = redact_text(str(error).partition("\n")[0] or type(error).__name__)
-            raise TableUnavailableError(f"cannot use {self}: {reason}", self.directory) from None
+            locked = explain_lock(error, self._own_folder)
+            self._lock_waits = self._lock_waits + 1 if locked else 0
+            reason = locked or redact_text(str(error).partition("\n")[0] or type(error).__name__)
+            kind = TableUnavailableError if self._lock_waits < _LOCK_WAITS_MAX else StorageError
+            raise kind(f"cannot use {self}: {reason}", self.directory) from None
 
     def refusal(self, problem: str) -> StorageError:
         return StorageError(f"{self} {problem}", self.directory)
@@ -145,7 +132,7 @@ class IcebergTable:
         self.load()
         self.directory.mkdir(parents=True, exist_ok=True)
         sync_path(self.directory)
-        with lock_patiently(self.directory, _LOCKED_S, "attach.lock"):
+        with lock_patiently(self.directory, LOCKED_S, "attach.lock"):
             if not (self.directory / manifests.FILE).exists():
                 write_link(self.directory, self.link)
 
@@ -163,6 +150,7 @@ class IcebergTable:
         """The version that a table's metadata describes. Only new manifest files are read."""
         state = self.read_state(table)
         self._check(table, state)
+        self._lock_waits = 0
         snapshot = table.current_snapshot()
         known = {} if self._latest is None else {each.file.manifest_path: each for each in self._latest.listed}
         files = [] if snapshot is None else read_manifest_list(table.io.new_input(snapshot.manifest_list))

@@ -38,7 +38,7 @@ _TABLE_FUNCTIONS: Final = frozenset(["unnest", "range", "generate_series"])
 _KIND: Final = re.compile(r"^[A-Z][A-Za-z ]+ Error: ")
 _TRACEBACK: Final = re.compile(r"Traceback \(most recent call last\):\n(?:  .*\n)*\w+: ")
 """DuckDB adds it to the errors of a file system in Python."""
-_FILE: Final = re.compile(r"\.parquet['\"]")
+_FILE: Final = re.compile(r"\.(?:parquet|segment)['\"]")
 _MISSING_FILE: Final = "No files found"
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import shutil
 import sys
+import threading
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
@@ -29,7 +31,7 @@ from corral.timeline.iceberg import convert
 from corral.timeline.iceberg.link import Link
 from corral.timeline.specification.short import read_short
 from corral.timeline.storage import DataSet
-from corral.timeline.tasks.upkeep import choose_files, merge_files, remove_old
+from corral.timeline.tasks.upkeep import Upkeep, choose_files, merge_files, remove_old
 from tests.support.timeline_data import add_rows, make_data_set
 
 GIVEN = read_short(
@@ -135,6 +137,25 @@ def test_records_that_two_writers_have_read_count_once(tmp_path):
         assert ask(tmp_path) == [(21,)]
         with pytest.raises(DirectoryInUseError):
             datasources.delete(tmp_path, "visits")
+
+
+@pytest.mark.parametrize("is_rolled_up", [True, False])
+def test_a_merge_is_repeated_after_the_object_store_has_failed(tmp_path, tmp_path_factory, monkeypatch, is_rolled_up):
+    def fail(*_, **__):
+        raise OSError("AWS Error NETWORK_CONNECTION")
+
+    given = replace(GIVEN, retention=None, is_rolled_up=is_rolled_up)
+    with create(tmp_path, link=Link(warehouse=str(tmp_path_factory.mktemp("lake")))) as writer, connect() as connection:
+        for n in (1, 2):
+            writer.commit(write(writer, connection, n))
+        upkeep = Upkeep(writer, given, threading.Event())
+        with monkeypatch.context() as patch:
+            patch.setattr("corral.timeline.iceberg.remote_files._TableFiles._open", fail)
+            upkeep.run(connection, 0)
+        assert len(writer.manifest.segments) == 2
+        upkeep.run(connection, 0)
+        assert len(writer.manifest.segments) == 1
+    assert ask(tmp_path) == [(3,)]
 
 
 def test_a_widened_column_keeps_its_values(tmp_path, load):

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import logging
 import math
+import re
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
+import duckdb
+
+from corral.system.settings.redaction import redact_text
 from corral.timeline.errors import ConflictError
 from corral.timeline.rollup.grouping import merge_rows
 
@@ -14,14 +18,13 @@ if TYPE_CHECKING:
     from collections.abc import Container, Sequence
     from threading import Event
 
-    import duckdb
-
     from corral.timeline.manifest import Segment
     from corral.timeline.specification.model import Specification
     from corral.timeline.writer import Writer
 
 log = logging.getLogger("corral.timeline")
 
+_READ_FAILURE: Final = re.compile(r"\bOSError: (.*)")
 _QUIET_MS: Final = 600_000
 """An interval of time is complete when it got no row for this long."""
 _ALIKE: Final = 8
@@ -62,6 +65,12 @@ class Upkeep:
                 merge_files(data_set, connection, group, self._given)
         except ConflictError as error:
             log.info("files are merged later: %s", error)
+        except duckdb.Error as error:
+            # DuckDB passes on a failure of the object store only as text.
+            failure = _READ_FAILURE.search(str(error))
+            if failure is None:
+                raise
+            log.warning("%s: files are merged later: %s", self._given.name, redact_text(failure[1]))
         self._known = set(data_set.manifest.segments)
         data_set.delete_replaced()
 

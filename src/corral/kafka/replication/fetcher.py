@@ -39,6 +39,7 @@ log = logging.getLogger(__name__)
 
 _LATEST: Final = -1
 _EARLIEST: Final = -2
+_SESSION_EPOCH_MAX: Final = 2**31 - 1
 _FIRST_PAUSE_MS: Final = 20
 """Pause after the first error, because a new leader mostly hears of its role within this time. The next ones double."""
 
@@ -147,11 +148,14 @@ class Fetcher:
             except StorageError as error:
                 log.warning("cannot follow the leader of %r: %s", partition, error)
                 return
-        self._names[partition.topic_id] = partition.topic
         self._resume(partition)
 
     def _resume(self, partition: Partition, *, is_urgent: bool = True) -> None:
         key = partition.topic, partition.index
+        if len(self._names) > 2 * len(self._partitions):
+            # Most of them are of topics that are gone.
+            self._names = {other.topic_id: other.topic for other in self._partitions.values()}
+        self._names[partition.topic_id] = partition.topic
         self._partitions[key] = partition
         self._changed[key] = None
         if not self._is_fetching:
@@ -185,7 +189,7 @@ class Fetcher:
         self._changed.pop(key, None)
         partition = self._partitions.pop(key, None)
         if partition is not None:
-            self._forgotten[key] = partition.topic_id
+            self._forgotten.setdefault(key, partition.topic_id)
 
     def close(self) -> None:
         """Fetch nothing any more."""
@@ -226,6 +230,9 @@ class Fetcher:
         )
 
     def _write_request(self, out: bytearray, version: int) -> None:
+        if self._forgotten and not self._forgotten.keys().isdisjoint(self._partitions):
+            # A partition is back, perhaps with another topic id, and the last response for it may have been ignored.
+            self._forget_session()
         is_full = self._session_epoch == 0
         if _native is not None and not is_full and not self._forgotten and version >= fetch_messages.TOPIC_IDS:
             out += _native.write_incremental_fetch(self, version, self._identity())
@@ -238,8 +245,7 @@ class Fetcher:
         forgotten: dict[tuple[str, bytes], list[int]] = {}
         if not is_full:
             for (topic, index), topic_id in self._forgotten.items():
-                if (topic, index) not in self._partitions:
-                    forgotten.setdefault((topic, topic_id), []).append(index)
+                forgotten.setdefault((topic, topic_id), []).append(index)
         session = self._session_id, self._session_epoch
         fetch_messages.write_request(out, version, self._limits, self._identity(), session, replicas, forgotten)
         self._changed.clear()
@@ -262,8 +268,12 @@ class Fetcher:
             return
         self._backoff.reset()
         self._session_id = answer.session_id
-        self._session_epoch = self._session_epoch + 1 if answer.session_id else 0
-        self._replicate(answer.partitions)
+        self._session_epoch = self._session_epoch % _SESSION_EPOCH_MAX + 1 if answer.session_id else 0
+        results = answer.partitions
+        if self._forgotten:
+            # These were removed since the request. If one is back, it has another leader epoch or even another topic.
+            results = [result for result in results if self._key_of(result) not in self._forgotten]
+        self._replicate(results)
         self._fetch()
 
     def _replicate(self, results: list[FetchedRecords]) -> None:
@@ -271,10 +281,12 @@ class Fetcher:
             _native.replicate_fetched(self, results)
             return
         for result in results:
-            topic = result.topic or self._names.get(result.topic_id, "")
-            partition = self._partitions.get((topic, result.partition))
+            partition = self._partitions.get(self._key_of(result))
             if partition is not None:
                 self._handle(partition, result)
+
+    def _key_of(self, result: FetchedRecords) -> PartitionKey:
+        return result.topic or self._names.get(result.topic_id, ""), result.partition
 
     def _forget_session(self) -> None:
         # The old id with epoch 0 makes the leader close that session (KIP-227). Its cache is limited.

@@ -128,6 +128,7 @@ class Connection(asyncio.BufferedProtocol):
         "_is_muted",
         "_is_paused",
         "_loop",
+        "_muted_until_s",
         "_outgoing",
         "_output",
         "_own",
@@ -178,6 +179,7 @@ class Connection(asyncio.BufferedProtocol):
         self._is_flush_due = False
         self._is_muted = False
         self._unmuting: asyncio.TimerHandle | None = None
+        self._muted_until_s = 0.0
         self._is_paused = False
 
     # What the event loop calls.
@@ -264,7 +266,11 @@ class Connection(asyncio.BufferedProtocol):
         self._is_muted = True
 
     def mute_for(self, duration_ms: int) -> None:
-        """Handle no more requests for some time."""
+        """Handle no more requests for some time. If several quotas are exceeded, the longest time counts."""
+        until_s = self._loop.time() + duration_ms / 1000
+        if self._is_muted and until_s <= self._muted_until_s:
+            return
+        self._muted_until_s = until_s
         self.mute()
         if self._unmuting is not None:
             self._unmuting.cancel()

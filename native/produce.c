@@ -68,10 +68,14 @@ static Outcome enter_topic(Run *run, Span key, bool is_id) {
 /* Finds the replica for a partition of a request. `*partition` is borrowed. */
 static Outcome find_replica(Run *run, const ProduceRequest *request, int index, PyObject **partition) {
     const ProducePartition *entry = &request->partitions[index];
-    Outcome outcome = enter_topic(run, entry->topic, request->header.version >= PRODUCE_TOPIC_IDS_SINCE);
+    bool is_by_id = request->header.version >= PRODUCE_TOPIC_IDS_SINCE;
+    Outcome outcome = enter_topic(run, entry->topic, is_by_id);
     if (outcome != HANDLED) return outcome;
     *partition = look_up(run->topic.partitions, INT(entry->index));
-    return *partition ? HANDLED : PyErr_Occurred() ? RAISED : DECLINED;
+    if (!*partition) return PyErr_Occurred() ? RAISED : DECLINED;
+    /* The replica may belong to an older or a newer topic of the same name. */
+    return !is_by_id || spans_equal(entry->topic, span_of_bytes(SLOT(*partition, in_partition.topic_id))) ? HANDLED
+                                                                                                          : DECLINED;
 }
 
 static Outcome authorize_transactional_id(Run *run, Span transactional_id) {

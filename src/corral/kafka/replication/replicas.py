@@ -261,4 +261,6 @@ class Replicas:
         del of_topic[partition.index]
         if not of_topic:
             del self.topics[partition.topic]
+        # The other partitions may belong to a newer topic of the same name.
+        if all(other.topic_id != partition.topic_id for other in of_topic.values()):
             self._names.pop(partition.topic_id, None)

@@ -47,9 +47,9 @@ _native: Final = NATIVE
 """See ``native/produce.c``."""
 _ADMIN_CLIENT: Final = "__admin_client"
 """The client id with which Kafka's tools may write to internal topics."""
-_PARTITION_NS: Final = 100_000
+PARTITION_NS: Final = 100_000
 """Cost of one partition of a request, apart from its records."""
-_TURN_PARTITIONS_MAX: Final = TURN_NS // _PARTITION_NS + 1
+_TURN_PARTITIONS_MAX: Final = TURN_NS // PARTITION_NS + 1
 """No turn appends more batches: those that the budget allows, after one that a thread has checked."""
 REQUEST_DECOMPRESSED_BYTES_MAX: Final = 1 << 30
 """Once the batches of a request have expanded to this size, its other compressed batches are refused."""
@@ -203,7 +203,7 @@ class Produce:
             target = self._find_partition(each, refused)
             try:
                 if checked is None:
-                    budget.spend(_PARTITION_NS)
+                    budget.spend(PARTITION_NS)
                 results.append(self._append(target, each, checked, now_ms) if isinstance(target, Partition) else target)
             except OverBudgetError:
                 self._hold()
@@ -253,6 +253,8 @@ class Produce:
             return refuse(
                 data, missing_replica_error(context.replicas, context.metadata, topic, data.partition, data.topic_id)
             )
+        if not data.topic and partition.topic_id != data.topic_id:
+            return refuse(data, ErrorCode.UNKNOWN_TOPIC_ID)
         code = check_format(batch, self._version)
         if code:
             return refuse(data, code, "The request must have one record batch of version 2")

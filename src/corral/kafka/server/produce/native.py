@@ -11,7 +11,7 @@ from corral.kafka.records.budget import OverBudgetError
 from corral.kafka.server.network.connection import never_produce
 from corral.kafka.server.produce.acknowledgement import Unacknowledged, respond
 from corral.kafka.server.produce.codec import FLEXIBLE
-from corral.kafka.server.produce.handler import Produce, Unfinished
+from corral.kafka.server.produce.handler import PARTITION_NS, Produce, Unfinished
 from corral.kafka.server.produce.transaction_admission import transaction_version
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
@@ -48,6 +48,7 @@ def _append_in_python(
     """For C: append a batch that needs more than it does. None if the batch has to wait for another turn."""
     protocol = transaction_version(version, is_transactional=is_transactional)
     try:
+        budget.spend(PARTITION_NS)
         return partition.append(batch, now_ms, transaction_version=protocol, budget=budget)
     except OverBudgetError:
         return None

@@ -51,8 +51,8 @@ DelayedResponseSlots in_delayed = {{"_answer"}, {"_missing"}, {"_request"}, {"_r
 PartitionWaitSlots in_wait = {{"_index"}, {"_response"}};
 PositionSlots in_position = {{"has_moved"},   {"is_idle"}, {"known"}, {"partition"},
                              {"reads_store"}, {"session"}, {"wanted"}};
-FetchReaderSlots in_fetch_reader = {{"_connection"}, {"_context"}, {"_request"}, {"_version"},
-                                    {"is_complete"}, {"left"},     {"results"},  {"size"}};
+FetchReaderSlots in_fetch_reader = {{"_connection"}, {"_context"}, {"_request"}, {"_version"}, {"is_complete"},
+                                    {"left"},        {"needed"},   {"results"},  {"size"}};
 
 BrokerObjects broker;
 BrokerNames names;

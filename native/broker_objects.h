@@ -162,7 +162,7 @@ typedef struct {
 extern PositionSlots in_position;
 
 typedef struct {
-    Slot connection, context, request, version, is_complete, left, results, size;
+    Slot connection, context, request, version, is_complete, left, needed, results, size;
 } FetchReaderSlots;
 extern FetchReaderSlots in_fetch_reader;
 

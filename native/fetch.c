@@ -45,7 +45,7 @@ static int read_keys(PyObject *fetch, PyObject *dict, PyObject *excluded) {
 static bool has_enough(PyObject *fetch) {
     PyObject *reader = SLOT(fetch, in_fetch.reader);
     return is_set(reader, in_fetch_reader.is_complete) ||
-           int_in(reader, in_fetch_reader.size) >= int_field(SLOT(fetch, in_fetch.request), REQUEST_BYTES_MIN) ||
+           int_in(reader, in_fetch_reader.size) >= int_in(reader, in_fetch_reader.needed) ||
            !PyDict_GET_SIZE(SLOT(SLOT(fetch, in_fetch.session), in_fetch_session.positions));
 }
 

@@ -207,6 +207,7 @@ PyObject *new_fetch_reader(PyObject *context, PyObject *connection, PyObject *re
     set_slot(reader, in_fetch_reader.version, Py_NewRef(version));
     set_flag(reader, in_fetch_reader.is_complete, false);
     set_number(reader, in_fetch_reader.size, 0);
+    set_slot(reader, in_fetch_reader.needed, Py_NewRef(FIELD(request, REQUEST_BYTES_MIN)));
     if (set_number(reader, in_fetch_reader.left, left) < 0 ||
         set_slot(reader, in_fetch_reader.results, PyList_New(0)) < 0)
         Py_CLEAR(reader);

@@ -118,7 +118,7 @@ int watch_results(PyObject *session, PyObject *results) {
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(results); i++) {
         PyObject *result = PyList_GET_ITEM(results, i), *position = FIELD(result, RESULT_POSITION);
         int status = watch(position);
-        if (!status && is_follower && is_behind(position))
+        if (!status && (fetched_bytes(FIELD(result, RESULT_FETCHED)) || (is_follower && is_behind(position))))
             status = wake(session, position);
         else if (!status && is_set(position, in_position.is_idle) && is_known(position, FIELD(result, RESULT_FETCHED)))
             status = discard_key(SLOT(session, in_fetch_session.due), position);

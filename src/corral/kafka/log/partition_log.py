@@ -390,6 +390,13 @@ class PartitionLog:
         except (StorageError, OSError) as error:
             raise self.disk_failed(error) from error
 
+    def bytes_between(self, offset: int, upper_offset: int) -> int | None:
+        """The size of the batches between two offsets; None if they span segments. Raises StorageError."""
+        try:
+            return self._segments.bytes_between(offset, upper_offset)
+        except (StorageError, OSError) as error:
+            raise self.disk_failed(error) from error
+
     def disk_failed(self, error: StorageError | OSError, action: str = "read the log") -> StorageError:
         """Report an error of the disk to the owner of the log. Returns the error to raise."""
         if isinstance(error, OSError):

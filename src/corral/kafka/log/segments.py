@@ -160,6 +160,15 @@ class Segments:
             segment.was_read(end_offset, end)
         return Slice(segment.file(), position, end - position)
 
+    def bytes_between(self, offset: int, upper_offset: int) -> int | None:
+        """See :meth:`PartitionLog.bytes_between`."""
+        index = self._index_of(offset)
+        if index != self._index_of(upper_offset - 1):
+            return None
+        segment = self._all[index]
+        start, end = segment.find(offset), segment.find(upper_offset)
+        return (end[0] if end else segment.size) - start[0] if start else 0
+
     def aborted_transactions(self, first: int, last: int) -> list[tuple[int, int]]:
         """Producer id and first offset of the aborted transactions with records from ``first`` to ``last``."""
         found = []

@@ -232,7 +232,7 @@ class Fetch:
 
     def _has_enough(self) -> bool:
         reader = self._reader
-        return reader.is_complete or reader.size >= self._request.bytes_min or not self._session.positions
+        return reader.is_complete or reader.size >= reader.needed or not self._session.positions
 
     def _read_due(self, then: Callable[[], None]) -> None:
         """Read everything that is due."""

@@ -10,6 +10,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.security.acls import CLUSTER_NAME, Operation, ResourceType
 from corral.kafka.server.fetch.consumers import read_for_consumer, refuse
 from corral.kafka.server.fetch.followers import read_for_follower
+from corral.system.errors import StorageError
 from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ def may_follow(authorizer: Authorizer, connection: Subject) -> bool:
 class FetchReader:
     """Collects the results for one attempt at a response."""
 
-    __slots__ = ("_connection", "_context", "_request", "_version", "is_complete", "left", "results", "size")
+    __slots__ = ("_connection", "_context", "_request", "_version", "is_complete", "left", "needed", "results", "size")
 
     def __init__(self, context: FetchContext, connection: Subject, request: FetchData, version: int) -> None:
         self._context = context
@@ -40,6 +41,8 @@ class FetchReader:
         self.left = min(request.bytes_max, context.fetch_max_bytes)
         """Bytes of records that the response still has room for."""
         self.size = 0
+        self.needed = request.bytes_min
+        """The ``size`` that ends the wait. Records that are there, but do not fit into the response, lower it."""
         self.is_complete = False
         """Whether the client should get the results without more waiting."""
 
@@ -80,7 +83,26 @@ class FetchReader:
             or (is_follower and _is_urgent(position, result))
         ):
             self.is_complete = True
+        if 0 < self.size < self.needed and not self.is_complete and (result.records.size or not is_follower):
+            self._count_unread(position, result)
         self.results.append((position, result))
+
+    def _count_unread(self, position: Position, result: FetchedPartition) -> None:
+        """Let ``min_bytes`` not delay a client that is behind. As in Kafka, a partition counts up to its own limit."""
+        assert position.partition is not None
+        log, wanted, request = position.partition.log, position.wanted, self._request
+        upper = log.end_offset if request.replica_id >= 0 else position.partition.visible_end(request.isolation_level)
+        if not log.start_offset <= wanted.offset < upper:
+            return
+        try:
+            available = log.bytes_between(wanted.offset, upper)
+        except StorageError:
+            available = None
+        if available is None:
+            # A read ends with its segment, so waiting would bring nothing.
+            self.is_complete = True
+        else:
+            self.needed -= max(min(available, wanted.bytes_max) - result.records.size, 0)
 
     def _may_read(self, authorizer: Authorizer, position: Position) -> bool:
         """Whether the client is authorized for a partition. ACLs may change during a session."""

@@ -138,8 +138,9 @@ class FetchSession:
             return
         for position, result in results:
             position.watch()
-            if self.is_follower and position.is_behind:
-                # What a follower has got may let a coordinator write to partitions that were read before.
+            if result.records.size or (self.is_follower and position.is_behind):
+                # Records that are there already count towards ``min_bytes`` at each later look. And what a follower has
+                # got may let a coordinator write to partitions that were read before.
                 self.wake(position)
             elif position.is_idle and position.known == (result.high_watermark, result.log_start_offset):
                 self.due.pop(position, None)
@@ -213,7 +214,10 @@ class FetchSession:
 
     def discard(self) -> None:
         """Let go of the positions of a closed session. They refer back to it, and full collections are rare."""
-        self.positions, self.due, self.woken = {}, {}, {}
+        # In place, because the C extension may be reading them further up the stack.
+        self.positions.clear()
+        self.due.clear()
+        self.woken.clear()
 
 
 class FetchSessions:
@@ -264,12 +268,13 @@ class FetchSessions:
         return ErrorCode.NONE, session
 
     def end(self, session_id: int) -> None:
-        """Remove a session from the cache, if it is there."""
+        """Remove a session from the cache, if it is there. A request in progress continues without a session."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
             self._partitions -= len(session.positions)
-            session.close()
+            session.session_id = NO_SESSION
             if session.request is None:
+                session.close()
                 session.discard()
 
     def _begin(self, request: FetchData, *, may_stay: bool) -> FetchSession:

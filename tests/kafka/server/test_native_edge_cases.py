@@ -1,0 +1,239 @@
+"""Cases in which the C extension and Python could be wrong in the same way, so comparing them would show nothing."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages import data as messages
+from corral.kafka.protocol.messages.brokers import StopReplicaPartitionState
+from corral.kafka.records.budget import TURN_NS, Budget
+from tests.support.kafka.batch_requests import outcomes, request_of
+from tests.support.kafka.data_path import Client, Server, frame_of, in_python
+from tests.support.kafka.record_batches import batch
+from tests.support.kafka.replica_cluster import TOPIC_ID, ReplicaCluster
+from tests.support.kafka.running_broker import values_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+BATCH = batch(bytes(500))
+SEGMENT_BATCHES = 8
+NEW_TOPIC_ID = b"n" * 16
+
+
+@pytest.fixture(params=[nullcontext, in_python], ids=["compiled", "python"])
+def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ReplicaCluster]:
+    with request.param():
+        cluster = ReplicaCluster(tmp_path, segment_bytes=SEGMENT_BATCHES * len(BATCH))
+        cluster.start(1)
+        yield cluster
+        cluster.close()
+
+
+@pytest.fixture
+def server(cluster: ReplicaCluster) -> Server:
+    """It has the only replicas of two partitions."""
+    for index in range(2):
+        cluster.lead(1, 0, [1], replicas=[1], index=index)
+    return Server(cluster.brokers[1])
+
+
+def append(server: Server, index: int, count: int = 1) -> None:
+    for _ in range(count):
+        server.broker.partition(index=index).append(bytearray(BATCH), 0)
+
+
+def fetch_frame(*offsets: int, partition_max_bytes: int = 1 << 20, **fields: Any) -> bytes:
+    wanted = [
+        messages.FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=partition_max_bytes)
+        for index, offset in enumerate(offsets)
+    ]
+    topics = [messages.FetchTopic(topic="t", partitions=wanted)] if wanted else []
+    return frame_of(messages.FetchRequest(**{"max_wait_ms": 500, "min_bytes": 1, **fields}, topics=topics), 12)
+
+
+def fetched(client: Client) -> messages.FetchResponse | None:
+    """The response, if it comes without any time passing."""
+    client.server.broker.loop.run()
+    return next((messages.FetchResponse.decode(data, 12, 5) for data in client.responses()), None)
+
+
+def batch_counts(client: Client) -> list[int] | None:
+    response = fetched(client)
+    return response and [len(values_of(result)) for result in response.responses[0].partitions]
+
+
+@pytest.mark.parametrize("session_epoch", [-1, 0])
+def test_min_bytes_counts_records_from_before_the_request(server: Server, session_epoch: int) -> None:
+    client = Client(server)
+    append(server, 0)
+    client.write(fetch_frame(0, 0, min_bytes=2 * len(BATCH), session_epoch=session_epoch))
+    assert batch_counts(client) is None
+    append(server, 1)
+    assert batch_counts(client) == [1, 1]
+
+
+def test_min_bytes_does_not_delay_the_end_of_a_closed_segment(server: Server) -> None:
+    client = Client(server)
+    append(server, 0, SEGMENT_BATCHES + 1)
+    client.write(fetch_frame(SEGMENT_BATCHES - 1, min_bytes=100_000))
+    assert batch_counts(client) == [1]
+    client.write(fetch_frame(SEGMENT_BATCHES, min_bytes=100_000))
+    assert batch_counts(client) is None
+
+
+@pytest.mark.parametrize(
+    ("limits", "expected"),
+    [
+        ({"partition_max_bytes": 2000, "min_bytes": 4000}, [3, 3]),
+        ({"partition_max_bytes": 2000, "min_bytes": 4001}, None),
+        ({"max_bytes": 3000, "min_bytes": 3000}, [5, 0]),
+        ({"min_bytes": 10 * len(BATCH) + 1}, None),
+    ],
+)
+def test_min_bytes_counts_batches_that_do_not_fit(
+    server: Server, limits: dict[str, int], expected: list[int] | None
+) -> None:
+    client = Client(server)
+    append(server, 0, 5)
+    append(server, 1, 5)
+    client.write(fetch_frame(0, 0, **limits))
+    assert batch_counts(client) == expected
+
+
+def open_session(client: Client, **fields: Any) -> int:
+    client.write(fetch_frame(0, 0, max_wait_ms=0, session_epoch=0, **fields))
+    response = fetched(client)
+    assert response is not None
+    return response.session_id
+
+
+def test_a_request_outlives_its_session(server: Server) -> None:
+    client = Client(server)
+    session_id = open_session(client)
+    client.write(fetch_frame(session_id=session_id, session_epoch=1))
+    Client(server).write(fetch_frame(session_id=session_id, session_epoch=-1))
+    append(server, 0)
+    response = fetched(client)
+    assert response is not None
+    assert (response.session_id, len(values_of(response.responses[0].partitions[0]))) == (0, 1)
+    assert not any(partition._watchers for partition in server.broker.replicas)
+
+
+def test_a_session_is_closed_while_its_partitions_are_read(cluster: ReplicaCluster) -> None:
+    for index in range(2):
+        cluster.lead(1, 0, [1, 2], replicas=[1, 2], index=index)
+    server = Server(cluster.brokers[1])
+    follower, producer = Client(server), Client(server)
+    session_id = open_session(follower, replica_id=2)
+    # The second request is handled as soon as the follower acknowledges the first one.
+    producer.write(frame_of(request_of(BATCH), 9) + fetch_frame(session_id=session_id, session_epoch=-1))
+    follower.write(fetch_frame(1, replica_id=2, session_id=session_id, session_epoch=1))
+    assert len(producer.responses()) == 2
+    response = fetched(follower)
+    assert response is not None
+    assert response.session_id == 0
+    assert not any(partition._end_watchers for partition in server.broker.replicas)
+
+
+def produce_by_id(client: Client, topic_id: bytes) -> list[tuple[int, int]]:
+    request = request_of(BATCH, BATCH)
+    request.topic_data[0].topic_id = topic_id
+    client.write(frame_of(request, 13))
+    return outcomes(messages.ProduceResponse.decode(client.responses()[0], 13, 5))
+
+
+def test_produce_does_not_write_to_another_topic_of_the_same_name(server: Server) -> None:
+    client, broker = Client(server), server.broker
+    unknown = ErrorCode.UNKNOWN_TOPIC_ID, -1
+    assert produce_by_id(client, TOPIC_ID) == [(0, 0), (0, 0)]
+
+    def create_again(index: int) -> None:
+        broker.replicas._stop("t", StopReplicaPartitionState(partition_index=index))
+        broker.lead(1, 0, [1], replicas=[1], index=index, topic_id=NEW_TOPIC_ID)
+
+    broker.directory /= "new"
+    create_again(0)
+    assert produce_by_id(client, NEW_TOPIC_ID) == [(0, 0), unknown]
+    assert produce_by_id(client, TOPIC_ID) == [unknown, (0, 1)]
+    create_again(1)
+    assert produce_by_id(client, TOPIC_ID) == [unknown, unknown]
+    assert broker.replicas.topic_name(TOPIC_ID) is None
+
+
+def test_appends_in_python_are_charged_to_the_turn(server: Server) -> None:
+    postponed = []
+    server.broker.batch_work = SimpleNamespace(budget=Budget(TURN_NS), start=postponed.append)
+    client = Client(server)
+    # The first batch of a producer is left to Python, like a new segment.
+    batches = [batch(b"", producer_id=number, producer_epoch=0, base_sequence=0) for number in range(400)]
+    client.write(b"".join(frame_of(request_of(each), 9) for each in batches))
+    (work,) = postponed
+    work.close()
+    assert 100 < len(client.responses()) <= 200
+
+
+def test_a_short_throttle_time_does_not_end_a_long_one(server: Server) -> None:
+    client = Client(server)
+    server.broker.throttling.configure("users/alice", {"producer_byte_rate": "10", "request_percentage": "1e-9"})
+    frame = frame_of(request_of(BATCH), 9)
+    for _ in range(2):
+        client.write(frame)
+    server.broker.loop.run(30_000)
+    assert len(client.responses()) == 1
+    server.broker.loop.run(30_000)
+    assert len(client.responses()) == 1
+
+
+@pytest.fixture
+def replicated(cluster: ReplicaCluster) -> ReplicaCluster:
+    """Broker 2 follows broker 1 in the topics ``t`` and ``other``, and its request waits."""
+    cluster.start(2)
+    cluster.lead(1, 0, [1, 2], replicas=[1, 2])
+    cluster.lead(1, 0, [1, 2], replicas=[1, 2], topic="other", topic_id=b"o" * 16)
+    cluster.loop.run(200)
+    return cluster
+
+
+def test_a_follower_ignores_records_of_a_deleted_topic(replicated: ReplicaCluster) -> None:
+    leader, follower = replicated.brokers.values()
+    replicated.delay_s = lambda: 0.0
+    leader.partition().append(bytearray(BATCH), 0)
+
+    def create_again() -> None:
+        for broker in (leader, follower):
+            broker.directory /= "new"
+            broker.replicas._stop("t", StopReplicaPartitionState(partition_index=0))
+        replicated.lead(1, 0, [1, 2], replicas=[1, 2], topic_id=NEW_TOPIC_ID)
+
+    # After the leader has sent its response, and before that arrives.
+    replicated.loop.call_soon(create_again)
+    replicated.loop.run()
+    assert follower.partition().log.truncations == follower.partition().log.end_offset == 0
+    leader.partition().append(bytearray(BATCH), 0)
+    replicated.loop.run(1000)
+    assert follower.partition().high_watermark == 1
+
+
+def test_a_follower_forgets_the_ids_of_deleted_topics(replicated: ReplicaCluster) -> None:
+    follower = replicated.brokers[2]
+    for number in range(30):
+        follower.lead(1, 0, [1, 2], replicas=[1, 2], topic=f"short-{number}", topic_id=number.to_bytes(16))
+        follower.replicas._stop(f"short-{number}", StopReplicaPartitionState(partition_index=0))
+    (fetcher,) = follower.fetchers._fetchers.values()
+    assert len(fetcher._names) < 10
+
+
+def test_the_session_epoch_of_a_follower_wraps_around(replicated: ReplicaCluster) -> None:
+    leader, follower = replicated.brokers.values()
+    (fetcher,) = follower.fetchers._fetchers.values()
+    (session,) = leader.fetch_sessions._sessions.values()
+    fetcher._session_epoch, session.epoch = 2**31 - 2, 2**31 - 1
+    replicated.loop.run(1600)
+    assert [request.session_epoch for request in leader.requests[-3:]] == [2**31 - 1, 1, 2]

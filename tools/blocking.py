@@ -42,6 +42,7 @@ OMITTED: Final = {
     "Execution": {"finish", "flush", "keep", "load"},
     "Session": {"end"},
     "Held": {"look", "move", "start_release", "watch_claim"},
+    "Settings": {"introduce"},
 }
 IN_CALLER: Final = {
     # Methods that do not wait, and do not change what the loop's thread uses. They run in the caller's thread.

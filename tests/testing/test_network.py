@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 import pytest
 
+from corral.system.event_loop import new_event_loop
 from corral.testing import network
-from corral.testing.in_thread import new_event_loop
 from corral.testing.network import Network
 from corral.testing.relay_ports import Port, election_caller
 

@@ -20,6 +20,7 @@ from corral.client.errors import ClientClosedError
 from corral.sync.calls import CLOSED, Answer, LoopCall, ThreadedClient
 from corral.sync.threads import Callback, CallbackThread, Carried, Scope, body, current_scope
 from corral.sync.twin import twin_of
+from corral.system.event_loop import new_event_loop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
@@ -340,7 +341,7 @@ class Portal:
             if self._life.refusal is not None:
                 raise self._refused()
             if self._loop is None:
-                loop = _new_event_loop()
+                loop = new_event_loop()
                 arguments = (loop, self._life)
                 self._thread = threading.Thread(target=_serve, args=arguments, name="corral-portal", daemon=True)
                 self._thread.start()
@@ -515,15 +516,6 @@ def _start(function: Callable[[], Coroutine[Any, Any, None]]) -> None:
     # The event loop has only weak references to its tasks.
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)
-
-
-def _new_event_loop() -> asyncio.AbstractEventLoop:
-    """A uvloop if it is installed: calls then take half the time."""
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.SelectorEventLoop()
-    return uvloop.new_event_loop()
 
 
 def _serve(loop: asyncio.AbstractEventLoop, life: _Life) -> None:

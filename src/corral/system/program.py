@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from corral.system import supervision
 from corral.system.collector import shorten_pauses
 from corral.system.errors import StorageError
+from corral.system.event_loop import new_event_loop
 from corral.system.memory import save_address_space
 
 if TYPE_CHECKING:
@@ -77,11 +78,8 @@ def allow_open_files() -> None:
 
 def run_on_fast_loop(main: Coroutine[None, None, int]) -> int:
     """Run a coroutine on uvloop's event loop if it is installed, else on asyncio's own."""
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.run(main)
-    return uvloop.run(main)
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
+        return runner.run(main)
 
 
 async def _serve(make: Callable[[], P], ready: Callable[[P], None] | None) -> int:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, TypeVarTuple
 
 from corral.system import program
 from corral.system.errors import StorageError
+from corral.system.event_loop import new_event_loop
 from corral.testing.errors import ServerError, StartError
 
 if TYPE_CHECKING:
@@ -194,12 +195,3 @@ class ThreadBackend:
                 if is_late or not connection.closed:
                     connection.abort()
             await asyncio.sleep(_POLL_INTERVAL_S)
-
-
-def new_event_loop() -> asyncio.AbstractEventLoop:
-    """An event loop of uvloop if it is installed, else of asyncio. Ignores the event loop policy of the process."""
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.SelectorEventLoop()
-    return uvloop.new_event_loop()

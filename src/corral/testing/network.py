@@ -15,10 +15,11 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from corral.system.event_loop import new_event_loop
 from corral.system.host import Machine
 from corral.system.net.listeners import close_listeners, listen
 from corral.testing.errors import StartError
-from corral.testing.in_thread import ANSWER_LIMIT_S, new_event_loop
+from corral.testing.in_thread import ANSWER_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

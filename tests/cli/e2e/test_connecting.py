@@ -122,10 +122,10 @@ TASK_COMMANDS = {"replicator check", "replicator verify"}
 """They get their connections from tasks.toml: see the test of the replicator's topics."""
 WITHOUT_CLIENT_FILES = re.compile(
     # Servers, and commands that control them with the servers' own configuration.
-    r"broker|server|start|status|restart|stop|(cluster|ensemble) (init|start|restart|stop)|ensemble status"
+    r"demo|format|takeover|broker|server|start|status|restart|stop|(cluster|ensemble) (init|start|restart|stop)|ensemble status"
     # These connect to neither service.
     r"|certs init|initialize|purge|simulate|(log|snapshot) \w+|tiers (init|list)"
-    r"|timeline (check|delete|errors|list|query|status)"
+    r"|timeline (attach|check|convert|delete|errors|list|query|status)"
 )
 
 

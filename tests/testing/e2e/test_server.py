@@ -25,8 +25,8 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import ConnectionLoss, NoNodeError
 from kazoo.security import make_digest_acl
 
+from corral.system.event_loop import new_event_loop
 from corral.testing import Server, ServerError, SessionNotFoundError, StartError, State
-from corral.testing.in_thread import new_event_loop
 from tests.support.interop.kazoo_clients import ClientFactory, Events, open_session
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until

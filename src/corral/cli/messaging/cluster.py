@@ -127,7 +127,7 @@ def explain_errors(cluster: Cluster) -> Iterator[None]:
     try:
         yield
     except NoBrokerError as error:
-        raise click.ClickException(f"no broker answers; see --bootstrap-server ({error.reasons})") from error
+        raise click.ClickException(f"no broker answers{_hint_at_option()} ({error.reasons})") from error
     except (ClientError, ConfigError) as error:
         raise click.ClickException(_with_hint(str(error))) from error
     except SystemError as error:
@@ -137,8 +137,15 @@ def explain_errors(cluster: Cluster) -> Iterator[None]:
         raise click.ClickException(explain(error.__cause__)) from error
     except KafkaException as error:
         if error.args[0].code() in (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN):
-            raise click.ClickException(f"no broker answers at {cluster.address}; see --bootstrap-server") from error
+            raise click.ClickException(f"no broker answers at {cluster.address}{_hint_at_option()}") from error
         raise click.ClickException(explain(error)) from error
+
+
+def _hint_at_option() -> str:
+    """Some commands take the brokers from a file, or have options for two clusters."""
+    context = click.get_current_context(silent=True)
+    options = [] if context is None else context.command.params
+    return "; see --bootstrap-server" if any("--bootstrap-server" in option.opts for option in options) else ""
 
 
 def explain(error: KafkaException) -> str:

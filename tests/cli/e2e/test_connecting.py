@@ -96,6 +96,7 @@ ZOOKEEPER_COMMANDS = [
         f"move run --once --from {{source}} --to {{target}} --command-config {{tls}} --topic shared {ZOOKEEPER}",
         "copied",
     ),
+    (f"timeline run shared.toml --iceberg --data-dir sets --command-config {{tls}} {ZOOKEEPER}", "Reading shared"),
     (f"replicator task create tasks.toml {ZOOKEEPER}", "t: created"),
     (f"replicator task list {ZOOKEEPER}", r"(?m)^t\b"),
     (f"replicator task status t {ZOOKEEPER}", ""),
@@ -122,7 +123,8 @@ TASK_COMMANDS = {"replicator check", "replicator verify"}
 """They get their connections from tasks.toml: see the test of the replicator's topics."""
 WITHOUT_CLIENT_FILES = re.compile(
     # Servers, and commands that control them with the servers' own configuration.
-    r"demo|format|takeover|broker|server|start|status|restart|stop|(cluster|ensemble) (init|start|restart|stop)|ensemble status"
+    r"demo|format|takeover|broker|server|start|status|restart|stop"
+    r"|(cluster|ensemble) (init|start|restart|stop)|ensemble status"
     # These connect to neither service.
     r"|certs init|initialize|purge|simulate|(log|snapshot) \w+|tiers (init|list)"
     r"|timeline (attach|check|convert|delete|errors|list|query|status)"
@@ -275,7 +277,8 @@ def _end_servers_at_once(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(program, "run", lambda make, ready: asyncio.run(run_briefly(make, ready)))
     monkeypatch.setattr(timeline_serve, "serving", submit)
-    monkeypatch.setattr(timeline_serve, "stopping", lambda stopped: nullcontext(stopped.set()))
+    for module in ("serve", "run"):
+        monkeypatch.setattr(f"corral.cli.timeline.{module}.stopping", lambda stopped: nullcontext(stopped.set()))
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -325,6 +328,7 @@ def test_commands_reach_the_coordination_service(services, way, tmp_path):
     values = services.values(way, "TLS") | {"identity": f"{way}: (CN=)?alice"}
     database = f'{{ host = "127.0.0.1", port = {services.unused_port} }}'
     (tmp_path / "tasks.toml").write_text(f"[tasks.t]\nsource = {database}\ntarget = {database}")
+    (tmp_path / "shared.toml").write_text(f'topic = "shared"\nservers = "{values["source"]}"\n')
     stored = tmp_path / "store" / f"stored-{way}" / way.encode().hex().ljust(32, "0") / "topic.json"
     stored.parent.mkdir(parents=True)
     stored.write_bytes(StoredTopic(1, 1, {}).encode())

@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Sequence
 
-    from corral.kafka.client.links import Address
     from corral.simulation.kafka.invariants import Broke
     from corral.simulation.kafka.testimony import Testimony
     from corral.simulation.world.network import Host
     from corral.simulation.world.trace import Trace
+    from corral.system.net.address import Address
 
 
 @dataclass(frozen=True, slots=True)

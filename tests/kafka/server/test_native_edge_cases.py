@@ -11,6 +11,7 @@ import pytest
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data as messages
 from corral.kafka.protocol.messages.brokers import StopReplicaPartitionState
+from corral.kafka.quotas.throttling import PRODUCED_BYTES
 from corral.kafka.records.budget import TURN_NS, Budget
 from tests.support.kafka.batch_requests import outcomes, request_of
 from tests.support.kafka.data_path import Client, Server, frame_of, in_python
@@ -179,6 +180,19 @@ def test_appends_in_python_are_charged_to_the_turn(server: Server) -> None:
     assert 100 < len(client.responses()) <= 200
 
 
+def test_sequence_numbers_wrap_around(server: Server) -> None:
+    client = Client(server)
+
+    def produce(sequence: int) -> tuple[int, int]:
+        records = batch(b"one", b"two", producer_id=7, producer_epoch=0, base_sequence=sequence)
+        client.write(frame_of(request_of(records), 9))
+        return outcomes(messages.ProduceResponse.decode(client.responses()[0], 9, 5))[0]
+
+    sequences = [2**31 - 3, 2**31 - 1, 1, 3]
+    assert [produce(sequence) for sequence in 2 * sequences] == 2 * [(0, 0), (0, 2), (0, 4), (0, 6)]
+    assert produce(0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+
+
 def test_a_short_throttle_time_does_not_end_a_long_one(server: Server) -> None:
     client = Client(server)
     server.broker.throttling.configure("users/alice", {"producer_byte_rate": "10", "request_percentage": "1e-9"})
@@ -189,6 +203,17 @@ def test_a_short_throttle_time_does_not_end_a_long_one(server: Server) -> None:
     assert len(client.responses()) == 1
     server.broker.loop.run(30_000)
     assert len(client.responses()) == 1
+
+
+def test_quotas_forget_idle_clients_only(server: Server) -> None:
+    throttling, clock = server.broker.throttling, server.broker.clock
+    throttling.configure("clients/<default>", {PRODUCED_BYTES: "1000"})
+    for number in range(35_000):
+        clock.now_ms += 10
+        throttling.charge(PRODUCED_BYTES, "User:alice", f"client-{number}", 1)
+        is_throttled = throttling.charge(PRODUCED_BYTES, "User:alice", "busy", 20) > 0
+        assert is_throttled or number < 1000
+    assert len(throttling._rates) <= len(throttling._shared) < 12_000
 
 
 @pytest.fixture

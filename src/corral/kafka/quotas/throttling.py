@@ -25,6 +25,9 @@ HANDLING_TIME: Final = "request_percentage"
 MUTATIONS: Final = "controller_mutation_rate"
 """Partitions that are created and deleted."""
 
+_CLIENTS_MIN: Final = 10_000
+"""With fewer remembered clients, idle ones are not looked for."""
+
 _Group = tuple[str | None, str | None]
 
 
@@ -42,6 +45,7 @@ class Throttling:
         self._rates: dict[tuple[str, str, str], tuple[float, Rate | TokenBucket] | None] = {}
         """Limit and rate by key, principal and client id; None without a quota. Clients of one group share it."""
         self._shared: dict[tuple[str, _Group], Rate | TokenBucket] = {}
+        self._clients_max = _CLIENTS_MIN
 
     def configure(self, entity: str, config: Mapping[str, str]) -> None:
         """The settings of a user or client in ``/config`` have changed."""
@@ -63,6 +67,8 @@ class Throttling:
             return 0
         client = key, principal, client_id
         if client not in self._rates:
+            if len(self._rates) >= self._clients_max:
+                self._forget_idle_clients()
             self._rates[client] = self._find(key, principal.partition(":")[2], client_id)
         found = self._rates[client]
         if found is None:
@@ -71,6 +77,15 @@ class Throttling:
         wait_ms = rate.add(amount, limit, self.clock.monotonic_ms())
         # One request can take a long time for reasons that are not the client's.
         return min(wait_ms, self._window_ms) if key == HANDLING_TIME else wait_ms
+
+    def _forget_idle_clients(self) -> None:
+        """Many applications make up a new client id at each start."""
+        now_ms = self.clock.monotonic_ms()
+        self._shared = {
+            owner: rate for owner, rate in self._shared.items() if not (isinstance(rate, Rate) and rate.is_idle(now_ms))
+        }
+        self._rates.clear()
+        self._clients_max = max(len(self._shared), _CLIENTS_MIN)
 
     def _find(self, key: str, user: str, client_id: str) -> tuple[float, Rate | TokenBucket] | None:
         for group in (

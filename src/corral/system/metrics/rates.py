@@ -27,6 +27,10 @@ class Rate:
         self._total += amount
         return self.wait_ms(limit, now_ms)
 
+    def is_idle(self, now_ms: int) -> bool:
+        """Whether nothing that was used counts any more."""
+        return not self._sums or now_ms - self._sums[-1][0] >= self._windows * self._window_ms
+
     def wait_ms(self, limit: float, now_ms: int) -> int:
         """For how many milliseconds nothing may be used, so that the rate is ``limit``."""
         sums = self._sums

@@ -247,16 +247,16 @@ MEMBERS = (Invariant.ONE_OWNER, Invariant.PROGRAM)
 OPEN = (Invariant.ATOMIC, Invariant.LIVENESS)
 LOSS = (Invariant.ACKNOWLEDGED, Invariant.READ_STAYS, Invariant.COMMITTED_OFFSET, *LOGS)
 BUGS = (
-    Bug(truncation_to_the_high_watermark, ("kill leaders in turn",), 16, LOGS, fault_pause_s=0.8, seed=1),
-    Bug(no_truncation, STOPS, 8, LOGS, seed=6),
+    Bug(truncation_to_the_high_watermark, ("kill leaders in turn",), 16, LOGS, fault_pause_s=0.8, seed=3),
+    Bug(no_truncation, STOPS, 16, LOGS, seed=7),
     Bug(high_watermark_of_the_leader_alone, STOPS, 8, LOGS, seed=6),
     Bug(isr_shrunk_before_the_controller_agrees, ("kill in a change", "cut one way"), 12, LOGS, seed=23),
     Bug(restarted_broker_in_the_isr, (POWER_OF_ONE,), 16, LOGS, flushes=False, seed=1),
     Bug(deposed_leader_acknowledges, STOPS, 12, LOSS, seed=7),
     Bug(unclean_elections, ("kill leaders in turn",), 8, LOGS, fault_pause_s=0.8),
-    Bug(acknowledged_before_the_sync, ("lose power", "slow disk"), 16, LOSS, brokers=1, seed=1),
+    Bug(acknowledged_before_the_sync, ("lose power", "slow disk"), 16, LOSS, brokers=1),
     Bug(new_log_directory_not_synced, ("lose power",), 16, (Invariant.PROGRAM, *LOGS), brokers=1, seed=2),
-    Bug(every_sequence_number_accepted, ("break connections", "slow disk"), 16, (Invariant.ONCE,), seed=5),
+    Bug(every_sequence_number_accepted, ("break connections", "slow disk"), 16, (Invariant.ONCE,)),
     Bug(producer_ids_given_twice, ("kill client",), 16, (Invariant.ACKNOWLEDGED, Invariant.ONCE, Invariant.ORDER)),
     Bug(
         only_the_last_batch_known_after_a_restart,

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from corral.kafka.log import leader_append
+from corral.kafka.log.config import LogConfig
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.results import Origin
 from corral.kafka.protocol.errors import ErrorCode
@@ -236,7 +237,19 @@ class Scenario:
         for client in self.producers + self.consumers:
             client.client.connection.unmute()
 
-    def run(self, steps: int) -> list[Any]:
+    def disturb_a_log(self) -> None:
+        """Change what C reads in place: the settings, the open file, or the active segment."""
+        rng, broker = self.rng, self.rng.choice(self.servers).broker
+        log = rng.choice(list(broker.replicas)).log
+        match rng.randrange(3):
+            case 0:
+                log.config = LogConfig(**rng.choice(LOG_CONFIGS))
+            case 1:
+                log.active_segment.release()
+            case 2:
+                log.roll(broker.clock.wall_ms())
+
+    def run(self, steps: int, *, disturbs_logs: bool = False) -> list[Any]:
         rng = self.rng
         for step in range(steps):
             is_stormy = step % 100 >= 70
@@ -244,6 +257,8 @@ class Scenario:
                 self._heal()
             if is_stormy and rng.random() < 0.3:
                 self._inject_fault()
+            if disturbs_logs:
+                self.disturb_a_log()
             if rng.random() < 0.1:
                 rng.choice(self.producers[3:]).end_transaction()
             for client in [rng.choice(self.producers), *rng.sample(self.consumers, 3)]:
@@ -310,6 +325,15 @@ def test_both_paths_do_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
     assert calls["_store"] > 300
     if seed == 0:
         assert all(left_to_python[name] < calls[name] / 2 for name in calls), (left_to_python, calls)
+
+
+@pytest.mark.parametrize("seed", [0, 3])
+def test_both_paths_follow_changes_of_the_logs(tmp_path: Path, seed: int) -> None:
+    compiled = Scenario(tmp_path / "compiled", seed).run(130, disturbs_logs=True)
+    with in_python():
+        reference = Scenario(tmp_path / "python", seed).run(130, disturbs_logs=True)
+    for one, other in zip(compiled, reference, strict=True):
+        assert one == other
 
 
 def test_no_reference_is_leaked(tmp_path: Path) -> None:

@@ -190,7 +190,7 @@ def test_the_leaders_own_promise_counts_before_it_listens(tmp_path: Path, monkey
         )
         async with asyncio.timeout(PATIENCE_S):
             await them.start()
-            monkeypatch.setattr("corral.zookeeper.quorum.leader.term.listen", slowly)
+            monkeypatch.setattr("corral.zookeeper.quorum.member_security.listen", slowly)
             learners = [await them.connect(sid) for sid in (2, 3, 4)]
             greetings = [asyncio.ensure_future(each.greet()) for each in learners]
             done, _ = await asyncio.wait(greetings, return_when=asyncio.FIRST_COMPLETED)

@@ -56,6 +56,7 @@ def test_remedies_make_a_task_ready(kind: str, tmp_path: Path) -> None:
         assert "may not ask the source for its position" in text
         assert "no table of the source matches shop, or 'copier'@'%' sees none" in text
         assert "'copier'@'%' lacks rights on shop at the target" in text
+        assert "sees no triggers at the target, so the task cannot tell whether one changes shop.t" in text
         assert check_task(settings) == []
         source.run("CREATE TABLE shop.without_key (line TEXT)")
         lock, _ = check_task(settings)

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import suppress
 from dataclasses import replace
 
+import pymysql
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient, NewPartitions
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
-from corral.mysql.settings import read_task
+from corral.mysql.settings import Topics, read_task
 from corral.testing import Broker
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import LIMIT_S, Task, difference
@@ -33,6 +35,14 @@ def mariadb(tmp_path_factory):
 def mysql(tmp_path_factory):
     with Database("mysql-8.4", tmp_path_factory.mktemp("silent") / "mysql", 8, ["--gtid-mode=OFF"]) as database:
         yield database
+
+
+@pytest.fixture
+def mysql_with_gtids(mysql):
+    modes = [f"SET GLOBAL gtid_mode = {mode}" for mode in ("OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON")]
+    mysql.run(*modes)
+    yield mysql
+    mysql.run(*reversed(modes))
 
 
 @pytest.fixture(scope="module")
@@ -70,31 +80,57 @@ def test_a_filter_knows_the_types_of_its_columns(request, kind, columns, values,
 
 def test_a_filter_that_would_select_other_rows_is_refused(mariadb, mysql):
     mariadb.run("CREATE DATABASE odd", "CREATE TABLE odd.t (id INT PRIMARY KEY, state ENUM('new', 'old'))")
-    mariadb.run("INSERT INTO odd.t VALUES (1, 'new'), (2, 'old')")
     for condition, count in (("state = 2", 1), ("state <> 2", 1), ("state = 'old'", 0)):
         errors = errors_of(Task(mariadb, mysql, "odd", include=("odd",), where={"odd.t": condition}))
         assert ["would select other rows" in error for error in errors] == [True] * count
-
-
-def test_a_binlog_that_was_reset_is_not_continued(mysql, mariadb):
-    def reset_and_insert(*ids):
-        mysql.run("RESET BINARY LOGS AND GTIDS", *(f"INSERT INTO reset.t VALUES ({each})" for each in ids))
-
-    mysql.run("CREATE DATABASE reset", "CREATE TABLE reset.t (id INT PRIMARY KEY)")
-    reset_and_insert(1)
-    created = int(time.time())
-    with Task(mysql, mariadb, "reset", include=("reset",)) as task:
+    mariadb.run("CREATE TABLE odd.later (id INT PRIMARY KEY, state INT)")
+    with Task(mariadb, mysql, "odd", include=("odd",), where={"odd.later": "state = 2"}) as task:
         task.catch_up()
-        mysql.run("INSERT INTO reset.t VALUES (2)")
+        mariadb.run("ALTER TABLE odd.later MODIFY state ENUM('new', 'old')", "INSERT INTO odd.later VALUES (1, 2)")
+        with pytest.raises(ReplicationError, match="because state is enum"):
+            task.fail()
+
+
+def reset_log(source):
+    """Begin a new log, in a later second than the old one."""
+    now = int(time.time())
+    wait_until(lambda: time.time() > now + 1.1)
+    for number, user, _, _, command, *_ in source.run("SHOW PROCESSLIST"):
+        if user == "corral" and command.startswith("Binlog Dump"):
+            with suppress(pymysql.MySQLError):
+                source.run(f"KILL {number}")
+    wait_until(lambda: "Binlog Dump" not in str(source.run("SHOW PROCESSLIST")), limit_s=LIMIT_S)
+    source.run("RESET MASTER" if source.is_mariadb else "RESET BINARY LOGS AND GTIDS")
+
+
+@pytest.mark.parametrize(
+    ("kind", "other", "rotates"),
+    [("mysql", "mariadb", False), ("mysql_with_gtids", "mariadb", False), ("mariadb", "mysql", True)],
+)
+def test_a_binlog_that_was_reset_is_not_continued(request, kind, other, rotates):
+    source, target = map(request.getfixturevalue, (kind, other))
+    name = f"reset_{kind}"
+    inserts = [f"INSERT INTO {name}.t VALUES ({each})" for each in range(6)]
+    source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
+    reset_log(source)
+    source.run(inserts[0])
+    with Task(source, target, name, include=(name,)) as task:
         task.catch_up()
-    wait_until(lambda: time.time() > created + 1)
-    # The checkpoint is the end of a transaction in the new file, too.
-    reset_and_insert(3, 4, 5)
-    with task, pytest.raises(ReplicationError, match="as after RESET MASTER"):
-        task.fail()
+        source.run(*["FLUSH BINARY LOGS"] * rotates, inserts[1])
+        task.catch_up()
+    with task:
+        source.run(inserts[2])
+        task.catch_up()
+    reset_log(source)
+    # The checkpoint is the end of a transaction in the new log, too.
+    source.run(*inserts[3:])
+    for _ in range(1 + rotates):
+        with task, pytest.raises(ReplicationError, match="as after RESET MASTER"):
+            task.fail()
+        source.run("FLUSH BINARY LOGS")
     with task.starting_at(Position("binlog.000001", 4, "")):
-        task.catch_up()
-    assert difference(mysql, mariadb, "reset.t") == []
+        wait_for_rows(task, f"SELECT COUNT(*) FROM {name}.t", ((6,),))
+    assert difference(source, target, f"{name}.t") == []
 
 
 @pytest.mark.parametrize(
@@ -133,6 +169,74 @@ class FromTopic(Task):
         for each in ids:
             self._producer.produce(self.topic, json.dumps({"op": "c", "after": {"id": each, **values}}), partition=0)
         assert self._producer.flush(LIMIT_S) == 0
+
+    def notify(self, topic, cause):
+        self._producer.produce("p.unlogged", cause, topic)
+        assert self._producer.flush(LIMIT_S) == 0
+
+
+def test_a_notice_of_changes_without_records_stops_a_task_from_topics(broker, mariadb):
+    task = FromTopic(broker, mariadb, "told")
+    if "p.unlogged" not in broker.topics():
+        broker.create_topic("p.unlogged")
+    task.notify("p.another.t", "of another table")
+    task.send(1)
+    with task:
+        wait_for_rows(task, task.select, ((1,),))
+        task.notify(task.topic, "a TRUNCATE")
+        task.notify(task.topic, "a TRUNCATE")
+        with pytest.raises(ReplicationError, match=f"{task.topic} lacks changes.*a TRUNCATE"):
+            task.fail()
+    with task, pytest.raises(ReplicationError, match="a TRUNCATE"):
+        task.fail()
+    with task.skipping():
+        wait_until(lambda: task.error or (task.status and task.status.lag_s == 0), limit_s=LIMIT_S)
+    with task:
+        task.send(2)
+        wait_for_rows(task, task.select, ((1,), (2,)))
+        task.notify(task.topic, "a cascade")
+        with pytest.raises(ReplicationError, match="a cascade"):
+            task.fail()
+
+
+def test_a_task_to_topics_tells_of_each_truncate_and_stops_at_a_reset(broker, mariadb, mysql):
+    def insert(number):
+        mariadb.run(f"INSERT INTO chain.t VALUES ({number}, 0)")
+
+    reader = FromTopic(broker, mysql, "chain")
+    mariadb.run("CREATE DATABASE chain", "CREATE TABLE chain.t (id INT PRIMARY KEY, v INT)")
+    writer = Task(mariadb, mariadb, "chain-writer", include=("chain",))
+    writer.settings = replace(writer.settings, topics=Topics(str(broker.address), "p"))
+    insert(1)
+    with writer:
+        with reader:
+            wait_for_rows(reader, reader.select, ((1,),))
+            mariadb.run("TRUNCATE chain.t")
+            with pytest.raises(ReplicationError, match="TRUNCATE"):
+                reader.fail()
+        insert(2)
+        with reader.skipping():
+            wait_for_rows(reader, reader.select, ((1,), (2,)))
+            wait_until(lambda: reader.error or reader.status.lag_s == 0, limit_s=LIMIT_S)
+        with reader:
+            mariadb.run("TRUNCATE chain.t")
+            with pytest.raises(ReplicationError, match="TRUNCATE"):
+                reader.fail()
+    reset_log(mariadb)
+    with writer, pytest.raises(ReplicationError, match="as after RESET MASTER"):
+        writer.fail()
+
+
+def test_check_names_compacted_topics(broker, mariadb):
+    task = FromTopic(broker, mariadb, "compacted")
+    assert check_task(task.settings) == []
+    mariadb.run("CREATE TABLE compacted.u LIKE compacted.t")
+    task.admin.create_topics([NewTopic("p.compacted.u", config={"cleanup.policy": "compact"})])[
+        "p.compacted.u"
+    ].result()
+    wait_until(lambda: "p.compacted.u" in broker.topics())
+    (finding,) = check_task(task.settings)
+    assert finding.problem.endswith("may keep deleted rows: p.compacted.u")
 
 
 def test_records_that_were_deleted_stop_a_task_from_topics(broker, mariadb):

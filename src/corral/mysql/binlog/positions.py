@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Final
 
 from corral.mysql.binlog.gtids import parse_position
@@ -29,7 +29,7 @@ class Position:
     announced: str = ""
     """A schema change that comes next in the log, and is already where the changes go: it has come from there."""
     file_created: int = 0
-    """Without GTIDs: when the server began the file, in seconds since 1970. RESET MASTER uses the names again."""
+    """When the server began the file, in seconds since 1970; 0 if unknown. RESET MASTER uses names and GTIDs again."""
 
     @classmethod
     def without_gtids(cls, file: str, offset: int, server: str, file_created: int = 0) -> Position:
@@ -57,11 +57,21 @@ class Position:
         """Comparable with other positions in the log of the same server."""
         return int(self.file.rpartition(".")[2] or 0), self.offset
 
+    @property
+    def file_identity(self) -> str:
+        """What tells the file from one with the same name; empty if unknown. Sinks store it beside :meth:`to_json`."""
+        return f"{self.server}/{self.file}/{self.file_created}" if self.file_created else ""
+
+    def with_file_identity(self, identity: str) -> Position:
+        """Add a stored :attr:`file_identity`. It is of another file if an older worker has moved the position."""
+        file, _, created = identity.rpartition("/")
+        return replace(self, file_created=int(created)) if file == f"{self.server}/{self.file}" else self
+
     def to_json(self) -> str:
         """The position as text."""
         fields = asdict(self)
-        if not self.file_created:
-            # Older workers refuse another field. They cannot run the tasks that need this one.
+        if self.has_gtids or not self.file_created:
+            # Older workers refuse another field. They cannot run tasks without GTIDs anyway.
             del fields["file_created"]
         return json.dumps(fields)
 

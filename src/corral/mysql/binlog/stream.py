@@ -75,7 +75,7 @@ class Stream:
             query(self._connection, f"SET SESSION net_write_timeout = {_BUSY_S}")
             self._register(server_id)
             if server.is_mariadb:
-                self._ask_mariadb(start, server_id)
+                self._ask_mariadb(start, server_id, server.identity)
             elif start.has_gtids:
                 self._ask_mysql(start, server_id)
             else:
@@ -93,9 +93,12 @@ class Stream:
         send_command(self._connection, _REGISTER, payload)
         read_ok_packet(self._connection)
 
-    def _ask_mariadb(self, start: Position, server_id: int) -> None:
+    def _ask_mariadb(self, start: Position, server_id: int, identity: str) -> None:
         # 4: this reader understands GTIDs.
         query(self._connection, "SET @mariadb_slave_capability=4")
+        if not start.has_gtids:
+            self._ask_by_offset(start, server_id, identity)
+            return
         query(self._connection, f"SET @slave_connect_state={text_literal(start.gtids)}")
         query(self._connection, "SET @slave_gtid_strict_mode=1")
         query(self._connection, "SET @slave_gtid_ignore_duplicates=0")

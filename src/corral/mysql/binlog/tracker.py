@@ -33,6 +33,14 @@ class Transaction:
     """The connection that has made it. MariaDB does not log it."""
 
 
+def log_was_reset(file: str) -> ReplicationError:
+    """The error for a source whose log is not the one that had this file."""
+    return ReplicationError(
+        f"the source has another log than the one whose {file} was read, as after RESET MASTER: `task rewind` to the"
+        " beginning of the new log (FILE:4), and run 'corral replicator verify --repair' or take new snapshots"
+    )
+
+
 class Tracker:
     """Follows the events of a source, and knows the position after each transaction."""
 
@@ -41,7 +49,7 @@ class Tracker:
         self._server = server.identity
         self._gtids = parse_position(start.gtids, is_mariadb=server.is_mariadb) if start.has_gtids else None
         self._file, self._offset = start.file, start.offset
-        self._file_created = start.file_created
+        self._file_created = start.file_created if start.server == server.identity else 0
         self._stands_alone = False
         self.transaction = Transaction("", start.file)
         """The one that has begun last."""
@@ -53,7 +61,7 @@ class Tracker:
         """The end of the last event that was followed. Valid between transactions."""
         if self._gtids is None:
             return Position.without_gtids(self._file, self._offset, self._server, self._file_created)
-        return Position(self._file, self._offset, str(self._gtids), self._server)
+        return Position(self._file, self._offset, str(self._gtids), self._server, "", self._file_created)
 
     def follow(self, event: Event) -> bool:
         """Note an event. Returns whether it ends a transaction. Raises ReplicationError."""
@@ -65,7 +73,7 @@ class Tracker:
                     self._file_created = 0
                 self._file, self._offset = event.file, event.position
             return False
-        if isinstance(event, Format) and self._gtids is None:
+        if isinstance(event, Format):
             self._identify_file(event.header.timestamp)
         self._offset = event.header.position or self._offset
         if isinstance(event, TransactionStart):
@@ -83,11 +91,7 @@ class Tracker:
     def _identify_file(self, created: int) -> None:
         """A server sends the first event of a file wherever the reader begins in it."""
         if self._file_created not in (0, created):
-            raise ReplicationError(
-                f"the source's {self._file} is another file than the one that was read up to {self._offset}, as after"
-                " RESET MASTER: `task rewind` to the beginning of the new log (FILE:4), and run"
-                " 'corral replicator verify --repair' or take new snapshots"
-            )
+            raise log_was_reset(self._file)
         self._file_created = created
 
     def _begin(self, event: TransactionStart) -> None:

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pymysql
 
@@ -21,8 +21,9 @@ from corral.mysql.schema.tables import read_schema, read_variable
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
 from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.sinks.kinds import sink_class
-from corral.mysql.sinks.topic_clients import check_topics, list_table_topics
+from corral.mysql.sinks.topic_clients import check_source_topics, check_topics, list_source_topics
 from corral.mysql.source.database import Source
+from corral.mysql.source.filter_types import check_column_uses
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.start_position import read_position, resolve_position
 
@@ -38,6 +39,7 @@ __all__ = ["Finding", "check_filters", "check_task"]
 _ON_SOURCE: Final = ("REPLICATION SLAVE", "REPLICATION CLIENT")
 _ON_TARGET: Final = ("SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES")
 _GRANT: Final = re.compile(r"GRANT (?P<rights>.+?) ON (?P<scope>\S+) TO ")
+_ALL: Final = "ALL PRIVILEGES"
 _DENIED: Final = (1044, 1045, 1142, 1227)
 
 
@@ -73,7 +75,9 @@ def _check_from_topics(settings: TaskSettings, topics: Topics) -> list[Finding]:
         return findings
     try:
         if not any(finding.is_error for finding in findings):
-            names = list(list_table_topics(topics, settings.selection))
+            listed = list_source_topics(topics, settings.selection)
+            names = list(filter(None, listed))
+            findings += check_source_topics(topics, [listed[name].name for name in names])
             if not names:
                 problem = f"no topic {topics.prefix}.DATABASE.TABLE matches {', '.join(settings.selection.include)} yet"
                 findings.append(Finding(False, problem, "correct prefix or include, unless the topics come later"))
@@ -232,6 +236,9 @@ def check_filters(settings: TaskSettings, source: Source, names: list[TableName]
     for name in filter(selection.condition, names):
         if (schema := source.cached_schema(name)) is not None:
             reader, condition = source.reader(schema, with_generated=settings.writes_records), selection.condition(name)
+            if refusal := check_column_uses(condition, schema):
+                yield refusal
+                continue
             try:
                 row_filter = RowFilter(source, name, reader.table, condition)
                 row_filter.select([(None,) * len(reader.table.columns)])
@@ -387,6 +394,17 @@ def _check_triggers(copies: list[TableName], target: Any) -> Iterator[Finding]:
     triggered = {(schema.decode(), table.decode()) for schema, table in rows}
     for name in filter(triggered.__contains__, copies):
         yield from check_triggers(partial(query, target), name, copies.__contains__)
+    grants = [grant for grant in _grants(target) if grant and not grant.rights.isdisjoint(("TRIGGER", _ALL))]
+    hidden = [name for name in copies if not any(grant.covers(name) for grant in grants) and read_schema(target, name)]
+    if hidden:
+        user = _user(target)
+        yield Finding(
+            False,
+            f"{user} sees no triggers at the target, so the task cannot tell whether one changes {some(hidden)}",
+            "; ".join(
+                f"GRANT TRIGGER ON {quoted(each)}.* TO {user}" for each in sorted({name.schema for name in hidden})
+            ),
+        )
 
 
 def _user(connection: Any) -> str:
@@ -395,16 +413,34 @@ def _user(connection: Any) -> str:
     return f"'{name}'@'{host}'"
 
 
+class _Grant(NamedTuple):
+    schemas: str
+    """A pattern for fnmatch."""
+    table: str
+    rights: set[str]
+
+    def covers(self, name: TableName) -> bool:
+        return fnmatchcase(name.schema, self.schemas) and self.table in ("*", name.table)
+
+
+def _grants(connection: Any) -> Iterator[_Grant | None]:
+    """The lines of SHOW GRANTS; None for one without privileges, such as a role."""
+    for (line,) in query(connection, "SHOW GRANTS"):
+        if match := _GRANT.match(line.decode()):
+            schemas, _, table = match["scope"].replace("`", "").replace("\\", "").rpartition(".")
+            rights = {right.partition("(")[0].strip() for right in match["rights"].split(",")}
+            yield _Grant(schemas.translate({ord("%"): "*", ord("_"): "?"}), table, rights)
+        else:
+            yield None
+
+
 def _missing_rights(connection: Any, schema: str, wanted: tuple[str, ...]) -> list[str]:
     missing = set(wanted)
-    for (line,) in query(connection, "SHOW GRANTS"):
-        match = _GRANT.match(line.decode())
-        if match is None:
-            # A role, whose rights are not in the list.
+    for grant in _grants(connection):
+        if grant is None:
+            # A role, whose rights may not be in the list.
             return []
-        scope = match["scope"].replace("`", "").replace("\\", "")
         # A grant on some tables or columns counts, too: they may be the ones that the task needs.
-        if fnmatchcase(schema, scope.rpartition(".")[0].translate({ord("%"): "*", ord("_"): "?"})):
-            rights = [right.partition("(")[0].strip() for right in match["rights"].split(",")]
-            missing -= missing if "ALL PRIVILEGES" in rights else set(rights)
+        if fnmatchcase(schema, grant.schemas):
+            missing -= missing if _ALL in grant.rights else grant.rights
     return [right for right in wanted if right in missing]

@@ -21,7 +21,7 @@ from corral.mysql.pipeline.record_applier import RecordApplier
 from corral.mysql.pipeline.run import Replication
 from corral.mysql.pipeline.status import Reporter, Status
 from corral.mysql.sinks.database.target import Target
-from corral.mysql.sinks.topic_clients import client_properties, list_table_topics, table_of_topic
+from corral.mysql.sinks.topic_clients import client_properties, list_source_topics, table_of_topic
 from corral.mysql.source.database import Source
 from corral.system.settings.errors import ConfigError
 
@@ -92,8 +92,10 @@ class _Follower:
         self._applier = RecordApplier(target, tables, settings.selection)
         self._offsets = _read_offsets(start.gtids) if start else {}
         self._topic_ids: dict[str, str] = json.loads(start.server or "{}") if start else {}
-        self._topics: dict[str, tuple[TableName, int]] = {}
-        """The table and the number of partitions of each topic that is read."""
+        self._topics: dict[str, tuple[TableName | None, int]] = {}
+        """The table and the number of partitions of each topic that is read. That of the notices has no table."""
+        self._skipped_notices: set[str] = set()
+        """A skip covers all notices about a topic, until the task has caught up."""
         self._behind: set[tuple[str, int]] = set()
         self._reporter = Reporter(report, lambda lag_s: Status(target.position, 0, 0, self._records, lag_s))
         self._records = 0
@@ -116,13 +118,14 @@ class _Follower:
             self._commit()
         if not self._behind:
             self.skips = False
+            self._skipped_notices.clear()
             self._reporter.measure(None)
         self._reporter.tick()
 
     def _refresh(self, *, is_rewound: bool = False) -> None:
         source, selection = self._settings.source_topics, self._settings.selection
         assert source is not None
-        listed = list_table_topics(source, selection)
+        listed = list_source_topics(source, selection)
         for gone in self._topic_ids.keys() - {topic.name for topic in listed.values()}:
             # It may pass: a broker that has just started knows no topic yet.
             if (table := table_of_topic(source.prefix, gone)) and selection.has(table):
@@ -139,7 +142,7 @@ class _Follower:
             known = self._topics[topic.name][1] if topic.name in self._topics else 0
             new = [(topic.name, number) for number in range(known, len(topic.partitions))]
             if new:
-                if not is_rewound:
+                if name and not is_rewound:
                     self._check_order(topic.name, new)
                 self._topics[topic.name] = name, len(topic.partitions)
                 self._assign(new, is_rewound=is_rewound)
@@ -191,6 +194,9 @@ class _Follower:
 
     def _apply(self, message: Any) -> None:
         name, partitions = self._topics[message.topic()]
+        if name is None:
+            self._take_notice(message)
+            return
         try:
             self._applier.apply(name, message.key(), message.value(), is_ordered=partitions == 1)
             if self.skips:
@@ -202,6 +208,23 @@ class _Follower:
             log.warning("left out %s", problem)
             self._target.roll_back()
             self.skips = False
+
+    def _take_notice(self, message: Any) -> None:
+        topic, cause = ((each or b"").decode(errors="replace") for each in (message.key(), message.value()))
+        source = self._settings.source_topics
+        assert source is not None
+        table = table_of_topic(source.prefix, topic)
+        if not cause or not table or not self._settings.selection.has(table) or topic in self._skipped_notices:
+            return
+        problem = f"{topic} lacks changes, so the target may differ: {cause}"
+        if not self.skips:
+            raise ReplicationError(
+                f"{problem}. Continue with `task skip`; when the task has caught up, empty"
+                f" {self._settings.selection.target(table)} and take a new snapshot at the producer"
+            )
+        log.warning("left out the notice that %s", problem)
+        self._skipped_notices.add(topic)
+        self.skips = False
 
     def _commit(self) -> None:
         offsets = ",".join(f"{topic}:{number}:{offset}" for (topic, number), offset in sorted(self._offsets.items()))

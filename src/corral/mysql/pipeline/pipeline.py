@@ -16,6 +16,7 @@ from corral.mysql.pipeline.status import Reporter, Status
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.history import without_history
+from corral.mysql.source.log_identity import check_log_identity
 from corral.mysql.source.logged_statements import LoggedStatements
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
@@ -89,6 +90,7 @@ class Pipeline:
         self._is_known = False
         """Whether the sink has this transaction already."""
         self._tracker = Tracker(self.read_from, source.server)
+        check_log_identity(source, settings.source, self.read_from, settings.replica_id)
         source.check_log(self.read_from)
         self._log_kept_s = source.log_kept_s()
         sink.start(self._position, is_new=start is None and stored.position is None)

@@ -6,13 +6,15 @@ import re
 import ssl
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.admin.cluster import describe_cluster
+from corral.kafka.admin.cluster import describe_cluster, describe_topics
+from corral.kafka.admin.configs import describe_topic_configs
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import check_tuning
 from corral.kafka.client.properties import parse_client_properties, read_client_properties
-from corral.mysql.findings import Finding
+from corral.kafka.protocol.errors import ErrorCode
+from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import TableName
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.providers import read_resolved
@@ -33,6 +35,7 @@ _STORE_KEY: Final = re.compile(r"ssl\.(truststore|keystore|ca|certificate|key)\.
 _ILLEGAL: Final = re.compile(r"[^a-zA-Z0-9._-]")
 _NAME_MAX: Final = 249
 _CHECK_S: Final = 10.0
+_POLICY: Final = "cleanup.policy"
 
 
 def topic_name(prefix: str, table: TableName) -> str:
@@ -46,19 +49,48 @@ def table_of_topic(prefix: str, topic: str) -> TableName | None:
     return TableName(schema, table) if table and topic.startswith(f"{prefix}.") else None
 
 
+def notices_topic(prefix: str) -> str:
+    """The topic that tells of changes without records. A key there is a table's topic, and a value the cause."""
+    return f"{prefix}.unlogged"
+
+
 def client_properties(topics: Topics) -> ClientProperties:
     """How a task reaches its brokers. Raises ConfigError."""
     return parse_client_properties({**topics.properties, "bootstrap.servers": topics.brokers}, "topics.properties")
 
 
-def list_table_topics(topics: Topics, selection: Selection) -> dict[TableName, TopicState]:
-    """The topics ``PREFIX.DATABASE.TABLE`` of the selected tables. Raises ConfigError and ClientError."""
-    client = KafkaClient(client_properties(topics), CLIENT_ID, retry_s=_CHECK_S, fail_fast=True)
-    found = {}
-    for topic in run_blocking(client, describe_cluster).topics.values():
-        if (table := table_of_topic(topics.prefix, topic.name)) and selection.has(table):
+def _client(topics: Topics) -> KafkaClient:
+    return KafkaClient(client_properties(topics), CLIENT_ID, retry_s=_CHECK_S, fail_fast=True)
+
+
+def list_source_topics(topics: Topics, selection: Selection) -> dict[TableName | None, TopicState]:
+    """The topics of the selected tables, and under None that of the notices. Raises ConfigError and ClientError."""
+    found: dict[TableName | None, TopicState] = {}
+    for topic in run_blocking(_client(topics), describe_cluster).topics.values():
+        table = table_of_topic(topics.prefix, topic.name)
+        if selection.has(table) if table else topic.name == notices_topic(topics.prefix):
             found[table] = topic
     return found
+
+
+def check_source_topics(topics: Topics, names: list[str]) -> Iterator[Finding]:
+    """Which deletes a task that reads these topics could miss. Raises ConfigError and ClientError."""
+    results = run_blocking(_client(topics), lambda client: describe_topic_configs(client, names, [_POLICY]))
+    configs, unknown = results.split()
+    if compacted := [name for name, config in configs.items() if "compact" in (config[_POLICY].value or "")]:
+        yield Finding(
+            False,
+            f"compaction may have removed tombstones, so the target may keep deleted rows: {some(compacted)}",
+            "begin with empty tables, and keep pauses and the lag of the task below delete.retention.ms",
+        )
+    if unknown:
+        problem = f"cannot tell whether compaction removes tombstones from {some(unknown)}"
+        yield Finding(False, problem, "give the task the ACL DescribeConfigs for these topics")
+    notices = notices_topic(topics.prefix)
+    _, errors = run_blocking(_client(topics), lambda client: describe_topics(client, [notices])).split()
+    if errors and errors[notices].code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+        problem = f"the task may not read {notices}, so it cannot tell if a TRUNCATE or a cascade lacks records"
+        yield Finding(False, problem, "give it the ACL Read for this topic")
 
 
 def portable_properties(path: Path) -> dict[str, str]:

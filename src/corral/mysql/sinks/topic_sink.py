@@ -27,7 +27,7 @@ from corral.mysql.errors import ReplicationError, UnreachableError, check_versio
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
-from corral.mysql.sinks.topic_clients import CLIENT_ID, check_topics, client_properties, topic_name
+from corral.mysql.sinks.topic_clients import CLIENT_ID, check_topics, client_properties, notices_topic, topic_name
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -85,7 +85,9 @@ class TopicSink(RecordSink):
         """The table of each topic."""
         self._topic_names: dict[TableName, str] = {}
         self._noted: set[str] = set()
-        """The topics for which this run has written a notice."""
+        """The topics for which the open transaction has a notice. A consumer may have passed over an earlier one."""
+        self._can_notify: dict[str, bool] = {}
+        """For each topic that was due a notice, whether the brokers allow it."""
         self._owner = threading.get_ident()
         self._is_open = False
         self._opened = 0.0
@@ -243,7 +245,9 @@ class TopicSink(RecordSink):
         finally:
             consumer.close()
         check_version(self._metadata.get("version", 1), _VERSION, f"the topic {self._positions}")
-        return replace(found, patterns=self._metadata.get("patterns"), where=self._metadata.get("where", {}))
+        metadata = self._metadata
+        position = found.position and found.position.with_file_identity(metadata.get("binlog", ""))
+        return replace(found, position=position, patterns=metadata.get("patterns"), where=metadata.get("where", {}))
 
     def _read_record(self, key: bytes, value: bytes | None, found: Checkpoint) -> Checkpoint:
         if key == self._name.encode():
@@ -303,8 +307,8 @@ class TopicSink(RecordSink):
 
     def note_unlogged(self, table: TableName, cause: str, *, unless_empty: bool = False) -> None:
         """The notice has a topic of its own, because consumers of the table's topic expect only Debezium's records."""
-        topic, notices = topic_name(self._prefix, table), f"{self._prefix}.unlogged"
-        if topic in self._noted:
+        topic, notices = topic_name(self._prefix, table), notices_topic(self._prefix)
+        if topic in self._noted or self._can_notify.get(topic) is False:
             return
 
         async def prepare(client: KafkaClient) -> bool:
@@ -315,14 +319,15 @@ class TopicSink(RecordSink):
 
         with self._explained():
             try:
-                is_due = run_blocking(KafkaClient(self._properties, CLIENT_ID), prepare)
+                is_due = topic in self._can_notify or run_blocking(KafkaClient(self._properties, CLIENT_ID), prepare)
             except ClientError as error:
                 if error.is_retriable:
                     raise
                 log.warning("consumers cannot be told that %s: %s", cause, error)
-                self._noted.add(topic)
+                self._can_notify[topic] = False
                 return
         if is_due:
+            self._can_notify[topic] = True
             self._noted.add(topic)
             self._produce(notices, [(topic.encode(), cause.encode(), None)])
 
@@ -374,6 +379,7 @@ class TopicSink(RecordSink):
             "version": _VERSION,
             "partitioner": self._partitioner,
             "patterns": self._reached.patterns,
+            "binlog": position.file_identity,
         }
         metadata |= {"where": self._reached.where} if self._reached.where else {}
         if metadata != self._metadata:
@@ -390,6 +396,7 @@ class TopicSink(RecordSink):
                 raise KafkaException(self._error[0])
             self._producer.commit_transaction(_LIMIT_S)
         self._is_open, self._queued_bytes = False, 0
+        self._noted.clear()
 
 
 async def _create_compacted(client: KafkaClient, name: str) -> None:

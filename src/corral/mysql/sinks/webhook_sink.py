@@ -165,6 +165,7 @@ class WebhookSink(RecordSink):
         content = {
             "version": _VERSION,
             "position": checkpoint.position.to_json(),
+            "binlog": (checkpoint.read_from or checkpoint.position).file_identity,
             "copies": tables_to_json(checkpoint.tables),
             "read_from": checkpoint.read_from and checkpoint.read_from.to_json(),
             "patterns": checkpoint.patterns,
@@ -179,11 +180,11 @@ class WebhookSink(RecordSink):
 def _checkpoint(stored: Mapping[str, Any]) -> Checkpoint:
     if not stored:
         return Checkpoint()
-    read_from = stored["read_from"]
+    read_from, binlog = stored["read_from"], stored.get("binlog", "")
     return Checkpoint(
-        Position.from_json(stored["position"]),
+        Position.from_json(stored["position"]).with_file_identity(binlog),
         tables_from_json(stored["copies"]),
-        Position.from_json(read_from) if read_from else None,
+        Position.from_json(read_from).with_file_identity(binlog) if read_from else None,
         stored.get("patterns"),
         stored.get("where", {}),
     )

@@ -15,9 +15,11 @@ import pymysql
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.literals import json_expression, literal_writer
 from corral.mysql.schema.statement_tokens import names_in, read_tokens
 from corral.mysql.servers import quoted, text_literal
+from corral.mysql.source.filter_types import check_column_uses
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -63,6 +65,9 @@ class RowFilter:
 
     def __init__(self, source: Source, name: TableName, table: Table, condition: str) -> None:
         """Raises ReplicationError."""
+        schema = source.cached_schema(name)
+        if schema is not None and (refusal := check_column_uses(condition, schema)):
+            raise_for_errors([refusal])
         self.table = table
         self._source = source
         self._name = name
@@ -91,7 +96,7 @@ class RowFilter:
     def is_faithful(self, reader: TableReader) -> bool:
         """Whether this judges the first rows of the table as a SELECT does. Raises ReplicationError.
 
-        A literal cannot have all traits of a column, such as the number of an ENUM's member, or ZEROFILL.
+        A second guard, for traits of a column that ``filter_types`` does not know.
         """
         with self._naming_errors():
             last = reader.read_key(None, _SAMPLED_ROWS) if reader.table.primary_key else None

@@ -55,7 +55,7 @@ def resolve_position(source: Source, position: Position) -> Position:
         ) from error
     if not source.position().has(position.gtids, is_mariadb=source.server.is_mariadb):
         raise ReplicationError(f"the source has not reached {parsed}: give a position that it has")
-    return replace(position, gtids=str(parsed), server=source.server.identity)
+    return replace(position, gtids=str(parsed), server=source.server.identity, file_created=0)
 
 
 def _gtids_before(source: Source, file: str, offset: int) -> str | None:

@@ -31,6 +31,12 @@ _FILTERS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_FILTERS} (
     conditions LONGTEXT NOT NULL
 ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
 """It is created for the first task with ``where``."""
+_BINLOGS: Final = quoted(OWN_DATABASE, "binlogs")
+_BINLOGS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_BINLOGS} (
+    task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin PRIMARY KEY,
+    identity TEXT NOT NULL
+) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
+"""See :attr:`Position.file_identity`. Targets of older versions lack the table."""
 _TABLES: Final = (
     f"CREATE DATABASE IF NOT EXISTS {quoted(OWN_DATABASE)}",
     f"""CREATE TABLE IF NOT EXISTS {_TASKS} (
@@ -77,6 +83,7 @@ class CheckpointStore:
     def __init__(self, task: str) -> None:
         self._task = text_literal(task)
         self._runner = 0
+        self._file_identity = ""
 
     def take_over(self, connection: Connection[Any], *, has_filters: bool) -> tuple[Checkpoint, PendingChange | None]:
         """Become the runner of the task. Waits for a transaction of the runner before, which then fails."""
@@ -94,6 +101,8 @@ class CheckpointStore:
         if len(comments) < len(_TABLES) - 1:
             for statement in _TABLES:
                 query(connection, statement)
+        if b"binlogs" not in comments:
+            query(connection, _BINLOGS_TABLE)
         if has_filters and b"filters" not in comments:
             query(connection, _FILTERS_TABLE)
         query(connection, f"INSERT IGNORE INTO {_TASKS} (name, runner) VALUES ({self._task}, 0)")
@@ -116,7 +125,10 @@ class CheckpointStore:
         select = f"SELECT conditions FROM {_FILTERS} WHERE task = {self._task}"
         filters = query(connection, select) if b"filters" in comments else ()
         where = json.loads(filters[0][0]) if filters else {}
-        checkpoint = Checkpoint(position and Position.from_json(position), tables, where=where)
+        binlogs = query(connection, f"SELECT identity FROM {_BINLOGS} WHERE task = {self._task}")
+        self._file_identity = binlogs[0][0].decode() if binlogs else ""
+        position = position and Position.from_json(position).with_file_identity(self._file_identity)
+        checkpoint = Checkpoint(position, tables, where=where)
         return checkpoint, pending and PendingChange(**json.loads(pending))
 
     def read_position(self, connection: Connection[Any]) -> Position | None:
@@ -132,6 +144,13 @@ class CheckpointStore:
             f"UPDATE {_TASKS} SET position = {text_literal(position.to_json())}, pending = {change},"
             f" changed = NOW(6) WHERE name = {self._task} AND runner = {self._runner}"
         ).encode()
+
+    def file_statements(self, position: Position) -> list[bytes]:
+        """What must commit with a position if it is in another file than the one before."""
+        if position.file_identity == self._file_identity:
+            return []
+        self._file_identity = position.file_identity
+        return [f"REPLACE INTO {_BINLOGS} VALUES ({self._task}, {text_literal(self._file_identity)})".encode()]
 
     def mark_statement(self) -> bytes:
         """The statement that tells readers of the target's log, at the beginning of a transaction, where it is from."""

@@ -469,6 +469,7 @@ class Target:
 
     def _take_checkpoint(self) -> list[bytes]:
         states, self._table_states = self._table_states, []
+        states += self._store.file_statements(self.position)
         return [*states, self._store.position_statement(self.position, self.pending)]
 
     def commit(self) -> None:

@@ -1,7 +1,8 @@
 """The replicator with a backlog: `python -m bench.change_records [debezium] [memory]`.
 
 debezium: the replicator and Debezium's embedded engine write the same changes of MySQL 8.4 to one broker, in turn.
-memory: the replicator alone catches up with a long backlog, to topics and to a database.
+memory: the replicator alone catches up with a long backlog, to topics and to a database. With ten million rows,
+the servers need about a quarter of an hour on two cores for the database alone.
 """
 
 import argparse
@@ -31,6 +32,7 @@ from bench.harness.report import Section, Table, number, one_to, to_one
 from corral.testing import Broker
 
 _STALL_S = 120.0
+_PROGRESS_S = 30.0
 _ORDERS = "name VARCHAR(40), price DECIMAL(10, 2), at DATETIME(3)", "'a name of some length', RAND() * 1000, NOW(3)"
 _TIMES = (
     ", ".join(f"t{index} DATETIME" for index in range(20)),
@@ -59,12 +61,16 @@ class Side:
         """The seconds that it takes, and those of the processor."""
         begin, begin_cpu = time.perf_counter(), cpu_seconds(self.pid)
         os.kill(self.pid, signal.SIGCONT)
-        reached, changed = 0, time.monotonic()
+        reached = 0
+        changed = told = time.monotonic()
         while (now := self.count()) < count:
             if now != reached:
                 reached, changed = now, time.monotonic()
             elif time.monotonic() - changed > _STALL_S:
                 sys.exit(f"only {reached} of {count} rows arrive")
+            if time.monotonic() - told > _PROGRESS_S:
+                told = time.monotonic()
+                say(f"{now:,} of {count:,} rows")
             time.sleep(0.03)
         os.kill(self.pid, signal.SIGSTOP)
         return time.perf_counter() - begin, cpu_seconds(self.pid) - begin_cpu
@@ -145,6 +151,7 @@ def _catch_up(source: Database, side: Side, title: str, rows: int) -> tuple[str,
     say(f"{title}: writing {rows:,} rows")
     first = side.count()
     source.run(f"CALL tool.fill({rows}, 500)")
+    say(f"{title}: catching up")
     early = side.run_until(first + rows // 10)
     early_mib = peak_resident_mib(side.pid)
     wall_s, cpu_s = map(sum, zip(early, side.run_until(first + rows), strict=True))

@@ -46,6 +46,7 @@ _CRC_RESIDUE: Final = 0x2144DF1C
 """The CRC-32 of any data that ends with its own."""
 _NO_SESSION: Final = Session()
 _QUERY_HEAD: Final = struct.Struct("<I4xB2xH")
+_NO_TABLE: Final = 0xFFFFFF.to_bytes(6, "little")
 _IGNORABLE: Final = 0x80
 """The flag of events that a reader may skip if it does not know them."""
 
@@ -85,7 +86,7 @@ class Decoder:
         self._describe = describe
         self._is_mariadb = False
         self._head_sizes = b""
-        self._tables: dict[int, Table] = {}
+        self._tables: dict[bytes, Table] = {}
         self._known: dict[bytes, Table] = {}
 
     def decode(self, data: bytes) -> list[Event]:
@@ -94,30 +95,31 @@ class Decoder:
         Raises CorruptEventError and UnsupportedEventError.
         """
         try:
-            return self._decode(data)
+            fields = _HEADER.unpack_from(data)
+            _, kind, _, size, position, _ = fields
+            if size != len(data):
+                raise CorruptEventError(f"an event of {size} bytes has {len(data)} bytes")
+            if kind == _FORMAT:
+                # This event says itself whether it has a checksum, and has room for it in any case.
+                self._has_checksums = data[-5] == 1
+            if self._has_checksums:
+                if zlib.crc32(data) != _CRC_RESIDUE:
+                    raise CorruptEventError(f"the checksum of the event that ends at {position} is wrong")
+                data = data[:-4]
+            elif kind == _FORMAT:
+                data = data[:-4]
+            if kind == _TABLE_MAP:
+                self._map_table(data)
+                return []
+            header = _new_tuple(Header, fields)
+            if kind == _PAYLOAD:
+                return self._unpack(header, data)
+            event = self._event(header, data)
+            return [] if event is None else [event]
         except BinlogError:
             raise
         except (struct.error, IndexError, ValueError, KeyError, zlib.error) as error:
             raise CorruptEventError(f"an event is damaged: {type(error).__name__}: {error}") from error
-
-    def _decode(self, data: bytes) -> list[Event]:
-        fields = _HEADER.unpack_from(data)
-        header, (_, kind, _, size, _, _) = _new_tuple(Header, fields), fields
-        if size != len(data):
-            raise CorruptEventError(f"an event of {size} bytes has {len(data)} bytes")
-        if kind == _FORMAT:
-            # This event says itself whether it has a checksum, and has room for it in any case.
-            self._has_checksums = data[-5] == 1
-        if self._has_checksums:
-            if zlib.crc32(data) != _CRC_RESIDUE:
-                raise CorruptEventError(f"the checksum of the event that ends at {header.position} is wrong")
-            data = data[:-4]
-        elif kind == _FORMAT:
-            data = data[:-4]
-        if kind == _PAYLOAD:
-            return self._unpack(header, data)
-        event = self._event(header, data)
-        return [] if event is None else [event]
 
     def _event(self, header: Header, data: bytes) -> Event | None:
         kind = header.type
@@ -189,7 +191,7 @@ class Decoder:
 
     def _map_table(self, data: bytes) -> None:
         table = self._table(data[19 + self._head_size(_TABLE_MAP, 8) :])
-        self._tables[int.from_bytes(data[19:25], "little")] = table
+        self._tables[data[19:25]] = table
 
     def _table(self, body: bytes) -> Table:
         table = self._known.get(body)
@@ -205,14 +207,14 @@ class Decoder:
 
     def decode_again(self, table: bytes, data: bytes) -> Rows:
         """An event that was kept: ``event.table.body`` and ``event.data``."""
-        self._tables[int.from_bytes(data[19:25], "little")] = self._table(table)
+        self._tables[data[19:25]] = self._table(table)
         event = self._rows(Header._make(_HEADER.unpack_from(data)), data)
         assert event is not None
         return event
 
     def _rows(self, header: Header, data: bytes) -> Rows | None:
         change, version, is_compressed = _ROWS[header.type]
-        table_id, flags = int.from_bytes(data[19:25], "little"), int.from_bytes(data[25:27], "little")
+        table_id, flags = data[19:25], data[25]
         at = 19 + self._head_size(header.type, 8 if version == 1 else 10)
         if version == 2:
             # The size of what partitions and clusters add includes its own two bytes.
@@ -221,11 +223,13 @@ class Decoder:
         # What is between the head and the rows is the same in most events of a table.
         known = table and table.last_readers.get(header.type)
         if table is None or not known or not data.startswith(known[0], at):
-            if table is None and table_id == 0xFFFFFF and not Fields(data, at).length():
+            if table is None and table_id == _NO_TABLE and not Fields(data, at).length():
                 # Only says that a statement ends, for tables that are not copied.
                 return None
             if table is None:
-                raise CorruptEventError(f"rows of table {table_id} come before its description")
+                raise CorruptEventError(
+                    f"rows of table {int.from_bytes(table_id, 'little')} come before its description"
+                )
             known = table.last_readers[header.type] = _rows_reader(table, header.type, data, at)
         columns, read = known
         start = at + len(columns)

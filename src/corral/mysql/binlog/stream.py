@@ -30,6 +30,7 @@ _BUSY_S: Final = 3600
 _REGISTER, _DUMP, _DUMP_BY_GTID = 0x15, 0x12, 0x1E
 _BY_GTID: Final = 4
 _LARGEST_PACKET: Final = 0xFFFFFF
+_PACKET_HEAD: Final = struct.Struct("<IB")
 _RECEIVE_BYTES: Final = 256 * 1024
 
 
@@ -139,8 +140,9 @@ class Stream:
         while True:
             data, at = self._received, self._at
             # Nearly all events are whole in what has arrived: a size, a sequence number and a zero come before each.
-            end = at + 4 + int.from_bytes(data[at : at + 3], "little")
-            if at + 5 < end <= len(data) and end - at < _LARGEST_PACKET and not data[at + 4]:
+            head, status = _PACKET_HEAD.unpack_from(data, at) if at + 5 < len(data) else (0, 1)
+            end = at + 4 + (head & _LARGEST_PACKET)
+            if not status and end <= len(data) and 5 < end - at < _LARGEST_PACKET:
                 self._at = end
                 yield from decode(data[at + 5 : end])
             else:

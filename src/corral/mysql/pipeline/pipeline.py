@@ -66,6 +66,8 @@ class Pipeline:
         self._patterns = [list(settings.selection.include), list(settings.selection.exclude)]
         self._skips = skips
         self._is_skipping = False
+        self._is_deferred = False
+        """Whether transactions have ended since the sink was given a checkpoint."""
         self._copied_rows = self._changed_rows = 0
         self._prepared_after: dict[str, Position] = {}
         """Where the binlog must be read from for each prepared XA transaction."""
@@ -144,7 +146,7 @@ class Pipeline:
             elif isinstance(passed, Rows) and not self._is_known:
                 self._apply_rows(passed)
                 self.reporter.tick()
-            elif isinstance(passed, Query) and not self._is_known:
+            elif isinstance(passed, Query) and passed.text != b"BEGIN" and not self._is_known:
                 self._apply_statement(passed)
             if not tracker.is_in_transaction and (is_end or isinstance(passed, Heartbeat)):
                 self._advance(is_end=is_end, has_more=has_more())
@@ -152,12 +154,16 @@ class Pipeline:
     def _advance(self, *, is_end: bool, has_more: bool) -> None:
         """Between transactions: after the end of one, or at a heartbeat."""
         tracker = self._tracker
+        if has_more and self._can_defer_checkpoint():
+            self._is_deferred = True
+            return
         if self._is_replaying and not self._has(tracker.position, self._position.gtids):
             return
         self._is_replaying = False
         self._position = tracker.position
         gtid = tracker.transaction.id if is_end else None
-        if is_end or not self._sink.has_changes:
+        if is_end or self._is_deferred or not self._sink.has_changes:
+            self._is_deferred = False
             self._reach(gtid)
         if self._is_skipping:
             # Commit at once: if a later transaction failed in the same batch, this one would come back.
@@ -168,6 +174,13 @@ class Pipeline:
             self._commit_if_due(has_more=has_more and ends_with is None)
         elif self._has(self._position, ends_with):
             raise _lacks(ends_with)
+
+    def _can_defer_checkpoint(self) -> bool:
+        """Whether nothing needs the position before the batch is full or the source pauses."""
+        sink = self._sink
+        if sink.needs_each_checkpoint or self._is_replaying or self._is_skipping or self._snapshot.pending:
+            return False
+        return sink.has_changes and not sink.is_full
 
     def _apply_rows(self, event: Rows) -> None:
         sink, tracker = self._sink, self._tracker

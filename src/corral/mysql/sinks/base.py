@@ -76,6 +76,8 @@ class Sink(ABC):
     """What the previous run has committed."""
     idle_commit_s: float = 10.0
     """How often the checkpoint is committed without changes. The source purges old binlogs."""
+    needs_each_checkpoint: bool = True
+    """False if only :meth:`commit` uses what :meth:`reach` is given. It is then left out within a batch."""
     ends_with: str | None = None
     """If the previous run's last batch must be repeated exactly: the GTID after which the next commit must come."""
 

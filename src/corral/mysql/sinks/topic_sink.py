@@ -64,6 +64,8 @@ class TopicSink(RecordSink):
     before.
     """
 
+    needs_each_checkpoint = False
+
     def __init__(self, context: SinkContext) -> None:
         super().__init__(context)
         task, topics = context.settings.name, context.settings.topics

@@ -277,8 +277,7 @@ def _end_servers_at_once(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(program, "run", lambda make, ready: asyncio.run(run_briefly(make, ready)))
     monkeypatch.setattr(timeline_serve, "serving", submit)
-    for module in ("serve", "run"):
-        monkeypatch.setattr(f"corral.cli.timeline.{module}.stopping", lambda stopped: nullcontext(stopped.set()))
+    monkeypatch.setattr(timeline_serve, "stopping", lambda stopped: nullcontext(stopped.set()))
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -324,7 +323,8 @@ def test_the_replicator_reaches_brokers(services, way, tmp_path):
 
 
 @pytest.mark.parametrize("way", ["x509", "sasl"])
-def test_commands_reach_the_coordination_service(services, way, tmp_path):
+def test_commands_reach_the_coordination_service(services, way, tmp_path, monkeypatch):
+    monkeypatch.setattr("corral.cli.timeline.run.stopping", lambda stopped: nullcontext(stopped.set()))
     values = services.values(way, "TLS") | {"identity": f"{way}: (CN=)?alice"}
     database = f'{{ host = "127.0.0.1", port = {services.unused_port} }}'
     (tmp_path / "tasks.toml").write_text(f"[tasks.t]\nsource = {database}\ntarget = {database}")

@@ -90,7 +90,7 @@ def test_a_move_can_be_slowed_down(cluster: Cluster) -> None:
     CliRunner().invoke(corral, ["topic", "produce", "slow"], input=f"{'x' * 900_000}\n" * 3)
     moves = {TopicPartition("slow", 0): Reassignment([old, new], [new])}
     with Client(ClientProperties(bootstrap_servers=cluster.address)) as client, throttled(client, 1, moves):
-        assert rows("topic describe slow")[0]["settings"] == limited
+        wait_until(lambda: rows("topic describe slow")[0]["settings"] == limited)
         assert run(f"topic reassign slow --brokers {new} --no-wait").exit_code == 0
         assert replicas("slow") == [[new, old]]
         # A replica that is still to come is not missing.
@@ -98,12 +98,12 @@ def test_a_move_can_be_slowed_down(cluster: Cluster) -> None:
     assert "Done." in run("topic reassign slow --watch").stderr
     assert replicas("slow") == [[new]]
     new, old = old, new
-    assert rows("topic describe slow")[0]["settings"] == {}
+    wait_until(lambda: rows("topic describe slow")[0]["settings"] == {})
     result = run(f"topic reassign slow --brokers {new} --throttle 1000000")
     assert result.exit_code == 0, result.output
     assert replicas("slow") == [[new]]
     assert "No replica is being moved." in run("topic reassign slow --watch").stderr
-    assert rows("topic describe slow")[0]["settings"] == {}
+    wait_until(lambda: rows("topic describe slow")[0]["settings"] == {})
     assert "it needs to wait" in run("topic reassign slow --throttle 1 --no-wait").stderr
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import re
+import sys
 import time
 import uuid
 import warnings
@@ -25,9 +26,17 @@ from corral.timeline.sql.errors import UnsupportedError
 with warnings.catch_warnings():
     # It warns about the version of pandas, which this client does not use.
     warnings.simplefilter("ignore", FutureWarning)
-    from pyspark.sql.connect import proto
-    from pyspark.sql.connect.client import DefaultChannelBuilder
-    from pyspark.sql.connect.proto.base_pb2_grpc import SparkConnectServiceStub
+    # It takes a main program without a file, as with `python -c`, for its own doctests, and exits.
+    _main = vars(sys.modules["__main__"])
+    _had_file = "__file__" in _main
+    _main.setdefault("__file__", "<string>")
+    try:
+        from pyspark.sql.connect import proto
+        from pyspark.sql.connect.client import DefaultChannelBuilder
+        from pyspark.sql.connect.proto.base_pb2_grpc import SparkConnectServiceStub
+    finally:
+        if not _had_file:
+            del _main["__file__"]
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import ast
+import gc
 import signal
+import sys
 import threading
 from collections.abc import Callable
 
@@ -19,7 +22,20 @@ hypothesis.settings.register_profile("corral", deadline=None, suppress_health_ch
 hypothesis.settings.load_profile("corral")
 
 
+def _parse_without_collecting(*arguments, _parse=ast.parse, **options):
+    """CPython before 3.11.8 raises SystemError if a finalizer parses source during another parse (gh-106905)."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        return _parse(*arguments, **options)
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
 def pytest_configure() -> None:
+    if sys.version_info < (3, 11, 8):
+        ast.parse = _parse_without_collecting
     # What a script runs in the background ignores SIGINT, and so would every program that a test starts and interrupts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.default_int_handler)

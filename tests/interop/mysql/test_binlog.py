@@ -14,6 +14,7 @@ from corral.mysql.servers import Address
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.mysql.columns import definition, inserts, rows
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -68,6 +69,7 @@ def test_a_purged_log_is_an_error_of_the_source(source: Database) -> None:
     start = now(source)
     source.run("CREATE DATABASE old", "FLUSH BINARY LOGS", "DROP DATABASE old", "FLUSH BINARY LOGS")
     ((last, *_), *_) = reversed(source.run("SHOW BINARY LOGS"))
-    source.run(f"PURGE BINARY LOGS TO '{last}'")
+    # MariaDB keeps a log until its transactions are flushed, and says nothing of that.
+    wait_until(lambda: len(source.run(f"PURGE BINARY LOGS TO '{last}'", "SHOW BINARY LOGS")) == 1)
     with pytest.raises(pymysql.OperationalError, match=r"GTID state|purged"):
         read(source, start)

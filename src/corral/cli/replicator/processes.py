@@ -97,7 +97,7 @@ def _open_vault(path: Path) -> Vault:
 
 @click.command()
 @click.option("--task", "tasks", multiple=True, help="Take part in this task only; can be given several times.")
-@click.option("--group", "groups", multiple=True, help="Look for tasks of this group that nobody runs.")
+@click.option("--group", "groups", multiple=True, help="Look for tasks of this group that have no worker.")
 @click.option("--capacity", type=click.IntRange(1), help="Run at most this many tasks of each group.")
 @click.option("--name", help="How others see this process.  [default: HOST:PID]")
 @_level_option

@@ -220,7 +220,7 @@ def pause(name: str, zookeeper: Service, key_file: Path) -> None:
 @_name_argument
 @service_options
 def stop(name: str, zookeeper: Service, key_file: Path) -> None:
-    """Stop a task until somebody starts it."""
+    """Stop a task until it is started again."""
     _ask(name, zookeeper, lambda registry: registry.stop(name), State.STOPPED)
 
 

@@ -24,7 +24,7 @@ class ConsoleSettings:
     address: str = setting("console.address", Host(), "127.0.0.1")
     """Where to listen; 0.0.0.0 for all addresses."""
     users: Path | None = setting("console.users", File(), None)  # noqa: RUF009 - a declaration
-    """The file of those who can log in; None: nobody can."""
+    """The file with the console's users; None: logins are disabled."""
     hosts: frozenset[str] = setting("console.hosts", Names(), frozenset())
     """Further names under which browsers reach the console, such as that of a proxy."""
     hides_contents: bool = setting("console.hideContents", Switch(), default=False)

@@ -10,6 +10,7 @@ BIN := $(VENV)/bin
 # What `make run` needs, and what all other targets need as well.
 INSTALLED := $(VENV)/.installed
 READY := $(VENV)/.ready
+NATIVE := $(wildcard native/*.[ch] native/*/*.[ch])
 
 # Tests start many hundred processes. Without bytecode, each would compile the package anew.
 export PYTHONDONTWRITEBYTECODE =
@@ -30,7 +31,7 @@ test: $(READY)
 	$(BIN)/pytest --numprocesses $(WORKERS) --dist worksteal $(ARGS)
 
 check: $(READY)
-	$(BIN)/clang-format --dry-run --Werror native/*.c native/*.h
+	$(BIN)/clang-format --dry-run --Werror $(NATIVE)
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
@@ -59,7 +60,7 @@ bench: $(READY)
 
 PIP = $(BIN)/python -m pip install --disable-pip-version-check --constraint constraints.txt
 
-$(INSTALLED): pyproject.toml constraints.txt setup.py $(wildcard native/*)
+$(INSTALLED): pyproject.toml constraints.txt setup.py $(NATIVE)
 	@$(PYTHON) -c 'import sys; sys.exit("corral needs Python 3.11 or newer, this is " + sys.version) if sys.version_info < (3, 11) else None'
 	@echo "Installing Corral into $(VENV); the next time this is done already."
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)

@@ -50,13 +50,14 @@ class BuildExtension(build_ext):
 
 
 def _files(pattern: str) -> list[str]:
-    return sorted(map(str, Path("native").glob(pattern)))
+    return sorted(map(str, Path("native").rglob(pattern)))
 
 
 module = Extension(
     "corral._native",
     _files("*.c"),
     depends=_files("*.h"),
+    include_dirs=["native"],
     # Hidden: some interpreters bring zlib, whose functions have the names that one would choose here.
     extra_compile_args=["-std=c11", "-O2", "-fno-strict-aliasing", "-fvisibility=hidden"],
 )

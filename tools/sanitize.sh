@@ -16,7 +16,7 @@ gcc -shared -fPIC -std=c11 -O1 -g -fno-strict-aliasing -fvisibility=hidden \
     -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
     -D_GNU_SOURCE=1 -include sys/ioctl.h \
     -isystem "$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')" \
-    native/*.c -o "$build/corral/_native.so"
+    -Inative native/*.c native/*/*.c -o "$build/corral/_native.so"
 
 # Python's own allocator would hide overruns of small objects. CPython leaks on purpose when it exits. libstdc++ must
 # be loaded with the sanitizer, or it cannot intercept the exceptions of libraries in C++.

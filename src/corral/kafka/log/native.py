@@ -1,4 +1,4 @@
-"""What ``native/append.c`` and ``native/segment.c`` need to know of logs."""
+"""What ``native/broker/append.c`` and ``native/broker/segment.c`` need to know of logs."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ Found: TypeAlias = tuple[int, int, int]
 _native_scan: Final[Callable[[int, int, int, int, int], Found | Literal[False] | None] | None] = (
     None if NATIVE is None else NATIVE.scan
 )
-"""See ``native/scan.c``."""
+"""See ``native/records/scan.c``."""
 NO_OFFSET: Final = 2**63 - 1
 """No batch has it."""
 

@@ -20,7 +20,7 @@ _BATCH_NS: Final = 10_000
 _LONG_MAX: Final = 2**63 - 1
 
 _find_since: Final[Callable[..., tuple[int, int] | bool | None] | None] = None if NATIVE is None else NATIVE.find_since
-"""Goes through the records of a batch; see ``native/records.c``."""
+"""Goes through the records of a batch; see ``native/records/records.c``."""
 
 
 class TimeSearch(NamedTuple):

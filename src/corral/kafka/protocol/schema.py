@@ -566,7 +566,7 @@ class _Presence(enum.IntEnum):
 
 
 def _native_layout(of: type[Struct], version: int, is_flexible: bool) -> Any:
-    """Describe a structure to ``native/message_codec.c``."""
+    """Describe a structure to ``native/records/message_codec.c``."""
     if NATIVE is None:
         return None
     fields = []

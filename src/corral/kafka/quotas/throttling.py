@@ -112,7 +112,7 @@ class Throttling:
 
 
 _native: Final = NATIVE
-"""See ``native/quotas.c``."""
+"""See ``native/broker/quotas.c``."""
 if _native is not None:
     _native.use_broker_objects(
         Clock=Clock, FETCHED_BYTES=FETCHED_BYTES, HANDLING_TIME=HANDLING_TIME, PRODUCED_BYTES=PRODUCED_BYTES, Rate=Rate

@@ -16,7 +16,7 @@ def keyed_batch(
     producer_epoch: int = -1,
     base_sequence: int = -1,
 ) -> bytearray:
-    """A batch of at least one record. The C extension builds it from a list of bytes: see ``native/keyed_batch.c``."""
+    """A batch of at least one record. ``native/records/keyed_batch.c`` builds it from a list of bytes."""
     if NATIVE is not None:
         batch: bytearray | None = NATIVE.keyed_batch(
             records, timestamp, attributes, producer_id, producer_epoch, base_sequence

@@ -1,6 +1,6 @@
 """Parses every record of a batch, and keeps what the rules of a topic ask about.
 
-``native/records.c`` does the same, about a hundred times as fast.
+``native/records/records.c`` does the same, about a hundred times as fast.
 """
 
 from __future__ import annotations

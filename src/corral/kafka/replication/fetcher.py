@@ -492,6 +492,6 @@ class Fetchers:
 
 
 _native: Final = NATIVE
-"""See ``native/fetcher.c``."""
+"""See ``native/broker/fetcher.c``."""
 if _native is not None:
     _native.use_broker_objects(Fetcher=Fetcher)

@@ -490,6 +490,6 @@ def _answer(producers: deque[tuple[int, Done]], end_offset: int) -> None:
 
 
 _native: Final = NATIVE
-"""See ``native/partition.c``."""
+"""See ``native/broker/partition.c``."""
 if _native is not None:
     _native.use_broker_objects(Follower=Follower, Followers=Followers, NO_ERROR=ErrorCode.NONE, Partition=Partition)

@@ -10,7 +10,7 @@ from corral.system.native import NATIVE
 class DiskThread:
     """One write at a time. ``descriptor`` becomes readable when it is done; :meth:`result` then gives the outcome.
 
-    It needs the compiled module, see ``native/disk.c``.
+    It needs the compiled module, see ``native/common/disk.c``.
     """
 
     def __init__(self) -> None:

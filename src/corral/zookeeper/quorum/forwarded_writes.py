@@ -30,7 +30,7 @@ was sent while it changed lacks far fewer."""
 _apply_run: Final[Callable[[ForwardedWrites, DataTree, list[tuple[int, bytes]], int, object], int] | None] = (
     None if NATIVE is None else NATIVE.apply_run
 )
-"""Applies and answers transactions as long as they are plain; see ``native/replay.c``."""
+"""Applies and answers transactions as long as they are plain; see ``native/zookeeper/replay.c``."""
 
 
 class _Awaited:

@@ -69,11 +69,11 @@ _CONNECT_FOR_S: Final = 1.0
 _sort_packets: Final[Callable[[Sequence[RawPacket], int, list[tuple[int, bytes]], list[int]], int] | None] = (
     None if NATIVE is None else NATIVE.sort_packets
 )
-"""Sorts packets as long as they are proposals and commits; see ``native/packets.c``."""
+"""Sorts packets as long as they are proposals and commits; see ``native/zookeeper/packets.c``."""
 _count_whole: Final[Callable[[list[tuple[int, bytes]], int, int], int] | None] = (
     None if NATIVE is None else NATIVE.count_whole
 )
-"""Checks plain transactions; see ``native/packets.c``."""
+"""Checks plain transactions; see ``native/zookeeper/packets.c``."""
 
 log = logging.getLogger(__name__)
 

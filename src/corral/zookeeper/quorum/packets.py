@@ -73,7 +73,7 @@ REQUEST: Final = int(PacketType.REQUEST)
 _split: Final[Callable[[list[RawPacket], bytes, int, int, bytes, object], int] | None] = (
     None if NATIVE is None else NATIVE.split_packets
 )
-"""Takes packets as long as there is nothing new in them; see ``native/packets.c``."""
+"""Takes packets as long as there is nothing new in them; see ``native/zookeeper/packets.c``."""
 
 RawPacket = tuple[int, int, bytes | None, "Sequence[tuple[str, str]] | None"]
 """The parts of a :class:`Packet`, for code that handles too many packets to make an object of each."""

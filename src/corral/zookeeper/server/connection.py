@@ -88,9 +88,9 @@ REFUSED_OP: Final = 1 << 32
 """Operation code of a queued request that will be refused; its body is the error code."""
 
 _flush_plain: Final[Callable[[Connection], bool] | None] = None if NATIVE is None else NATIVE.flush
-"""Sends what is queued when nothing else is to be done; see ``native/flush.c``."""
+"""Sends what is queued when nothing else is to be done; see ``native/zookeeper/flush.c``."""
 _serve_plain: Final[Callable[..., tuple[int, int, int, int, int]] | None] = None if NATIVE is None else NATIVE.serve
-"""Serves requests as long as they are plain; see ``native/requests.c``."""
+"""Serves requests as long as they are plain; see ``native/zookeeper/requests.c``."""
 
 
 class Connection(Channel):

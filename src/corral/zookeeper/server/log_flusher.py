@@ -1,6 +1,6 @@
 """Brings the log's batches to the disk.
 
-With the compiled module a thread of its own writes and syncs (``native/disk.c``). It needs no lock of the interpreter,
+With the compiled module a thread of its own writes and syncs (``native/common/disk.c``). It does not need the GIL,
 so nobody waits for anybody. Only where a new file is begun, or a file grows, a thread in Python does it.
 
 Without the module there are three ways:

@@ -55,7 +55,7 @@ _pack_length: Final = struct.Struct(">i").pack
 
 
 _apply_plain: Final[Callable[..., int] | None] = None if NATIVE is None else NATIVE.apply
-"""Applies and answers transactions as long as they are plain; see ``native/answers.c``."""
+"""Applies and answers transactions as long as they are plain; see ``native/zookeeper/answers.c``."""
 
 
 def _flush_all(connections: dict[Connection, None]) -> None:
@@ -64,7 +64,7 @@ def _flush_all(connections: dict[Connection, None]) -> None:
 
 
 flush_all: Final[Callable[[dict[Connection, None]], None]] = _flush_all if NATIVE is None else NATIVE.flush_all
-"""Sends what is queued for some connections; see ``native/flush.c``."""
+"""Sends what is queued for some connections; see ``native/zookeeper/flush.c``."""
 
 Proposed = tuple["Connection | None", int, int, int, int, int, int, bytes, "Effect", int]
 """A transaction that is not applied yet: connection, xid, operation requested, transaction type, zxid, time in ms,

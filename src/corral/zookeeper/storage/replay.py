@@ -23,7 +23,7 @@ _read_digest = TXN_DIGEST.unpack_from
 _apply_plain: Final[Callable[[DataTree, int, bytes], tuple[int, int, int, int, bytes] | None] | None] = (
     None if NATIVE is None else NATIVE.apply_entry
 )
-"""Applies an entry if that is plain work; see ``native/replay.c``."""
+"""Applies an entry if that is plain work; see ``native/zookeeper/replay.c``."""
 
 
 def apply_entry(tree: DataTree, zxid: int, entry: bytes) -> tuple[int, int, int, int, bytes]:

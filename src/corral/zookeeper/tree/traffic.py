@@ -1,7 +1,7 @@
 """What clients read and write below each top-level znode (source: ``updateReadStat``, ``updateWriteStat`` of DataTree).
 
 It is counted only after metrics were asked for once. Each name has four integers in memory, which the
-compiled module changes as well; see ``count_bytes`` in ``native/tree.c``.
+compiled module changes as well; see ``count_bytes`` in ``native/zookeeper/tree.c``.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ Kept: TypeAlias = tuple[int, bool, int, bytes]
 
 
 class KeyOffsets:
-    """A dictionary of offsets. The compiled module has the same with less memory; see ``native/key_offsets.c``."""
+    """A dictionary of offsets. ``native/records/key_offsets.c`` does the same with less memory."""
 
     def __init__(self) -> None:
         self._offsets: dict[bytes, int] = {}

@@ -302,6 +302,6 @@ def _write_tags(out: bytearray, partition: FetchedPartition) -> None:
 
 
 _native: Final = NATIVE
-"""See ``native/fetch_request.c`` and ``native/fetch_response.c``."""
+"""See ``native/broker/fetch_request.c`` and ``native/broker/fetch_response.c``."""
 if _native is not None:
     _native.use_broker_objects(FetchData=FetchData, FetchedPartition=FetchedPartition, NO_UUID=NO_UUID, Wanted=Wanted)

@@ -270,6 +270,6 @@ class Fetch:
 
 
 _native: Final = NATIVE
-"""See ``native/fetch.c``."""
+"""See ``native/broker/fetch.c``."""
 if _native is not None:
     _native.use_broker_objects(Fetch=Fetch, look_again=_native.look_again, open_session=_open_session)

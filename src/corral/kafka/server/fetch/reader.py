@@ -125,6 +125,6 @@ def _is_urgent(position: Position, result: FetchedPartition) -> bool:
 
 
 _native: Final = NATIVE
-"""See ``native/fetch_reader.c``."""
+"""See ``native/broker/fetch_reader.c``."""
 if _native is not None:
     _native.use_broker_objects(CLUSTER_NAME=CLUSTER_NAME, FetchReader=FetchReader)

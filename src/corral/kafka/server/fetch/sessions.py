@@ -310,6 +310,6 @@ def _has_long_name(request: FetchData) -> bool:
 
 
 _native: Final = NATIVE
-"""See ``native/fetch_sessions.c``."""
+"""See ``native/broker/fetch_sessions.c``."""
 if _native is not None:
     _native.use_broker_objects(FetchSession=FetchSession, Position=Position)

@@ -98,7 +98,7 @@ class RequestMetrics:
 
 
 if NATIVE is not None:
-    # See ``native/request_metrics.c``.
+    # See ``native/broker/request_metrics.c``.
     NATIVE.use_broker_objects(
         CONSUMER=CONSUMER,
         Durations=Durations,

@@ -145,6 +145,6 @@ class Traffic:
 
 
 _native: Final = NATIVE
-"""See ``native/traffic.c``."""
+"""See ``native/broker/traffic.c``."""
 if _native is not None:
     _native.use_broker_objects(TopicTraffic=TopicTraffic)

@@ -431,5 +431,5 @@ class Connection(asyncio.BufferedProtocol):
 
 
 if NATIVE is not None:
-    # See ``native/connection.c``.
+    # See ``native/broker/connection.c``.
     NATIVE.use_broker_objects(Connection=Connection, PendingResponse=PendingResponse)

@@ -100,5 +100,5 @@ class PartitionWait:
 
 
 if NATIVE is not None:
-    # See ``native/acknowledgement.c``.
+    # See ``native/broker/acknowledgement.c``.
     NATIVE.use_broker_objects(DelayedResponse=DelayedResponse, PartitionWait=PartitionWait)

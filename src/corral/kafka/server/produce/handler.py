@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _native: Final = NATIVE
-"""See ``native/produce.c``."""
+"""See ``native/broker/produce.c``."""
 _ADMIN_CLIENT: Final = "__admin_client"
 """The client id with which Kafka's tools may write to internal topics."""
 PARTITION_NS: Final = 100_000

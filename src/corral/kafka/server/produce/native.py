@@ -1,4 +1,4 @@
-"""Lets ``native/produce.c`` handle Produce requests, and finishes in Python what it leaves."""
+"""Lets ``native/broker/produce.c`` handle Produce requests, and finishes in Python what it leaves."""
 
 from __future__ import annotations
 

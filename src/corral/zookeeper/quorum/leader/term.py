@@ -72,7 +72,7 @@ _STRANGERS_MAX: Final = 100
 """At most this many connections may have sent nothing yet. Beyond that the oldest is closed: learners introduce
 themselves at once."""
 _forward: Final[Callable[..., tuple[int, int]] | None] = None if NATIVE is None else NATIVE.forward
-"""Submits the writes of learners' clients as long as they are plain; see ``native/requests.c``."""
+"""Submits the writes of learners' clients as long as they are plain; see ``native/zookeeper/requests.c``."""
 
 log = logging.getLogger(__name__)
 

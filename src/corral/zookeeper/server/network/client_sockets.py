@@ -1,4 +1,4 @@
-"""The sockets of clients that the compiled module reads, beside the event loop; see ``native/clients.c``.
+"""The sockets of clients that the compiled module reads, beside the event loop; see ``native/zookeeper/clients.c``.
 
 An event loop calls a protocol for each request, which costs more than a small request itself. Here one call serves all
 clients that have sent something. The transports stay: they send, close, and read when something else than requests

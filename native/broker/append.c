@@ -1,0 +1,169 @@
+#include "broker/append.h"
+
+#include <string.h>
+
+#include "broker/batch_validation.h"
+#include "broker/producer_state.h"
+#include "records/records.h"
+#include "broker/segment.h"
+
+enum { QUICK_BATCH_BYTES = 2 << 20 }; /* see `has_right_timestamp` */
+
+static bool takes_plain_appends(PyObject *log) {
+    return !is_set(log, in_log.waits_for_disk) && !is_set(log, in_log.is_released) && latest_epoch(log) >= 0;
+}
+
+/* Notes what a written batch changes. `producer` is NULL if it has none. Returns -1 with an exception. */
+static int note_batch(PyObject *log, PyObject *segment, PyObject *producer, const RecordBatch *batch) {
+    int begins_transaction = producer ? note_in_producer(log, producer, batch) : 0;
+    if (begins_transaction < 0) return -1;
+    if (begins_transaction) {
+        /* Reads of committed records will end here. */
+        PyObject *offset = SLOT(producer, in_producer.transaction_start);
+        if (remember_position(segment, offset, SLOT(segment, in_segment.size)) < 0) return -1;
+    }
+    if (note_in_segment(log, segment, batch) < 0) return -1;
+    set_flag(log, in_log.has_changed, true);
+    return set_slot(log, in_log.end_offset, Py_NewRef(SLOT(segment, in_segment.next_offset)));
+}
+
+/* Puts what the leader has assigned into the batch's bytes. */
+static void assign_header(const RecordBatch *batch) {
+    uint8_t *data = batch->data;
+    put64(data, (uint64_t)batch->base_offset);
+    put32(data + BATCH_LEADER_EPOCH_AT, (uint32_t)batch->leader_epoch);
+    /* Sarama always sends -1 as the largest timestamp. */
+    if (get16(data + BATCH_ATTRIBUTES_AT) != batch->attributes ||
+        (int64_t)get64(data + BATCH_MAX_TIMESTAMP_AT) != batch->max_timestamp) {
+        data[BATCH_ATTRIBUTES_AT + 1] = (uint8_t)batch->attributes;
+        put64(data + BATCH_MAX_TIMESTAMP_AT, (uint64_t)batch->max_timestamp);
+        put32(data + BATCH_CRC_AT, batch_checksum(batch));
+    }
+}
+
+static bool takes_leaders_append(PyObject *log, int64_t leader_epoch, SegmentPlan *plan) {
+    return takes_plain_appends(log) && latest_epoch(log) == leader_epoch && plan_segment(active_segment(log), plan);
+}
+
+/* `_store` in `leader_append.py` */
+static Outcome store(PyObject *log, PyObject *producer, RecordBatch *batch, SegmentPlan *plan) {
+    PyObject *segment = active_segment(log);
+    batch->base_offset = int_in(log, in_log.end_offset);
+    batch->leader_epoch = (int32_t)latest_epoch(log);
+    if (!plan_batch(log, segment, batch, plan)) return DECLINED;
+    uint8_t sent_header[BATCH_HEADER_BYTES];
+    memcpy(sent_header, batch->data, BATCH_HEADER_BYTES);
+    assign_header(batch);
+    Outcome outcome = write_segment(segment, batch->data, batch->size);
+    if (outcome != HANDLED) {
+        memcpy(batch->data, sent_header, BATCH_HEADER_BYTES);
+        return outcome;
+    }
+    if (keep_last_write(segment, batch->data, batch->size) < 0) return RAISED;
+    if (note_batch(log, segment, producer, batch) < 0) return RAISED;
+    return add_to(log, in_log.written_batches, 1) < 0 ? RAISED : HANDLED;
+}
+
+Outcome append_as_leader(PyObject *log, RecordBatch batch, int64_t leader_epoch, int64_t now_ms, PyObject *budget,
+                         Appended *appended) {
+    PyObject *producer = NULL;
+    SegmentPlan plan;
+    if (!takes_leaders_append(log, leader_epoch, &plan)) return DECLINED;
+    if (batch.producer_id >= 0) {
+        if (!(producer = find_producer(log, &batch))) return PyErr_Occurred() ? RAISED : DECLINED;
+        if (!is_next_batch(producer, &batch)) return DECLINED;
+    }
+    Outcome outcome = admit_batch(SLOT(log, in_log.rules), &batch, now_ms, budget);
+    if (outcome == HANDLED) outcome = store(log, producer, &batch, &plan);
+    *appended = (Appended){batch.base_offset, batch.attributes & BATCH_LOG_APPEND_TIME ? batch.max_timestamp : -1};
+    return outcome;
+}
+
+/* For committed offsets, states of transactions, and commit markers. */
+static Outcome append_for_coordinator(PyObject *log, RecordBatch batch, int64_t leader_epoch, bool must_raise_epoch,
+                                      Appended *appended) {
+    PyObject *producer = NULL;
+    SegmentPlan plan;
+    if (!takes_leaders_append(log, leader_epoch, &plan) || !admit_coordinators_batch(SLOT(log, in_log.rules), &batch))
+        return DECLINED;
+    if (batch.producer_id >= 0) {
+        if (!(producer = find_producer(log, &batch))) return PyErr_Occurred() ? RAISED : DECLINED;
+        if (batch.attributes & BATCH_CONTROL && !is_valid_commit(producer, &batch, must_raise_epoch)) return DECLINED;
+    }
+    Outcome outcome = store(log, producer, &batch, &plan);
+    *appended = (Appended){batch.base_offset, -1};
+    return outcome;
+}
+
+static bool has_right_timestamp(const RecordBatch *batch) {
+    if (batch->attributes & BATCH_LOG_APPEND_TIME) return true;
+    if (batch->attributes & BATCH_CODEC_MASK || batch->size > QUICK_BATCH_BYTES) return false;
+    Summary summary;
+    const uint8_t *records = batch->data + BATCH_HEADER_BYTES, *end = batch->data + batch->size;
+    return summarize(records, end, batch->record_count, batch->base_timestamp, &summary) &&
+           summary.largest_timestamp == batch->max_timestamp;
+}
+
+/* Whether a leader's batches simply continue the active segment. */
+static Outcome check_replicated(PyObject *log, PyObject *segment, uint8_t *at, uint8_t *end) {
+    SegmentPlan plan;
+    if (!takes_plain_appends(log) || !plan_segment(segment, &plan)) return DECLINED;
+    bool trusts_headers = SLOT(segment, in_segment.checked_times) == Py_None;
+    int64_t next_offset = int_in(log, in_log.end_offset);
+    for (RecordBatch batch; at < end; at += batch.size) {
+        if (!read_batch(at, end - at, &batch)) return DECLINED;
+        if (batch.base_offset < next_offset || batch.base_offset > INT64_MAX / 2 || batch.last_offset_delta < 0)
+            return DECLINED;
+        if (batch.attributes & BATCH_CONTROL && read_commit_marker(&batch) < 0) return DECLINED;
+        if (batch.leader_epoch > latest_epoch(log) || !plan_batch(log, segment, &batch, &plan)) return DECLINED;
+        if (batch.producer_id >= 0 && !find_producer(log, &batch)) return PyErr_Occurred() ? RAISED : DECLINED;
+        if (!has_right_checksum(&batch) || (trusts_headers && !has_right_timestamp(&batch))) return DECLINED;
+        next_offset = last_offset_of(&batch) + 1;
+    }
+    return HANDLED;
+}
+
+Outcome append_as_follower(PyObject *log, uint8_t *batches, Py_ssize_t size) {
+    PyObject *segment = active_segment(log);
+    uint8_t *end = batches + size;
+    Outcome outcome = check_replicated(log, segment, batches, end);
+    if (outcome == HANDLED) outcome = write_segment(segment, batches, size);
+    if (outcome != HANDLED) return outcome;
+    RecordBatch batch;
+    for (uint8_t *at = batches; read_batch(at, end - at, &batch); at += batch.size) {
+        PyObject *producer = batch.producer_id >= 0 ? find_producer(log, &batch) : NULL;
+        if ((!producer && PyErr_Occurred()) || note_batch(log, segment, producer, &batch) < 0) return RAISED;
+    }
+    return HANDLED;
+}
+
+static PyObject *append(PyObject *module, PyObject *args) {
+    (void)module;
+    PyObject *log, *memory, *budget;
+    long long leader_epoch, now_ms;
+    int is_of_client, transaction_version;
+    if (!PyArg_ParseTuple(args, "OOLLpiO", &log, &memory, &leader_epoch, &now_ms, &is_of_client, &transaction_version,
+                          &budget))
+        return NULL;
+    Py_buffer data;
+    if (PyObject_GetBuffer(memory, &data, PyBUF_SIMPLE) < 0) return NULL;
+    RecordBatch batch;
+    Appended appended;
+    Outcome outcome = DECLINED;
+    if (!data.readonly && read_batch(data.buf, data.len, &batch) && batch.size == data.len)
+        outcome = is_of_client ? append_as_leader(log, batch, leader_epoch, now_ms, budget, &appended)
+                               : append_for_coordinator(log, batch, leader_epoch, transaction_version >= 2, &appended);
+    PyBuffer_Release(&data);
+    if (outcome != HANDLED) return outcome == RAISED ? NULL : Py_NewRef(Py_None);
+    return NAMED_TUPLE(broker.appended, INT(appended.base_offset), INT(appended.base_offset + batch.last_offset_delta),
+                       INT(appended.append_time_ms), Py_NewRef(Py_False));
+}
+
+static PyMethodDef methods[] = {
+    {"append", append, METH_VARARGS,
+     "append(log, batch, leader_epoch, now_ms, is_of_client, transaction_version, budget): None if Python has to do "
+     "it."},
+    {NULL},
+};
+
+int add_append(PyObject *module) { return PyModule_AddFunctions(module, methods); }

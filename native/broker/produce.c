@@ -1,0 +1,341 @@
+/* Handles the Produce requests that one read of a connection has brought; see `corral/kafka/server/produce/`.
+ *
+ * It stops after a request whose response has to wait, and at the first partition that is refused or needs a
+ * transaction coordinator. Python continues from there (`native.py`).
+ */
+#include "broker/acknowledgement.h"
+#include "broker/authorization.h"
+#include "broker/batch_validation.h"
+#include "broker/partition.h"
+#include "broker/produce_codec.h"
+#include "broker/producer_state.h"
+#include "broker/quotas.h"
+#include "broker/request_metrics.h"
+
+enum {
+    REQUEST_BYTES_MAX = 4 << 20, /* Python handles a larger request in several turns of the event loop. */
+};
+
+enum { APPENDED_FIRST_OFFSET = 0, APPENDED_TIME = 2 }; /* in Python's `Appended` */
+
+/* What the requests of one call share. */
+typedef struct {
+    PyObject *context, *connection, *data; /* borrowed */
+    uint8_t *data_start;
+    PyObject *replicas, *budget, *times, *begun_ns;
+    int64_t now_ms;
+    Span topic_key; /* the last topic that the client may write to, as its request has named it */
+    TopicReplicas topic;
+    WireWriter responses;
+    /* Of the current request: */
+    PyObject *waits;   /* batches that must be replicated or synced before the response; NULL if there are none */
+    PyObject *refusal; /* the partition that has refused a batch, and its exception */
+} Run;
+
+static int begin_run(Run *run) {
+    if (!(run->begun_ns = read_timer())) return -1;
+    if (!(run->replicas = PyObject_GetAttr(run->context, names.replicas))) return -1;
+    if (!(run->budget = get_path(run->context, names.batch_work, names.budget))) return -1;
+    if (!(run->times = find_request_times(run->context, broker.produce))) return -1;
+    return read_wall_ms(run->context, &run->now_ms);
+}
+
+static void end_run(Run *run) {
+    PyObject *owned[] = {run->replicas, run->budget, run->times, run->begun_ns, run->waits, run->refusal};
+    for (size_t i = 0; i < sizeof owned / sizeof *owned; i++) Py_XDECREF(owned[i]);
+    release_topic(&run->topic);
+    drop_output(&run->responses.output);
+}
+
+/* Makes a topic that the client may write to the current one. */
+static Outcome enter_topic(Run *run, Span key, bool is_id) {
+    if (run->topic.name && spans_equal(key, run->topic_key)) return HANDLED;
+    release_topic(&run->topic);
+    PyObject *named = is_id ? span_to_bytes(key) : span_to_str(key);
+    Outcome outcome = named ? find_topic(run->replicas, is_id ? NULL : named, named, &run->topic) : RAISED;
+    Py_XDECREF(named);
+    if (outcome != HANDLED) return outcome;
+    int is_internal = PySequence_Contains(broker.internal_topics, run->topic.name);
+    if (is_internal)
+        outcome = is_internal < 0 ? RAISED : DECLINED;
+    else
+        outcome = authorize(run->context, run->connection, WRITE_TOPIC, run->topic.name);
+    if (outcome != HANDLED) release_topic(&run->topic);
+    run->topic_key = key;
+    return outcome;
+}
+
+/* Finds the replica for a partition of a request. `*partition` is borrowed. */
+static Outcome find_replica(Run *run, const ProduceRequest *request, int index, PyObject **partition) {
+    const ProducePartition *entry = &request->partitions[index];
+    bool is_by_id = request->header.version >= PRODUCE_TOPIC_IDS_SINCE;
+    Outcome outcome = enter_topic(run, entry->topic, is_by_id);
+    if (outcome != HANDLED) return outcome;
+    *partition = look_up(run->topic.partitions, INT(entry->index));
+    if (!*partition) return PyErr_Occurred() ? RAISED : DECLINED;
+    /* The replica may belong to an older or a newer topic of the same name. */
+    return !is_by_id || spans_equal(entry->topic, span_of_bytes(SLOT(*partition, in_partition.topic_id))) ? HANDLED
+                                                                                                          : DECLINED;
+}
+
+static Outcome authorize_transactional_id(Run *run, Span transactional_id) {
+    PyObject *id = span_to_str(transactional_id);
+    if (!id) {
+        if (!PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) return RAISED;
+        PyErr_Clear();
+        return DECLINED;
+    }
+    Outcome outcome = authorize(run->context, run->connection, WRITE_TRANSACTIONAL_ID, id);
+    Py_DECREF(id);
+    return outcome;
+}
+
+/* Whether all transactional batches continue an open transaction of one producer. Otherwise the coordinator has to
+ * confirm that their partitions are part of it (KIP-890). */
+static Outcome check_transaction(Run *run, const ProduceRequest *request) {
+    bool has_id = request->transactional_id.size > 0;
+    RecordBatch first = {NULL}, batch;
+    for (int i = 0; i < request->partition_count; i++) {
+        Span records = request->partitions[i].records;
+        if (!read_batch(records.data, records.size, &batch)) return DECLINED;
+        if (!(batch.attributes & BATCH_TRANSACTIONAL)) continue;
+        if (!first.data) first = batch;
+        if (!has_id || batch.producer_id != first.producer_id || batch.producer_epoch != first.producer_epoch)
+            return DECLINED;
+        PyObject *partition;
+        Outcome outcome = find_replica(run, request, i, &partition);
+        if (outcome != HANDLED) return outcome;
+        PyObject *producer = find_producer(SLOT(partition, in_partition.log), &batch);
+        if (!producer || !has_epoch_of(producer, &batch) || !has_open_transaction(producer))
+            return PyErr_Occurred() ? RAISED : DECLINED;
+    }
+    return has_id ? authorize_transactional_id(run, request->transactional_id) : HANDLED;
+}
+
+/* `Produce._find_partition`: whether a replica may take a batch. */
+static Outcome check_partition(PyObject *partition, const ProduceRequest *request, const RecordBatch *batch) {
+    PyObject *log = SLOT(partition, in_partition.log);
+    if (request->header.version < PRODUCE_ZSTD_SINCE && (batch->attributes & BATCH_CODEC_MASK) == CODEC_ZSTD)
+        return DECLINED;
+    if (!is_leader(partition) || (request->acks == ALL_REPLICAS && !has_enough_replicas(partition))) return DECLINED;
+    return is_copied_topic(SLOT(log, in_log.rules)) ? DECLINED : HANDLED;
+}
+
+/* Lets Python append a batch that needs more than C does, such as a new segment. */
+static Outcome append_in_python(Run *run, PyObject *partition, const ProduceRequest *request, ProducePartition *entry) {
+    Py_ssize_t start = entry->records.data - run->data_start;
+    PyObject *args = TUPLE(Py_NewRef(partition), PySequence_GetSlice(run->data, start, start + entry->records.size),
+                           INT(run->now_ms), INT(request->header.version),
+                           PyBool_FromLong(request->transactional_id.size > 0), Py_NewRef(run->budget));
+    PyObject *result = args ? PyObject_Call(broker.append_in_python, args, NULL) : NULL;
+    Py_XDECREF(args);
+    if (!result) return RAISED;
+    Outcome outcome = DECLINED;
+    if (PyTuple_Check(result)) {
+        entry->appended = (Appended){int_field(result, APPENDED_FIRST_OFFSET), int_field(result, APPENDED_TIME)};
+        outcome = HANDLED;
+    } else if (result != Py_None && !(run->refusal = PyTuple_Pack(2, partition, result))) {
+        outcome = RAISED;
+    }
+    Py_DECREF(result);
+    return outcome;
+}
+
+/* Notes that the response has to wait, unless the log is as safe as `acks` demands. Returns -1 with an exception. */
+static int wait_for_safety(Run *run, PyObject *partition, int acks, int index) {
+    PyObject *log = SLOT(partition, in_partition.log);
+    int64_t safe_end = int_in(log, in_log.high_watermark);
+    if (acks != ALL_REPLICAS) {
+        if (!acks || !is_set(log, in_log.waits_for_disk)) return 0;
+        PyObject *acknowledged_end = PyObject_GetAttr(log, names.acknowledged_end);
+        if (!acknowledged_end) return -1;
+        safe_end = int_of(acknowledged_end);
+        Py_DECREF(acknowledged_end);
+    }
+    if (safe_end >= int_in(log, in_log.end_offset)) return 0;
+    if (!run->waits && !(run->waits = PyList_New(0))) return -1;
+    return append_taken(run->waits, TUPLE(INT(index), Py_NewRef(partition), Py_NewRef(SLOT(log, in_log.end_offset)),
+                                          Py_NewRef(SLOT(partition, in_partition.leader_epoch))));
+}
+
+static Outcome append_to_partition(Run *run, PyObject *partition, ProduceRequest *request, int index) {
+    ProducePartition *entry = &request->partitions[index];
+    PyObject *log = SLOT(partition, in_partition.log);
+    RecordBatch batch;
+    if (!read_batch(entry->records.data, entry->records.size, &batch) || batch.size != entry->records.size)
+        return DECLINED;
+    Outcome outcome = check_partition(partition, request, &batch);
+    if (outcome != HANDLED) return outcome;
+    int64_t leader_epoch = int_in(partition, in_partition.leader_epoch);
+    outcome = append_as_leader(log, batch, leader_epoch, run->now_ms, run->budget, &entry->appended);
+    if (outcome == HANDLED && note_appended(partition) < 0) return RAISED;
+    if (outcome == DECLINED) outcome = append_in_python(run, partition, request, entry);
+    if (outcome != HANDLED) return outcome;
+    entry->log_start_offset = int_in(log, in_log.start_offset);
+    return wait_for_safety(run, partition, request->acks, index) < 0 ? RAISED : HANDLED;
+}
+
+/* Appends batches up to the first that Python has to handle. Returns their number; -1 with an exception. */
+static int append_batches(Run *run, ProduceRequest *request) {
+    for (int i = 0; i < request->partition_count; i++) {
+        PyObject *partition;
+        Outcome outcome = find_replica(run, request, i, &partition);
+        if (outcome == HANDLED) {
+            Py_INCREF(partition);
+            outcome = append_to_partition(run, partition, request, i);
+            Py_DECREF(partition);
+        }
+        if (outcome != HANDLED) return outcome == RAISED ? -1 : i;
+    }
+    return request->partition_count;
+}
+
+static PyObject *waits_of(Run *run) { return run->waits ? Py_NewRef(run->waits) : PyList_New(0); }
+
+static PyObject *make_unfinished(Run *run, const ProduceRequest *request, int appended_count) {
+    PyObject *appended = PyList_New(0);
+    for (int i = 0; appended && i < appended_count; i++) {
+        const ProducePartition *entry = &request->partitions[i];
+        PyObject *result =
+            TUPLE(INT(entry->appended.base_offset), INT(entry->appended.append_time_ms), INT(entry->log_start_offset));
+        if (append_taken(appended, result) < 0) Py_CLEAR(appended);
+    }
+    return NAMED_TUPLE(broker.unfinished, INT(request->body_position), appended, waits_of(run),
+                       Py_NewRef(run->refusal ? run->refusal : Py_None));
+}
+
+static PyObject *make_unacknowledged(Run *run, ProduceRequest *request, int64_t throttle_ms) {
+    WireWriter writer = {{NULL}};
+    if (request->acks) write_produce_response(&writer, request, throttle_ms);
+    PyObject *positions = PyList_New(0);
+    for (int i = 0; positions && run->waits && i < request->partition_count; i++)
+        if (append_taken(positions, INT(request->partitions[i].result_position)) < 0) Py_CLEAR(positions);
+    return NAMED_TUPLE(broker.unacknowledged, take_written(&writer), positions, waits_of(run), INT(request->acks),
+                       INT(request->timeout_ms), INT(throttle_ms));
+}
+
+static bool has_valid_acks(const ProduceRequest *request) {
+    return request->acks >= ALL_REPLICAS && request->acks <= 1;
+}
+
+/* Handles a request. `*rest` is set to what Python has to do for it, if it has no response yet. */
+static Outcome handle_request(Run *run, ProduceRequest *request, Py_ssize_t size, PyObject **rest) {
+    if (!has_known_client_id(run->connection, &request->header)) return DECLINED;
+    if (!has_valid_acks(request)) return DECLINED;
+    Outcome outcome = check_transaction(run, request);
+    if (outcome != HANDLED) return outcome;
+    int count = append_batches(run, request);
+    if (count < 0) return RAISED;
+    if (count < request->partition_count) {
+        if (!count && !run->refusal) return DECLINED;
+        return (*rest = make_unfinished(run, request, count)) ? HANDLED : RAISED;
+    }
+    int64_t throttle_ms = charge_quota(run->context, run->connection, broker.produced_bytes, (double)size);
+    if (throttle_ms < 0) return RAISED;
+    if (run->waits || throttle_ms) return (*rest = make_unacknowledged(run, request, throttle_ms)) ? HANDLED : RAISED;
+    if (request->acks) write_produce_response(&run->responses, request, 0);
+    return run->responses.has_failed ? RAISED : HANDLED;
+}
+
+/* Sends the responses of the requests that were completed. Returns -1 with an exception. */
+static int send_completed(Run *run, int version, int64_t count) {
+    if (run->responses.output.size) {
+        PyObject *responses = take_written(&run->responses);
+        int status = responses ? send_in_order(run->connection, responses) : -1;
+        Py_XDECREF(responses);
+        if (status < 0) return -1;
+    }
+    int64_t duration_ns = elapsed_ns(run->begun_ns);
+    if (duration_ns < 0 || count_requests(run->times, version, count) < 0) return -1;
+    return note_durations(run->times, duration_ns, 0, count);
+}
+
+/* Does what is left of the request in `data[start:end]`, mostly in Python. Returns -1 with an exception. */
+static int finish_request(Run *run, PyObject *rest, int version, Py_ssize_t start, Py_ssize_t end) {
+    if (count_requests(run->times, version, 1) < 0) return -1;
+    PyObject *response = expect_response(run->connection, true, run->times, run->begun_ns);
+    if (!response) return -1;
+    Outcome outcome =
+        Py_IS_TYPE(rest, broker.unacknowledged) ? delay_response(run->context, response, version, rest) : DECLINED;
+    if (outcome == DECLINED) {
+        PyObject *data = PySequence_GetSlice(run->data, start, end);
+        if (drop_result(
+                PyObject_CallFunction(broker.finish_produce, "OONiO", run->context, response, data, version, rest)) < 0)
+            outcome = RAISED;
+    }
+    int status = outcome == RAISED ? -1 : note_handled(response);
+    Py_DECREF(response);
+    return status;
+}
+
+/* Returns the position of the first request that was not handled; -1 with an exception. */
+static Py_ssize_t handle_frames(Run *run, const Py_ssize_t first, Py_ssize_t end) {
+    int64_t size_max = Py_MIN(int_in(run->connection, in_kafka_connection.request_bytes_max), REQUEST_BYTES_MAX);
+    ProduceRequest request;
+    PyObject *rest = NULL;
+    Py_ssize_t position = first, last_start = 0;
+    int64_t completed = 0;
+    int version = -1;
+    while (!rest && end - position >= FRAME_SIZE_BYTES) {
+        Py_ssize_t start = position + FRAME_SIZE_BYTES;
+        int64_t size = get32(run->data_start + position);
+        if (size > end - start || size > size_max) break;
+        if (!read_produce_request((Span){run->data_start + start, (Py_ssize_t)size}, &request)) break;
+        if (completed && request.header.version != version) break;
+        Outcome outcome = handle_request(run, &request, (Py_ssize_t)size, &rest);
+        if (outcome == RAISED) return -1;
+        if (outcome == DECLINED) break;
+        version = request.header.version;
+        if (!rest) completed++;
+        last_start = start;
+        position = start + (Py_ssize_t)size;
+    }
+    bool has_failed = (completed && send_completed(run, version, completed) < 0) ||
+                      (rest && finish_request(run, rest, version, last_start, position) < 0) ||
+                      (position > first && charge_handling_time(run->context, run->connection, run->begun_ns) < 0);
+    Py_XDECREF(rest);
+    return has_failed ? -1 : position;
+}
+
+static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    (void)module;
+    if (!has_arguments("produce", count, 5)) return NULL;
+    Py_ssize_t position, end;
+    Py_buffer data;
+    if (get_received(args + 2, PyBUF_WRITABLE, &data, &position, &end) < 0) return NULL;
+    Run run = {.context = args[0], .connection = args[1], .data = args[2], .data_start = data.buf};
+    position = begin_run(&run) < 0 ? -1 : handle_frames(&run, position, end);
+    end_run(&run);
+    PyBuffer_Release(&data);
+    return position < 0 ? NULL : INT(position);
+}
+
+static PyObject *append_frame(Run *run, Py_ssize_t size) {
+    ProduceRequest request;
+    if (size > REQUEST_BYTES_MAX || !read_produce_request((Span){run->data_start, size}, &request) ||
+        !has_valid_acks(&request))
+        Py_RETURN_NONE;
+    int count = append_batches(run, &request);
+    return count < 0 ? NULL : make_unfinished(run, &request, count);
+}
+
+static PyObject *append_admitted(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    (void)module;
+    Py_buffer data;
+    if (!has_arguments("append_admitted", count, 3) || PyObject_GetBuffer(args[2], &data, PyBUF_SIMPLE) < 0)
+        return NULL;
+    Run run = {.context = args[0], .connection = args[1], .data = args[2], .data_start = data.buf};
+    PyObject *result = data.readonly ? Py_NewRef(Py_None) : begin_run(&run) < 0 ? NULL : append_frame(&run, data.len);
+    end_run(&run);
+    PyBuffer_Release(&data);
+    return result;
+}
+
+static PyMethodDef methods[] = {
+    {"produce", FASTCALL(produce), "produce(context, connection, data, position, end): see Service.produce_run."},
+    {"append_admitted", FASTCALL(append_admitted),
+     "append_admitted(context, connection, data): append the batches of a request whose transaction is verified."},
+    {NULL},
+};
+
+int add_produce(PyObject *module) { return PyModule_AddFunctions(module, methods); }

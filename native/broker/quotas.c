@@ -1,0 +1,94 @@
+#include "broker/quotas.h"
+
+#include "broker/request_metrics.h"
+
+enum { QUOTA_LIMIT, QUOTA_RATE };  /* a value of `Throttling._rates` */
+enum { WINDOW_START, WINDOW_SUM }; /* an item of `Rate._sums` */
+
+/* `Rate.add`, for a client that stays below its limit, while no window begins or ends. */
+static Outcome add_to_window(PyObject *rate, double amount, double limit, int64_t now_ms) {
+    PyObject *sums = SLOT(rate, in_rate.sums);
+    Py_ssize_t count = PyObject_Size(sums);
+    if (count <= 0) return count < 0 ? RAISED : DECLINED;
+    PyObject *ends = TUPLE(PySequence_GetItem(sums, 0), PySequence_GetItem(sums, count - 1));
+    if (!ends) return RAISED;
+    PyObject *oldest = FIELD(ends, 0), *newest = FIELD(ends, 1);
+    int64_t window_ms = int_in(rate, in_rate.window_ms), windows = int_in(rate, in_rate.windows);
+    int64_t age_ms = now_ms - int_field(oldest, WINDOW_START);
+    double total = PyFloat_AsDouble(SLOT(rate, in_rate.total)) + amount;
+    double allowed = limit * Py_MAX((double)age_ms, (double)(windows - 1) * (double)window_ms) / 1000;
+    Outcome outcome = DECLINED;
+    if (now_ms - int_field(newest, WINDOW_START) < window_ms && age_ms / window_ms < windows && total <= allowed) {
+        double sum = PyFloat_AsDouble(FIELD(newest, WINDOW_SUM)) + amount;
+        PyObject *window = TUPLE(Py_NewRef(FIELD(newest, WINDOW_START)), PyFloat_FromDouble(sum));
+        bool has_failed = !window || PySequence_SetItem(sums, count - 1, window) < 0 ||
+                          set_slot(rate, in_rate.total, PyFloat_FromDouble(total)) < 0;
+        Py_XDECREF(window);
+        outcome = has_failed ? RAISED : HANDLED;
+    }
+    Py_DECREF(ends);
+    return outcome;
+}
+
+/* HANDLED if the client has no such quota, or stays below it. */
+static Outcome charge_below_limit(PyObject *throttling, PyObject *client, double amount) {
+    PyObject *rates = PyObject_GetAttr(throttling, names.rates);
+    PyObject *quota = rates ? PyDict_GetItemWithError(rates, client) : NULL;
+    Py_XDECREF(rates);
+    if (!quota) return PyErr_Occurred() ? RAISED : DECLINED;
+    if (quota == Py_None) return HANDLED;
+    if (!Py_IS_TYPE(FIELD(quota, QUOTA_RATE), broker.rate)) return DECLINED;
+    int64_t now_ms;
+    if (read_monotonic_ms(throttling, &now_ms) < 0) return RAISED;
+    return add_to_window(FIELD(quota, QUOTA_RATE), amount, PyFloat_AsDouble(FIELD(quota, QUOTA_LIMIT)), now_ms);
+}
+
+static int64_t charge_client(PyObject *throttling, PyObject *connection, PyObject *key, double amount) {
+    PyObject *principal = SLOT(connection, in_kafka_connection.principal),
+             *client_id = SLOT(connection, in_kafka_connection.client_id);
+    PyObject *client = PyTuple_Pack(3, key, principal, client_id);
+    Outcome outcome = client ? charge_below_limit(throttling, client, amount) : RAISED;
+    Py_XDECREF(client);
+    if (outcome != DECLINED) return outcome == HANDLED ? 0 : -1;
+    PyObject *throttle_ms = PyObject_CallMethod(throttling, "charge", "OOOd", key, principal, client_id, amount);
+    int64_t result = throttle_ms ? PyLong_AsLongLong(throttle_ms) : -1;
+    Py_XDECREF(throttle_ms);
+    return result;
+}
+
+int64_t charge_quota(PyObject *context, PyObject *connection, PyObject *key, double amount) {
+    int has_quotas = is_true_at(context, names.throttling, names.is_active);
+    if (has_quotas <= 0) return has_quotas;
+    PyObject *throttling = PyObject_GetAttr(context, names.throttling);
+    int64_t throttle_ms = throttling ? charge_client(throttling, connection, key, amount) : -1;
+    Py_XDECREF(throttling);
+    return throttle_ms;
+}
+
+int charge_handling_time(PyObject *context, PyObject *connection, PyObject *begun_ns) {
+    int has_quotas = is_true_at(context, names.throttling, names.is_active);
+    if (has_quotas <= 0) return has_quotas;
+    int64_t duration_ns = elapsed_ns(begun_ns);
+    double percent_s = (double)duration_ns / 1e7;
+    int64_t throttle_ms = duration_ns < 0 ? -1 : charge_quota(context, connection, broker.handling_time, percent_s);
+    if (throttle_ms <= 0) return (int)throttle_ms;
+    return drop_result(PyObject_CallMethod(connection, "mute_for", "L", (long long)throttle_ms));
+}
+
+static PyObject *charge(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    (void)module;
+    if (!has_arguments("charge_below_limit", count, 5)) return NULL;
+    double amount = PyFloat_AsDouble(args[4]);
+    PyObject *client = PyErr_Occurred() ? NULL : PyTuple_Pack(3, args[1], args[2], args[3]);
+    Outcome outcome = client ? charge_below_limit(args[0], client, amount) : RAISED;
+    Py_XDECREF(client);
+    return outcome == RAISED ? NULL : PyBool_FromLong(outcome == HANDLED);
+}
+
+static PyMethodDef methods[] = {
+    {"charge_below_limit", FASTCALL(charge),
+     "charge_below_limit(throttling, key, principal, client_id, amount): False if Python has to count the amount."},
+    {NULL},
+};
+
+int add_quotas(PyObject *module) { return PyModule_AddFunctions(module, methods); }

@@ -1,0 +1,15 @@
+/* Client quotas (KIP-13); see `corral/kafka/quotas/throttling.py`. */
+#ifndef CORRAL_QUOTAS_H
+#define CORRAL_QUOTAS_H
+
+#include "broker/broker_objects.h"
+
+/* `context.throttling.charge` for a connection's client, if there are quotas. Returns the throttle time in
+ * milliseconds; -1 with an exception. */
+int64_t charge_quota(PyObject *context, PyObject *connection, PyObject *key, double amount);
+
+/* Charges the time since a reading of the timer (KIP-124), and mutes a client that is over its quota. Returns -1 with
+ * an exception. */
+int charge_handling_time(PyObject *context, PyObject *connection, PyObject *begun_ns);
+
+#endif

@@ -1,0 +1,175 @@
+#include "broker/segment.h"
+
+#include <string.h>
+#include <unistd.h>
+
+enum {
+    OFFSET_ENTRY_BYTES = 8,
+    TIME_ENTRY_BYTES = 12,
+    INDEX_MEMORY_ENTRIES = 128,
+    READ_ENDS_MAX = 8,
+    KEPT_WRITE_BYTES = 4 << 10,
+    LONG_WRITE_BYTES = 64 << 10,
+};
+
+/* Fields of `LargestTimestamp`, and of an entry of the time index. */
+enum { TIMESTAMP, OFFSET };
+
+/* `OpenFiles.used` */
+static int mark_used(PyObject *segment) {
+    PyObject *files = SLOT(segment, in_segment.files);
+    if (SLOT(files, in_files.newest) == segment) return 0;
+    if (drop_result(PyObject_CallMethodOneArg(SLOT(files, in_files.segments), names.move_to_end, segment)) < 0)
+        return -1;
+    return set_slot(files, in_files.newest, Py_NewRef(segment));
+}
+
+bool plan_segment(PyObject *segment, SegmentPlan *plan) {
+    PyObject *time_index = SLOT(segment, in_segment.time_index);
+    *plan = (SegmentPlan){int_in(segment, in_segment.size), int_in(segment, in_segment.unindexed_bytes), 0};
+    return plan->size && SLOT(segment, in_segment.file) != Py_None && SLOT(segment, in_segment.largest) != Py_None &&
+           (SLOT(time_index, in_index.last) != Py_None || !int_in(time_index, in_index.count));
+}
+
+static bool keeps_in_memory(PyObject *index, int64_t new_entries) {
+    return int_in(index, in_index.count) + new_entries - int_in(index, in_index.saved) < INDEX_MEMORY_ENTRIES;
+}
+
+bool plan_batch(PyObject *log, PyObject *segment, const RecordBatch *batch, SegmentPlan *plan) {
+    PyObject *config = SLOT(log, in_log.config);
+    PyObject *offset_index = SLOT(segment, in_segment.offset_index), *time_index = SLOT(segment, in_segment.time_index);
+    int64_t first_timestamp = number_in(segment, in_segment.first_timestamp, -1);
+    int64_t index_bytes = int_in(config, in_config.segment_index_bytes);
+    /* `is_roll_due` */
+    if (first_timestamp < 0 || batch->max_timestamp < 0 ||
+        batch->max_timestamp - first_timestamp > int_in(log, in_log.roll_age_ms) ||
+        plan->size + batch->size > int_in(config, in_config.segment_bytes) ||
+        last_offset_of(batch) - int_in(segment, in_segment.base_offset) > INT32_MAX ||
+        (int_in(offset_index, in_index.count) + plan->new_index_entries + 1) * OFFSET_ENTRY_BYTES > index_bytes ||
+        (int_in(time_index, in_index.count) + plan->new_index_entries + 2) * TIME_ENTRY_BYTES > index_bytes)
+        return false;
+    if (plan->unindexed_bytes > int_in(config, in_config.index_interval_bytes)) {
+        plan->unindexed_bytes = 0;
+        plan->new_index_entries++;
+        if (!keeps_in_memory(offset_index, plan->new_index_entries)) return false;
+        if (!keeps_in_memory(time_index, plan->new_index_entries)) return false;
+    }
+    plan->size += batch->size;
+    plan->unindexed_bytes += batch->size;
+    return true;
+}
+
+/* Writes through the `FileSystem` of a test or of a simulation. */
+static Outcome write_through(PyObject *filesystem, int descriptor, const uint8_t *data, Py_ssize_t size,
+                             int64_t position) {
+    PyObject *view = PyMemoryView_FromMemory((char *)data, size, PyBUF_READ);
+    PyObject *args = TUPLE(Py_NewRef(filesystem), INT(descriptor), view, INT(position));
+    PyObject *written = args ? PyObject_VectorcallMethod(names.pwrite, &FIELD(args, 0), 4, NULL) : NULL;
+    Py_XDECREF(args);
+    if (!written) {
+        if (!PyErr_ExceptionMatches(PyExc_OSError)) return RAISED;
+        PyErr_Clear();
+        return DECLINED;
+    }
+    Py_ssize_t count = PyLong_AsSsize_t(written);
+    Py_DECREF(written);
+    return PyErr_Occurred() ? RAISED : count == size ? HANDLED : DECLINED;
+}
+
+Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
+    if (mark_used(segment) < 0) return RAISED;
+    PyObject *filesystem = SLOT(segment, in_segment.filesystem);
+    int descriptor = (int)int_in(SLOT(segment, in_segment.file), in_file.descriptor);
+    int64_t position = int_in(segment, in_segment.size);
+    if (!Py_IS_TYPE(filesystem, broker.file_system)) return write_through(filesystem, descriptor, data, size, position);
+    /* A short write only copies to the page cache. Releasing the GIL would take longer. */
+    PyThreadState *thread = size < LONG_WRITE_BYTES ? NULL : PyEval_SaveThread();
+    ssize_t written = pwrite(descriptor, data, (size_t)size, position);
+    if (thread) PyEval_RestoreThread(thread);
+    return written == size ? HANDLED : DECLINED;
+}
+
+int keep_last_write(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
+    PyObject *file = SLOT(segment, in_segment.file);
+    if (size > KEPT_WRITE_BYTES) return 0;
+    if (set_slot(file, in_file.last_write, PyBytes_FromStringAndSize((const char *)data, size)) < 0) return -1;
+    return set_slot(file, in_file.last_write_position, Py_NewRef(SLOT(segment, in_segment.size)));
+}
+
+bool read_slice(PyObject *slice, uint8_t *out) {
+    PyObject *file = FIELD(slice, SLICE_FILE), *last_write = SLOT(file, in_file.last_write);
+    int64_t position = int_field(slice, SLICE_POSITION), size = int_field(slice, SLICE_SIZE);
+    /* A file from the tier store has no last write. */
+    if (!last_write || size != PyBytes_GET_SIZE(last_write) || position != int_in(file, in_file.last_write_position))
+        return pread((int)int_in(file, in_file.descriptor), out, (size_t)size, position) == size;
+    memcpy(out, PyBytes_AS_STRING(last_write), (size_t)size);
+    return true;
+}
+
+/* `IndexFile.append`, without saving. */
+static int append_entry(PyObject *index, Py_ssize_t entry_bytes, int64_t first, int64_t second) {
+    PyObject *recent = SLOT(index, in_index.recent);
+    Py_ssize_t size = PyByteArray_GET_SIZE(recent);
+    if (PyByteArray_Resize(recent, size + entry_bytes) < 0) return -1;
+    uint8_t *entry = (uint8_t *)PyByteArray_AS_STRING(recent) + size;
+    if (entry_bytes == TIME_ENTRY_BYTES)
+        put64(entry, (uint64_t)first);
+    else
+        put32(entry, (uint32_t)first);
+    put32(entry + entry_bytes - 4, (uint32_t)second);
+    if (add_to(index, in_index.count, 1) < 0) return -1;
+    return set_slot(index, in_index.last, TUPLE(INT(first), INT(second)));
+}
+
+/* `Segment.add_index_entries` */
+static int add_index_entries(PyObject *segment, int64_t last_offset, int64_t position) {
+    PyObject *time_index = SLOT(segment, in_segment.time_index), *largest = SLOT(segment, in_segment.largest);
+    int64_t base_offset = int_in(segment, in_segment.base_offset), timestamp = int_field(largest, TIMESTAMP);
+    PyObject *offset_index = SLOT(segment, in_segment.offset_index), *last = SLOT(time_index, in_index.last);
+    if (append_entry(offset_index, OFFSET_ENTRY_BYTES, last_offset - base_offset, position) < 0) return -1;
+    if (timestamp <= (last == Py_None ? -1 : int_field(last, TIMESTAMP))) return 0;
+    return append_entry(time_index, TIME_ENTRY_BYTES, timestamp, int_field(largest, OFFSET) - base_offset);
+}
+
+int note_in_segment(PyObject *log, PyObject *segment, const RecordBatch *batch) {
+    int64_t position = int_in(segment, in_segment.size), last_offset = last_offset_of(batch);
+    if (set_number(segment, in_segment.size, position + batch->size) < 0) return -1;
+    if (set_number(segment, in_segment.next_offset, last_offset + 1) < 0) return -1;
+    if (batch->max_timestamp > int_field(SLOT(segment, in_segment.largest), TIMESTAMP)) {
+        PyObject *largest = NAMED_TUPLE(broker.largest_timestamp, INT(batch->max_timestamp), INT(last_offset));
+        if (set_slot(segment, in_segment.largest, largest) < 0) return -1;
+    }
+    int64_t unindexed_bytes = int_in(segment, in_segment.unindexed_bytes);
+    if (unindexed_bytes > int_in(SLOT(log, in_log.config), in_config.index_interval_bytes)) {
+        if (add_index_entries(segment, last_offset, position) < 0) return -1;
+        unindexed_bytes = 0;
+    }
+    return set_number(segment, in_segment.unindexed_bytes, unindexed_bytes + batch->size);
+}
+
+int remember_position(PyObject *segment, PyObject *offset, PyObject *position) {
+    PyObject *ends = SLOT(segment, in_segment.read_ends), *oldest;
+    if (int_of(offset) < 0) return 0;
+    if (!PyDict_SetDefault(ends, offset, position)) return -1;
+    Py_ssize_t at = 0;
+    if (PyDict_GET_SIZE(ends) <= READ_ENDS_MAX || !PyDict_Next(ends, &at, &oldest, NULL)) return 0;
+    return PyDict_DelItem(ends, oldest);
+}
+
+Outcome read_tail(PyObject *log, PyObject *offset, int64_t max_bytes, int64_t upper_offset, PyObject **slice) {
+    PyObject *segment = active_segment(log);
+    PyObject *file = SLOT(segment, in_segment.file), *ends = SLOT(segment, in_segment.read_ends);
+    bool is_to_end = upper_offset >= int_in(log, in_log.end_offset);
+    PyObject *start = PyDict_GetItemWithError(ends, offset);
+    PyObject *end = !start ? NULL : is_to_end ? SLOT(segment, in_segment.size) : look_up(ends, INT(upper_offset));
+    if (!end) return PyErr_Occurred() ? RAISED : DECLINED;
+    int64_t size = int_of(end) - int_of(start);
+    if (file == Py_None || size <= 0 || size > max_bytes) return DECLINED;
+    if (!(*slice = NAMED_TUPLE(broker.slice, Py_NewRef(file), Py_NewRef(start), INT(size)))) return RAISED;
+    if (mark_used(segment) < 0 ||
+        (is_to_end && remember_position(segment, SLOT(segment, in_segment.next_offset), end) < 0)) {
+        Py_CLEAR(*slice);
+        return RAISED;
+    }
+    return HANDLED;
+}

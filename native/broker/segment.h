@@ -1,0 +1,40 @@
+/* The active segment of a log; see `corral/kafka/log/segment.py`. */
+#ifndef CORRAL_SEGMENT_H
+#define CORRAL_SEGMENT_H
+
+#include "broker/broker_objects.h"
+#include "records/record_batch.h"
+
+static inline PyObject *active_segment(PyObject *log) { return SLOT(SLOT(log, in_log.segments), in_segments.active); }
+
+/* What the segment will be like after some more batches. */
+typedef struct {
+    int64_t size, unindexed_bytes, new_index_entries;
+} SegmentPlan;
+
+/* Returns false if the segment has to be opened or read first. */
+bool plan_segment(PyObject *segment, SegmentPlan *plan);
+
+/* Adds a batch to a plan. Returns false if the log may have to roll before it, or an index be saved. */
+bool plan_batch(PyObject *log, PyObject *segment, const RecordBatch *batch, SegmentPlan *plan);
+
+/* Writes at the end of the file. If that fails, Python writes again at the same position, and finds the reason. */
+Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size);
+
+/* Keeps a small write in memory: consumers and followers are about to read it. Returns -1 with an exception. */
+int keep_last_write(PyObject *segment, const uint8_t *data, Py_ssize_t size);
+
+/* Copies a `Slice` to memory. Returns false if the disk fails. */
+bool read_slice(PyObject *slice, uint8_t *out);
+
+/* `Segment.note`, for a batch that was planned and written. Returns -1 with an exception. */
+int note_in_segment(PyObject *log, PyObject *segment, const RecordBatch *batch);
+
+/* `Segment.was_read`: the batch with an offset begins at a position. Returns -1 with an exception. */
+int remember_position(PyObject *segment, PyObject *offset, PyObject *position);
+
+/* `PartitionLog.read` of records that exist, for a reader that continues where a recent read has ended and gets all of
+ * them. It needs no index and no system call. `*slice` is a new reference. */
+Outcome read_tail(PyObject *log, PyObject *offset, int64_t max_bytes, int64_t upper_offset, PyObject **slice);
+
+#endif

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs of others that the interop tests talk to, into .peers/ of the repository.
 # May be run again at any time: what is there already is left alone. Debian packages are only installed as root.
+# With --no-pip it leaves out what needs .venv, so that it can run while that is built.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -102,7 +103,6 @@ install_jars tools/peers/kafka-4/pom.xml "$peers/kafka-4"
 install_jars tools/peers/kafka-0.11/pom.xml "$peers/kafka-0.11"
 install_jars tools/peers/debezium/pom.xml "$peers/debezium"
 install_jars tools/peers/spark/pom.xml "$peers/spark-packages"
-install_spark 4.1.4
 install_go_modules
 install_program mysql-8.0 mysqld mysql-server=8.0.33
 install_program mysql-8.4 mysqld mysql-server=8.4.2
@@ -110,5 +110,7 @@ install_program mysql-9 mysqld mysql-server=9.6.0
 install_program mysql-5.7 mysqld mysql=5.7.20
 install_program seaweedfs weed seaweedfs
 install_program prometheus prometheus prometheus
+[[ "${1:-}" == --no-pip ]] && exit 0
+install_spark 4.1.4
 install_kerberos
 echo "peers.sh: everything is in $peers"

@@ -1,38 +1,28 @@
 /* The module `corral._native`. */
 #include "common/checksums.h"
 
-/* The same number stands in `corral/system/native.py`. To be raised in both
- * with each change of what Python sees: functions, arguments, results, and the
- * slots that are read. */
+/* The same number stands in `corral/system/native.py`. To be raised in both with each change of what Python sees:
+ * functions, arguments, results, and the slots that are read. */
 enum { INTERFACE = 16 };
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT,
     .m_name = "corral._native",
-    .m_doc = "The hottest loops of Corral. Everything here has its counterpart "
-             "in Python, which works without it.",
+    .m_doc = "The hottest loops of Corral. Everything here has its counterpart in Python, which works without it.",
     .m_size = -1,
 };
 
 PyMODINIT_FUNC PyInit__native(void) {
-  static int (*const parts[])(PyObject *) = {
-      add_answers,        add_append,        add_broker_objects,
-      add_clients,        add_disk,          add_fetch,
-      add_fetch_reader,   add_fetch_request, add_fetch_response,
-      add_fetch_sessions, add_fetcher,       add_flush,
-      add_forwarding,     add_key_offsets,   add_keyed_batch,
-      add_message_codec,  add_packets,       add_partition,
-      add_prepare,        add_produce,       add_quotas,
-      add_records,        add_recovery,      add_replay,
-      add_requests,       add_scan,          add_serving,
-      add_traffic,        add_tree,
-  };
-  PyObject *module =
-      prepare_checksums() < 0 ? NULL : PyModule_Create(&definition);
-  for (size_t i = 0; module && i < sizeof parts / sizeof *parts; i++)
-    if (parts[i](module) < 0)
-      Py_CLEAR(module);
-  if (module && PyModule_AddIntConstant(module, "INTERFACE", INTERFACE) < 0)
-    Py_CLEAR(module);
-  return module;
+    static int (*const parts[])(PyObject *) = {
+        add_answers,      add_append,        add_broker_objects, add_clients,        add_disk,     add_fetch,
+        add_fetch_reader, add_fetch_request, add_fetch_response, add_fetch_sessions, add_fetcher,  add_flush,
+        add_forwarding,   add_key_offsets,   add_keyed_batch,    add_message_codec,  add_packets,  add_partition,
+        add_prepare,      add_produce,       add_quotas,         add_records,        add_recovery, add_replay,
+        add_requests,     add_scan,          add_serving,        add_traffic,        add_tree,
+    };
+    PyObject *module = prepare_checksums() < 0 ? NULL : PyModule_Create(&definition);
+    for (size_t i = 0; module && i < sizeof parts / sizeof *parts; i++)
+        if (parts[i](module) < 0) Py_CLEAR(module);
+    if (module && PyModule_AddIntConstant(module, "INTERFACE", INTERFACE) < 0) Py_CLEAR(module);
+    return module;
 }

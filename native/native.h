@@ -1,5 +1,4 @@
-/* Shared by the files of the compiled module. Each function does what a method
- * in Python does, only faster. */
+/* Shared by the files of the compiled module. Each function does what a method in Python does, only faster. */
 #ifndef CORRAL_NATIVE_H
 #define CORRAL_NATIVE_H
 
@@ -10,82 +9,70 @@
 
 /* Numbers in messages and files are big-endian. */
 
-static inline uint16_t get16(const uint8_t *p) {
-  return (uint16_t)(p[0] << 8 | p[1]);
-}
+static inline uint16_t get16(const uint8_t *p) { return (uint16_t)(p[0] << 8 | p[1]); }
 
 static inline uint32_t get32(const uint8_t *p) {
-  return (uint32_t)p[0] << 24 | (uint32_t)p[1] << 16 | (uint32_t)p[2] << 8 |
-         p[3];
+    return (uint32_t)p[0] << 24 | (uint32_t)p[1] << 16 | (uint32_t)p[2] << 8 | p[3];
 }
 
-static inline uint64_t get64(const uint8_t *p) {
-  return (uint64_t)get32(p) << 32 | get32(p + 4);
-}
+static inline uint64_t get64(const uint8_t *p) { return (uint64_t)get32(p) << 32 | get32(p + 4); }
 
 static inline void put32(uint8_t *p, uint32_t value) {
-  p[0] = (uint8_t)(value >> 24);
-  p[1] = (uint8_t)(value >> 16);
-  p[2] = (uint8_t)(value >> 8);
-  p[3] = (uint8_t)value;
+    p[0] = (uint8_t)(value >> 24);
+    p[1] = (uint8_t)(value >> 16);
+    p[2] = (uint8_t)(value >> 8);
+    p[3] = (uint8_t)value;
 }
 
 static inline void put64(uint8_t *p, uint64_t value) {
-  put32(p, (uint32_t)(value >> 32));
-  put32(p + 4, (uint32_t)value);
+    put32(p, (uint32_t)(value >> 32));
+    put32(p + 4, (uint32_t)value);
 }
 
-/* Attributes in `__slots__` are read where they lie: looking them up would take
- * longer than the work itself. */
+/* Attributes in `__slots__` are read where they lie: looking them up would take longer than the work itself. */
 
 typedef struct {
-  const char *name;
-  Py_ssize_t offset;
+    const char *name;
+    Py_ssize_t offset;
 } Slot;
 
-/* Finds the offsets of slots in the objects of a class. Returns -1 with an
- * exception if one is missing. */
+/* Finds the offsets of slots in the objects of a class. Returns -1 with an exception if one is missing. */
 int find_slots(PyObject *type, Slot *slots, size_t count);
 
 /* For a struct that consists of slots. */
-#define FIND_SLOTS(type, slots)                                                \
-  find_slots(type, (Slot *)&(slots), sizeof(slots) / sizeof(Slot))
+#define FIND_SLOTS(type, slots) find_slots(type, (Slot *)&(slots), sizeof(slots) / sizeof(Slot))
 
 #define SLOT(object, slot) (*(PyObject **)((char *)(object) + (slot).offset))
 
-/* A number that is known to fit. `PyLong_AsLongLong` takes several times as
- * long for those above 30 bits. */
+/* A number that is known to fit. `PyLong_AsLongLong` takes several times as long for those above 30 bits. */
 static inline int64_t int_of(PyObject *number) {
 #if PY_VERSION_HEX >= 0x030C0000
-  if (PyLong_CheckExact(number) &&
-      PyUnstable_Long_IsCompact((PyLongObject *)number))
-    return PyUnstable_Long_CompactValue((PyLongObject *)number);
+    if (PyLong_CheckExact(number) && PyUnstable_Long_IsCompact((PyLongObject *)number))
+        return PyUnstable_Long_CompactValue((PyLongObject *)number);
 #else
-  if (PyLong_CheckExact(number) && Py_ABS(Py_SIZE(number)) <= 1)
-    return Py_SIZE(number) * (int64_t)((PyLongObject *)number)->ob_digit[0];
+    if (PyLong_CheckExact(number) && Py_ABS(Py_SIZE(number)) <= 1)
+        return Py_SIZE(number) * (int64_t)((PyLongObject *)number)->ob_digit[0];
 #endif
-  return (int64_t)PyLong_AsUnsignedLongLongMask(number);
+    return (int64_t)PyLong_AsUnsignedLongLongMask(number);
 }
 
 /* The number in a slot; `missing` if it is None or not set. */
 static inline int64_t number_in(PyObject *object, Slot slot, int64_t missing) {
-  PyObject *value = SLOT(object, slot);
-  return value && PyLong_Check(value) ? int_of(value) : missing;
+    PyObject *value = SLOT(object, slot);
+    return value && PyLong_Check(value) ? int_of(value) : missing;
 }
 
-/* Puts an object into a slot and takes the reference. Returns -1 if there is
- * none, because its maker has failed. */
+/* Puts an object into a slot and takes the reference. Returns -1 if there is none, because its maker has failed. */
 static inline int set_slot(PyObject *object, Slot slot, PyObject *value) {
-  if (!value)
-    return -1;
-  PyObject *old = SLOT(object, slot);
-  SLOT(object, slot) = value;
-  Py_XDECREF(old);
-  return 0;
+    if (!value) return -1;
+    PyObject *old = SLOT(object, slot);
+    SLOT(object, slot) = value;
+    Py_XDECREF(old);
+    return 0;
 }
 
 static inline int set_number(PyObject *object, Slot slot, int64_t value) {
-  return set_slot(object, slot, PyLong_FromLongLong(value));
+    return set_slot(object, slot, PyLong_FromLongLong(value));
 }
 
 /* A tuple that takes the references. NULL if one of them is. */

@@ -1,5 +1,4 @@
-/* CRC-32, which digests of the tree consist of, CRC-32C, which record batches
- * have, and Adler-32 of log entries. */
+/* CRC-32, which digests of the tree consist of, CRC-32C, which record batches have, and Adler-32 of log entries. */
 #include "common/checksums.h"
 
 #include <string.h>
@@ -12,31 +11,25 @@ static Tables for_crc32, for_crc32c;
 static PyObject *library_crc32, *library_adler32;
 
 static void fill(Tables tables, uint32_t polynomial) {
-  for (uint32_t i = 0; i < 256; i++) {
-    uint32_t crc = i;
-    for (int bit = 0; bit < 8; bit++)
-      crc = crc >> 1 ^ (crc & 1 ? polynomial : 0);
-    tables[0][i] = crc;
-  }
-  for (int table = 1; table < 8; table++)
-    for (int i = 0; i < 256; i++)
-      tables[table][i] =
-          tables[table - 1][i] >> 8 ^ tables[0][tables[table - 1][i] & 0xFF];
+    for (uint32_t i = 0; i < 256; i++) {
+        uint32_t crc = i;
+        for (int bit = 0; bit < 8; bit++) crc = crc >> 1 ^ (crc & 1 ? polynomial : 0);
+        tables[0][i] = crc;
+    }
+    for (int table = 1; table < 8; table++)
+        for (int i = 0; i < 256; i++)
+            tables[table][i] = tables[table - 1][i] >> 8 ^ tables[0][tables[table - 1][i] & 0xFF];
 }
 
 /* Eight bytes at a time. */
-static uint32_t by_tables(Tables t, uint32_t crc, const uint8_t *data,
-                          size_t size) {
-  for (; size >= 8; data += 8, size -= 8) {
-    crc ^= (uint32_t)data[0] | (uint32_t)data[1] << 8 |
-           (uint32_t)data[2] << 16 | (uint32_t)data[3] << 24;
-    crc = t[7][crc & 0xFF] ^ t[6][crc >> 8 & 0xFF] ^ t[5][crc >> 16 & 0xFF] ^
-          t[4][crc >> 24] ^ t[3][data[4]] ^ t[2][data[5]] ^ t[1][data[6]] ^
-          t[0][data[7]];
-  }
-  while (size--)
-    crc = crc >> 8 ^ t[0][(crc ^ *data++) & 0xFF];
-  return crc;
+static uint32_t by_tables(Tables t, uint32_t crc, const uint8_t *data, size_t size) {
+    for (; size >= 8; data += 8, size -= 8) {
+        crc ^= (uint32_t)data[0] | (uint32_t)data[1] << 8 | (uint32_t)data[2] << 16 | (uint32_t)data[3] << 24;
+        crc = t[7][crc & 0xFF] ^ t[6][crc >> 8 & 0xFF] ^ t[5][crc >> 16 & 0xFF] ^ t[4][crc >> 24] ^ t[3][data[4]] ^
+              t[2][data[5]] ^ t[1][data[6]] ^ t[0][data[7]];
+    }
+    while (size--) crc = crc >> 8 ^ t[0][(crc ^ *data++) & 0xFF];
+    return crc;
 }
 
 #if defined(__x86_64__)
@@ -48,127 +41,101 @@ enum { BLOCK_BYTES = 64 };
 
 #define FOR_PRODUCTS __attribute__((target("sse4.1,pclmul")))
 
-FOR_PRODUCTS static inline __m128i load(const uint8_t *data) {
-  return _mm_loadu_si128((const __m128i *)data);
+FOR_PRODUCTS static inline __m128i load(const uint8_t *data) { return _mm_loadu_si128((const __m128i *)data); }
+
+/* Moves 128 bits by the distance that the factors stand for, and adds the bits that stand there. */
+FOR_PRODUCTS static inline __m128i fold(__m128i bits, __m128i factors, __m128i next) {
+    __m128i low = _mm_clmulepi64_si128(bits, factors, 0x00), high = _mm_clmulepi64_si128(bits, factors, 0x11);
+    return _mm_xor_si128(_mm_xor_si128(low, high), next);
 }
 
-/* Moves 128 bits by the distance that the factors stand for, and adds the bits
- * that stand there. */
-FOR_PRODUCTS static inline __m128i fold(__m128i bits, __m128i factors,
-                                        __m128i next) {
-  __m128i low = _mm_clmulepi64_si128(bits, factors, 0x00),
-          high = _mm_clmulepi64_si128(bits, factors, 0x11);
-  return _mm_xor_si128(_mm_xor_si128(low, high), next);
+/* CRC-32 by carry-less products, as Intel describes it ("Fast CRC Computation for Generic Polynomials Using PCLMULQDQ
+ * Instruction", 2009), which also explains the factors. `size` is a multiple of 16, and at least 64. */
+FOR_PRODUCTS static uint32_t by_products(uint32_t crc, const uint8_t *data, size_t size) {
+    const __m128i by_512 = _mm_set_epi64x(0x1c6e41596, 0x154442bd4), by_128 = _mm_set_epi64x(0x0ccaa009e, 0x1751997d0);
+    const __m128i by_64 = _mm_set_epi64x(0, 0x163cd6124), polynomial = _mm_set_epi64x(0x1f7011641, 0x1db710641);
+    const __m128i halves = _mm_set_epi32(0, -1, 0, -1);
+    __m128i a = _mm_xor_si128(load(data), _mm_cvtsi32_si128((int)crc));
+    __m128i b = load(data + 16), c = load(data + 32), d = load(data + 48);
+    for (data += BLOCK_BYTES, size -= BLOCK_BYTES; size >= BLOCK_BYTES; data += BLOCK_BYTES, size -= BLOCK_BYTES) {
+        a = fold(a, by_512, load(data));
+        b = fold(b, by_512, load(data + 16));
+        c = fold(c, by_512, load(data + 32));
+        d = fold(d, by_512, load(data + 48));
+    }
+    a = fold(fold(fold(a, by_128, b), by_128, c), by_128, d);
+    for (; size; data += 16, size -= 16) a = fold(a, by_128, load(data));
+    /* From 128 bits to 64, and to the remainder of 32. */
+    a = _mm_xor_si128(_mm_srli_si128(a, 8), _mm_clmulepi64_si128(a, by_128, 0x10));
+    a = _mm_xor_si128(_mm_srli_si128(a, 4), _mm_clmulepi64_si128(_mm_and_si128(a, halves), by_64, 0x00));
+    b = _mm_and_si128(_mm_clmulepi64_si128(_mm_and_si128(a, halves), polynomial, 0x10), halves);
+    return (uint32_t)_mm_extract_epi32(_mm_xor_si128(a, _mm_clmulepi64_si128(b, polynomial, 0x00)), 1);
 }
 
-/* CRC-32 by carry-less products, as Intel describes it ("Fast CRC Computation
- * for Generic Polynomials Using PCLMULQDQ Instruction", 2009), which also
- * explains the factors. `size` is a multiple of 16, and at least 64. */
-FOR_PRODUCTS static uint32_t by_products(uint32_t crc, const uint8_t *data,
-                                         size_t size) {
-  const __m128i by_512 = _mm_set_epi64x(0x1c6e41596, 0x154442bd4),
-                by_128 = _mm_set_epi64x(0x0ccaa009e, 0x1751997d0);
-  const __m128i by_64 = _mm_set_epi64x(0, 0x163cd6124),
-                polynomial = _mm_set_epi64x(0x1f7011641, 0x1db710641);
-  const __m128i halves = _mm_set_epi32(0, -1, 0, -1);
-  __m128i a = _mm_xor_si128(load(data), _mm_cvtsi32_si128((int)crc));
-  __m128i b = load(data + 16), c = load(data + 32), d = load(data + 48);
-  for (data += BLOCK_BYTES, size -= BLOCK_BYTES; size >= BLOCK_BYTES;
-       data += BLOCK_BYTES, size -= BLOCK_BYTES) {
-    a = fold(a, by_512, load(data));
-    b = fold(b, by_512, load(data + 16));
-    c = fold(c, by_512, load(data + 32));
-    d = fold(d, by_512, load(data + 48));
-  }
-  a = fold(fold(fold(a, by_128, b), by_128, c), by_128, d);
-  for (; size; data += 16, size -= 16)
-    a = fold(a, by_128, load(data));
-  /* From 128 bits to 64, and to the remainder of 32. */
-  a = _mm_xor_si128(_mm_srli_si128(a, 8),
-                    _mm_clmulepi64_si128(a, by_128, 0x10));
-  a = _mm_xor_si128(
-      _mm_srli_si128(a, 4),
-      _mm_clmulepi64_si128(_mm_and_si128(a, halves), by_64, 0x00));
-  b = _mm_and_si128(
-      _mm_clmulepi64_si128(_mm_and_si128(a, halves), polynomial, 0x10), halves);
-  return (uint32_t)_mm_extract_epi32(
-      _mm_xor_si128(a, _mm_clmulepi64_si128(b, polynomial, 0x00)), 1);
-}
-
-__attribute__((target("sse4.2"))) static uint32_t
-by_instruction(uint32_t crc, const uint8_t *data, size_t size) {
-  uint64_t value = crc;
-  for (; size >= 8; data += 8, size -= 8) {
-    uint64_t word;
-    memcpy(&word, data, 8);
-    value = _mm_crc32_u64(value, word);
-  }
-  crc = (uint32_t)value;
-  while (size--)
-    crc = _mm_crc32_u8(crc, *data++);
-  return crc;
+__attribute__((target("sse4.2"))) static uint32_t by_instruction(uint32_t crc, const uint8_t *data, size_t size) {
+    uint64_t value = crc;
+    for (; size >= 8; data += 8, size -= 8) {
+        uint64_t word;
+        memcpy(&word, data, 8);
+        value = _mm_crc32_u64(value, word);
+    }
+    crc = (uint32_t)value;
+    while (size--) crc = _mm_crc32_u8(crc, *data++);
+    return crc;
 }
 #endif
 
 uint32_t crc32c(const uint8_t *data, size_t size) {
 #if defined(__x86_64__)
-  if (has_instruction)
-    return ~by_instruction(~0u, data, size);
+    if (has_instruction) return ~by_instruction(~0u, data, size);
 #endif
-  return ~by_tables(for_crc32c, ~0u, data, size);
+    return ~by_tables(for_crc32c, ~0u, data, size);
 }
 
 int extend_crc32(const uint8_t *data, size_t size, uint32_t *crc) {
 #if defined(__x86_64__)
-  if (has_products && size >= BLOCK_BYTES) {
-    size_t whole = size & ~(size_t)15;
-    *crc = ~by_products(~*crc, data, whole);
-    data += whole;
-    size -= whole;
-  }
+    if (has_products && size >= BLOCK_BYTES) {
+        size_t whole = size & ~(size_t)15;
+        *crc = ~by_products(~*crc, data, whole);
+        data += whole;
+        size -= whole;
+    }
 #endif
-  if (size < LONG_DATA) {
-    *crc = ~by_tables(for_crc32, ~*crc, data, size);
-    return 0;
-  }
-  /* The library's vector instructions are worth a call from here on. */
-  PyObject *view =
-      PyMemoryView_FromMemory((char *)data, (Py_ssize_t)size, PyBUF_READ);
-  PyObject *start = view ? PyLong_FromUnsignedLong(*crc) : NULL;
-  PyObject *args[] = {view, start},
-           *result =
-               start ? PyObject_Vectorcall(library_crc32, args, 2, NULL) : NULL;
-  Py_XDECREF(start);
-  Py_XDECREF(view);
-  if (!result)
-    return -1;
-  *crc = (uint32_t)PyLong_AsUnsignedLong(result);
-  Py_DECREF(result);
-  return PyErr_Occurred() ? -1 : 0;
+    if (size < LONG_DATA) {
+        *crc = ~by_tables(for_crc32, ~*crc, data, size);
+        return 0;
+    }
+    /* The library's vector instructions are worth a call from here on. */
+    PyObject *view = PyMemoryView_FromMemory((char *)data, (Py_ssize_t)size, PyBUF_READ);
+    PyObject *start = view ? PyLong_FromUnsignedLong(*crc) : NULL;
+    PyObject *args[] = {view, start}, *result = start ? PyObject_Vectorcall(library_crc32, args, 2, NULL) : NULL;
+    Py_XDECREF(start);
+    Py_XDECREF(view);
+    if (!result) return -1;
+    *crc = (uint32_t)PyLong_AsUnsignedLong(result);
+    Py_DECREF(result);
+    return PyErr_Occurred() ? -1 : 0;
 }
 
 int adler32_of(PyObject *data, uint32_t *checksum) {
-  PyObject *result = PyObject_CallOneArg(library_adler32, data);
-  if (!result)
-    return -1;
-  *checksum = (uint32_t)PyLong_AsUnsignedLong(result);
-  Py_DECREF(result);
-  return PyErr_Occurred() ? -1 : 0;
+    PyObject *result = PyObject_CallOneArg(library_adler32, data);
+    if (!result) return -1;
+    *checksum = (uint32_t)PyLong_AsUnsignedLong(result);
+    Py_DECREF(result);
+    return PyErr_Occurred() ? -1 : 0;
 }
 
 int prepare_checksums(void) {
-  fill(for_crc32, 0xEDB88320u);
-  fill(for_crc32c, 0x82F63B78u);
+    fill(for_crc32, 0xEDB88320u);
+    fill(for_crc32c, 0x82F63B78u);
 #if defined(__x86_64__)
-  has_instruction = __builtin_cpu_supports("sse4.2");
-  has_products =
-      __builtin_cpu_supports("sse4.1") && __builtin_cpu_supports("pclmul");
+    has_instruction = __builtin_cpu_supports("sse4.2");
+    has_products = __builtin_cpu_supports("sse4.1") && __builtin_cpu_supports("pclmul");
 #endif
-  PyObject *checksums = PyImport_ImportModule("corral.jute.checksums");
-  if (!checksums)
-    return -1;
-  library_crc32 = PyObject_GetAttrString(checksums, "crc32");
-  library_adler32 = PyObject_GetAttrString(checksums, "adler32");
-  Py_DECREF(checksums);
-  return library_crc32 && library_adler32 ? 0 : -1;
+    PyObject *checksums = PyImport_ImportModule("corral.jute.checksums");
+    if (!checksums) return -1;
+    library_crc32 = PyObject_GetAttrString(checksums, "crc32");
+    library_adler32 = PyObject_GetAttrString(checksums, "adler32");
+    Py_DECREF(checksums);
+    return library_crc32 && library_adler32 ? 0 : -1;
 }

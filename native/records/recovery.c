@@ -1,230 +1,181 @@
 /* The passes over a segment after a crash, without the GIL.
  *
- * Each function takes a descriptor, a position and the size of the segment. It
- * works for a bounded time, stops before anything unusual, and returns the
- * position from which Python goes on.
+ * Each function takes a descriptor, a position and the size of the segment. It works for a bounded time, stops before
+ * anything unusual, and returns the position from which Python goes on.
  */
 #include "records/records.h"
 #include "records/segment_reader.h"
 
-enum {
-  STEP_BYTES = 16 << 20,
-  STEP_ENTRIES = 1 << 16,
-  OFFSET_ENTRY = 8,
-  TIME_ENTRY = 12,
-  KEPT_BATCHES = 5
-};
+enum { STEP_BYTES = 16 << 20, STEP_ENTRIES = 1 << 16, OFFSET_ENTRY = 8, TIME_ENTRY = 12, KEPT_BATCHES = 5 };
 
 /* The most batches that a step can select. */
 static size_t step_entries(const SegmentReader *reader) {
-  long long most =
-      reader->end > reader->position
-          ? (reader->end - reader->position) / BATCH_HEADER_BYTES + 1
-          : 1;
-  return most < STEP_ENTRIES ? (size_t)most : STEP_ENTRIES;
+    long long most = reader->end > reader->position ? (reader->end - reader->position) / BATCH_HEADER_BYTES + 1 : 1;
+    return most < STEP_ENTRIES ? (size_t)most : STEP_ENTRIES;
 }
 
 /* `Segment.index` for each batch that `_Loading._check` would accept. */
 static PyObject *index_batches(PyObject *module, PyObject *args) {
-  (void)module;
-  SegmentReader reader = {0};
-  long long base, next, limit, interval, unindexed, largest, largest_offset,
-      indexed_time;
-  if (!PyArg_ParseTuple(args, "iLLLLLLL(LL)L", &reader.descriptor,
-                        &reader.position, &reader.end, &base, &next, &limit,
-                        &interval, &unindexed, &largest, &largest_offset,
-                        &indexed_time))
-    return NULL;
-  size_t capacity = step_entries(&reader), offset_count = 0, time_count = 0;
-  uint8_t *offsets = PyMem_RawMalloc(capacity * (OFFSET_ENTRY + TIME_ENTRY));
-  if (!offsets)
-    return PyErr_NoMemory();
-  uint8_t *times = offsets + capacity * OFFSET_ENTRY;
-  Py_BEGIN_ALLOW_THREADS;
-  StoredBatch batch;
-  for (int64_t done = 0; done < STEP_BYTES && offset_count < capacity &&
-                         read_stored_batch(&reader, &batch);
-       done += batch.size, reader.position += batch.size) {
-    if (batch.base_offset < next || batch.last_offset >= limit)
-      break;
-    if (batch.last_offset - base > INT32_MAX || reader.position > INT32_MAX)
-      break;
-    if (!reader.position || batch.max_timestamp > largest) {
-      largest = batch.max_timestamp;
-      largest_offset = batch.last_offset;
+    (void)module;
+    SegmentReader reader = {0};
+    long long base, next, limit, interval, unindexed, largest, largest_offset, indexed_time;
+    if (!PyArg_ParseTuple(args, "iLLLLLLL(LL)L", &reader.descriptor, &reader.position, &reader.end, &base, &next,
+                          &limit, &interval, &unindexed, &largest, &largest_offset, &indexed_time))
+        return NULL;
+    size_t capacity = step_entries(&reader), offset_count = 0, time_count = 0;
+    uint8_t *offsets = PyMem_RawMalloc(capacity * (OFFSET_ENTRY + TIME_ENTRY));
+    if (!offsets) return PyErr_NoMemory();
+    uint8_t *times = offsets + capacity * OFFSET_ENTRY;
+    Py_BEGIN_ALLOW_THREADS;
+    StoredBatch batch;
+    for (int64_t done = 0; done < STEP_BYTES && offset_count < capacity && read_stored_batch(&reader, &batch);
+         done += batch.size, reader.position += batch.size) {
+        if (batch.base_offset < next || batch.last_offset >= limit) break;
+        if (batch.last_offset - base > INT32_MAX || reader.position > INT32_MAX) break;
+        if (!reader.position || batch.max_timestamp > largest) {
+            largest = batch.max_timestamp;
+            largest_offset = batch.last_offset;
+        }
+        if (unindexed > interval) {
+            uint8_t *entry = offsets + offset_count++ * OFFSET_ENTRY;
+            put32(entry, (uint32_t)(batch.last_offset - base));
+            put32(entry + 4, (uint32_t)reader.position);
+            if (largest > indexed_time) {
+                entry = times + time_count++ * TIME_ENTRY;
+                put64(entry, (uint64_t)(indexed_time = largest));
+                put32(entry + 8, (uint32_t)(largest_offset - base));
+            }
+            unindexed = 0;
+        }
+        unindexed += batch.size;
+        next = batch.last_offset + 1;
     }
-    if (unindexed > interval) {
-      uint8_t *entry = offsets + offset_count++ * OFFSET_ENTRY;
-      put32(entry, (uint32_t)(batch.last_offset - base));
-      put32(entry + 4, (uint32_t)reader.position);
-      if (largest > indexed_time) {
-        entry = times + time_count++ * TIME_ENTRY;
-        put64(entry, (uint64_t)(indexed_time = largest));
-        put32(entry + 8, (uint32_t)(largest_offset - base));
-      }
-      unindexed = 0;
-    }
-    unindexed += batch.size;
-    next = batch.last_offset + 1;
-  }
-  close_reader(&reader);
-  Py_END_ALLOW_THREADS;
-  PyObject *result = Py_BuildValue(
-      "LLL(LL)y#y#", reader.position, next, unindexed, largest, largest_offset,
-      offsets, (Py_ssize_t)(offset_count * OFFSET_ENTRY), times,
-      (Py_ssize_t)(time_count * TIME_ENTRY));
-  PyMem_RawFree(offsets);
-  return result;
+    close_reader(&reader);
+    Py_END_ALLOW_THREADS;
+    PyObject *result =
+        Py_BuildValue("LLL(LL)y#y#", reader.position, next, unindexed, largest, largest_offset, offsets,
+                      (Py_ssize_t)(offset_count * OFFSET_ENTRY), times, (Py_ssize_t)(time_count * TIME_ENTRY));
+    PyMem_RawFree(offsets);
+    return result;
 }
 
 static PyObject *skip_leader_epoch(PyObject *module, PyObject *args) {
-  (void)module;
-  SegmentReader reader = {0};
-  long long epoch;
-  if (!PyArg_ParseTuple(args, "iLLL", &reader.descriptor, &reader.position,
-                        &reader.end, &epoch))
-    return NULL;
-  Py_BEGIN_ALLOW_THREADS;
-  StoredBatch batch;
-  while (read_header(&reader, &batch) &&
-         (int32_t)get32(batch.data + BATCH_LEADER_EPOCH_AT) <= epoch)
-    reader.position += batch.size;
-  close_reader(&reader);
-  Py_END_ALLOW_THREADS;
-  return PyLong_FromLongLong(reader.position);
+    (void)module;
+    SegmentReader reader = {0};
+    long long epoch;
+    if (!PyArg_ParseTuple(args, "iLLL", &reader.descriptor, &reader.position, &reader.end, &epoch)) return NULL;
+    Py_BEGIN_ALLOW_THREADS;
+    StoredBatch batch;
+    while (read_header(&reader, &batch) && (int32_t)get32(batch.data + BATCH_LEADER_EPOCH_AT) <= epoch)
+        reader.position += batch.size;
+    close_reader(&reader);
+    Py_END_ALLOW_THREADS;
+    return PyLong_FromLongLong(reader.position);
 }
 
 /* A batch that Python has to replay: its position and its header. */
 typedef struct {
-  uint8_t position[8], header[BATCH_HEADER_BYTES];
+    uint8_t position[8], header[BATCH_HEADER_BYTES];
 } Selected;
 
-/* The latest batches of a producer that have one epoch, and are all in one
- * transaction or all in none. */
+/* The latest batches of a producer that have one epoch, and are all in one transaction or all in none. */
 typedef struct {
-  uint64_t id_plus_one; /* 0: the slot is free */
-  uint32_t kind;        /* 0 after a control batch */
-  uint32_t followers;   /* the batches after the first one, which may begin a
-                           transaction and always stays */
-  uint16_t latest[KEPT_BATCHES];
+    uint64_t id_plus_one; /* 0: the slot is free */
+    uint32_t kind;        /* 0 after a control batch */
+    uint32_t followers;   /* the batches after the first one, which may begin a transaction and always stays */
+    uint16_t latest[KEPT_BATCHES];
 } Run;
 
 static Run *run_of(Run *runs, size_t mask, uint64_t producer_id) {
-  size_t at = (size_t)(producer_id * 0x9E3779B97F4A7C15u >> 32) & mask;
-  while (runs[at].id_plus_one && runs[at].id_plus_one != producer_id + 1)
-    at = (at + 1) & mask;
-  runs[at].id_plus_one = producer_id + 1;
-  return &runs[at];
+    size_t at = (size_t)(producer_id * 0x9E3779B97F4A7C15u >> 32) & mask;
+    while (runs[at].id_plus_one && runs[at].id_plus_one != producer_id + 1) at = (at + 1) & mask;
+    runs[at].id_plus_one = producer_id + 1;
+    return &runs[at];
 }
 
-/* Where a batch goes: in the place of one that the producer's state would have
- * forgotten by now, or at the end. */
+/* Where a batch goes: in the place of one that the producer's state would have forgotten by now, or at the end. */
 static size_t place_of(Run *run, const StoredBatch *batch, size_t *count) {
-  uint32_t epoch = get16(batch->data + BATCH_PRODUCER_EPOCH_AT);
-  uint32_t kind =
-      batch->attributes & BATCH_CONTROL
-          ? 0
-          : epoch << 8 | (batch->attributes & BATCH_TRANSACTIONAL) | 1;
-  if (!kind || kind != run->kind) {
-    run->kind = kind;
-    run->followers = 0;
-    return (*count)++;
-  }
-  uint16_t *place = &run->latest[run->followers % KEPT_BATCHES];
-  if (run->followers++ < KEPT_BATCHES)
-    *place = (uint16_t)(*count)++;
-  return *place;
+    uint32_t epoch = get16(batch->data + BATCH_PRODUCER_EPOCH_AT);
+    uint32_t kind = batch->attributes & BATCH_CONTROL ? 0 : epoch << 8 | (batch->attributes & BATCH_TRANSACTIONAL) | 1;
+    if (!kind || kind != run->kind) {
+        run->kind = kind;
+        run->followers = 0;
+        return (*count)++;
+    }
+    uint16_t *place = &run->latest[run->followers % KEPT_BATCHES];
+    if (run->followers++ < KEPT_BATCHES) *place = (uint16_t)(*count)++;
+    return *place;
 }
 
-static int by_position(const void *first, const void *second) {
-  return memcmp(first, second, 8);
-}
+static int by_position(const void *first, const void *second) { return memcmp(first, second, 8); }
 
 static PyObject *select_producer_batches(PyObject *module, PyObject *args) {
-  (void)module;
-  SegmentReader reader = {0};
-  if (!PyArg_ParseTuple(args, "iLL", &reader.descriptor, &reader.position,
-                        &reader.end))
-    return NULL;
-  size_t capacity = step_entries(&reader), count = 0, slots = 1;
-  while (slots < 2 * capacity)
-    slots *= 2;
-  Selected *selected = PyMem_RawMalloc(capacity * sizeof *selected);
-  Run *runs = PyMem_RawCalloc(slots, sizeof *runs);
-  PyObject *result;
-  if (selected && runs) {
-    Py_BEGIN_ALLOW_THREADS;
-    for (StoredBatch batch; count < capacity && read_header(&reader, &batch);
-         reader.position += batch.size) {
-      uint64_t producer_id = get64(batch.data + BATCH_PRODUCER_ID_AT);
-      if (producer_id > INT64_MAX)
-        continue;
-      Selected *entry = &selected[place_of(run_of(runs, slots - 1, producer_id),
-                                           &batch, &count)];
-      put64(entry->position, (uint64_t)reader.position);
-      memcpy(entry->header, batch.data, BATCH_HEADER_BYTES);
+    (void)module;
+    SegmentReader reader = {0};
+    if (!PyArg_ParseTuple(args, "iLL", &reader.descriptor, &reader.position, &reader.end)) return NULL;
+    size_t capacity = step_entries(&reader), count = 0, slots = 1;
+    while (slots < 2 * capacity) slots *= 2;
+    Selected *selected = PyMem_RawMalloc(capacity * sizeof *selected);
+    Run *runs = PyMem_RawCalloc(slots, sizeof *runs);
+    PyObject *result;
+    if (selected && runs) {
+        Py_BEGIN_ALLOW_THREADS;
+        for (StoredBatch batch; count < capacity && read_header(&reader, &batch); reader.position += batch.size) {
+            uint64_t producer_id = get64(batch.data + BATCH_PRODUCER_ID_AT);
+            if (producer_id > INT64_MAX) continue;
+            Selected *entry = &selected[place_of(run_of(runs, slots - 1, producer_id), &batch, &count)];
+            put64(entry->position, (uint64_t)reader.position);
+            memcpy(entry->header, batch.data, BATCH_HEADER_BYTES);
+        }
+        qsort(selected, count, sizeof *selected, by_position);
+        close_reader(&reader);
+        Py_END_ALLOW_THREADS;
+        result = Py_BuildValue("Ly#", reader.position, selected, (Py_ssize_t)(count * sizeof *selected));
+    } else {
+        result = PyErr_NoMemory();
     }
-    qsort(selected, count, sizeof *selected, by_position);
-    close_reader(&reader);
-    Py_END_ALLOW_THREADS;
-    result = Py_BuildValue("Ly#", reader.position, selected,
-                           (Py_ssize_t)(count * sizeof *selected));
-  } else {
-    result = PyErr_NoMemory();
-  }
-  PyMem_RawFree(selected);
-  PyMem_RawFree(runs);
-  return result;
+    PyMem_RawFree(selected);
+    PyMem_RawFree(runs);
+    return result;
 }
 
 static bool has_right_timestamp(const StoredBatch *batch) {
-  int32_t count = (int32_t)get32(batch->data + BATCH_RECORD_COUNT_AT);
-  if (batch->attributes & BATCH_LOG_APPEND_TIME || !count)
-    return true;
-  Summary summary;
-  return !(batch->attributes & BATCH_CODEC_MASK) &&
-         summarize(batch->data + BATCH_HEADER_BYTES, batch->data + batch->size,
-                   count, (int64_t)get64(batch->data + BATCH_BASE_TIMESTAMP_AT),
-                   &summary) &&
-         summary.largest_timestamp == batch->max_timestamp;
+    int32_t count = (int32_t)get32(batch->data + BATCH_RECORD_COUNT_AT);
+    if (batch->attributes & BATCH_LOG_APPEND_TIME || !count) return true;
+    Summary summary;
+    return !(batch->attributes & BATCH_CODEC_MASK) &&
+           summarize(batch->data + BATCH_HEADER_BYTES, batch->data + batch->size, count,
+                     (int64_t)get64(batch->data + BATCH_BASE_TIMESTAMP_AT), &summary) &&
+           summary.largest_timestamp == batch->max_timestamp;
 }
 
 /* The usual case of `check_next` in `corral/kafka/log/checked_times.py`. */
 static PyObject *skip_right_timestamps(PyObject *module, PyObject *args) {
-  (void)module;
-  SegmentReader reader = {0};
-  long long until, largest;
-  if (!PyArg_ParseTuple(args, "iLLLL", &reader.descriptor, &reader.position,
-                        &reader.end, &until, &largest))
-    return NULL;
-  Py_BEGIN_ALLOW_THREADS;
-  for (StoredBatch batch;
-       reader.position < until && read_stored_batch(&reader, &batch) &&
-       has_right_timestamp(&batch);
-       reader.position += batch.size)
-    if (batch.max_timestamp > largest)
-      largest = batch.max_timestamp;
-  close_reader(&reader);
-  Py_END_ALLOW_THREADS;
-  return Py_BuildValue("LL", reader.position, largest);
+    (void)module;
+    SegmentReader reader = {0};
+    long long until, largest;
+    if (!PyArg_ParseTuple(args, "iLLLL", &reader.descriptor, &reader.position, &reader.end, &until, &largest))
+        return NULL;
+    Py_BEGIN_ALLOW_THREADS;
+    for (StoredBatch batch;
+         reader.position < until && read_stored_batch(&reader, &batch) && has_right_timestamp(&batch);
+         reader.position += batch.size)
+        if (batch.max_timestamp > largest) largest = batch.max_timestamp;
+    close_reader(&reader);
+    Py_END_ALLOW_THREADS;
+    return Py_BuildValue("LL", reader.position, largest);
 }
 
 static PyMethodDef methods[] = {
     {"index_batches", index_batches, METH_VARARGS,
-     "Check batches and compute their index entries: see "
-     "`Segment.index_intact`."},
+     "Check batches and compute their index entries: see `Segment.index_intact`."},
     {"skip_leader_epoch", skip_leader_epoch, METH_VARARGS,
-     "The position after the batches whose leader epoch is at most the given "
-     "one."},
+     "The position after the batches whose leader epoch is at most the given one."},
     {"select_producer_batches", select_producer_batches, METH_VARARGS,
-     "The position reached, and position and header of each batch that the "
-     "state of producers depends on."},
+     "The position reached, and position and header of each batch that the state of producers depends on."},
     {"skip_right_timestamps", skip_right_timestamps, METH_VARARGS,
-     "The position after the batches whose headers have the largest timestamp "
-     "of their records, and that timestamp."},
+     "The position after the batches whose headers have the largest timestamp of their records, and that timestamp."},
     {NULL},
 };
 
-int add_recovery(PyObject *module) {
-  return PyModule_AddFunctions(module, methods);
-}
+int add_recovery(PyObject *module) { return PyModule_AddFunctions(module, methods); }

@@ -4,26 +4,23 @@
 
 #include "native.h"
 
-/* What writes that are prepared together share. All objects are borrowed from
- * the pipeline, which lives longer. */
+/* What writes that are prepared together share. All objects are borrowed from the pipeline, which lives longer. */
 typedef struct {
-  PyObject *preparer, *states, *tree;
-  PyObject
-      *under_way; /* the generations of `PendingStates`, as a tuple; owned */
-  PyObject *session_id;
-  int64_t session;
-  bool has_digests;
-  uint64_t digest;
+    PyObject *preparer, *states, *tree;
+    PyObject *under_way; /* the generations of `PendingStates`, as a tuple; owned */
+    PyObject *session_id;
+    int64_t session;
+    bool has_digests;
+    uint64_t digest;
 } Preparing;
 
 /* Fields of the header of a transaction. */
 typedef struct {
-  int64_t zxid, time_ms;
-  int32_t xid, op;
+    int64_t zxid, time_ms;
+    int32_t xid, op;
 } Head;
 
-/* Returns 1 if plain writes can be prepared here, 0 if Python has to, -1 with
- * an exception. */
+/* Returns 1 if plain writes can be prepared here, 0 if Python has to, -1 with an exception. */
 int begin_preparing(Preparing *preparing, PyObject *preparer);
 
 /* The same for a session, whose writes follow. */
@@ -32,12 +29,11 @@ int prepare_for(Preparing *preparing, PyObject *session_id);
 /* Stores the digest that the tree will have. */
 int end_preparing(Preparing *preparing);
 
-/* Does what `Preparer.prepare` does. Returns 1 with the effect and the entry
- * for the log, as new references; 0 if Python has to prepare the request, and
- * nothing was changed; -1 with an exception. `body` is the request after its
+/* Does what `Preparer.prepare` does. Returns 1 with the effect and the entry for the log, as new references; 0 if
+ * Python has to prepare the request, and nothing was changed; -1 with an exception. `body` is the request after its
  * header. */
-int prepare(Preparing *preparing, const Head *head, const uint8_t *body,
-            Py_ssize_t size, PyObject **effect, PyObject **entry);
+int prepare(Preparing *preparing, const Head *head, const uint8_t *body, Py_ssize_t size, PyObject **effect,
+            PyObject **entry);
 
 /* Whether an encoded ACL lets everybody do everything. */
 bool is_open_acl(PyObject *encoded);

@@ -26,42 +26,32 @@ struct ConnectionSlots in_connection = {
     {"_answered_at_once"},
     {"_waiting_bytes"},
 };
-struct SessionSlots in_session = {
-    {"id"}, {"local"}, {"owner"}, {"timeout_ms"}, {"bucket_ms"}};
-struct PipelineSlots in_pipeline = {
-    {"zxid"},      {"preparer"},      {"tree"},       {"clock"},
-    {"dirty"},     {"outstanding"},   {"watches"},    {"_commitment"},
-    {"_gathered"}, {"_transactions"}, {"_batch_min"}, {"_is_commit_due"}};
-struct StatsSlots in_stats = {{"packets_received"}, {"packets_sent"},
-                              {"bytes_received"},   {"bytes_sent"},
-                              {"latency"},          {"read_latency"},
-                              {"reply_sizes"},      {"answered_at_once"}};
+struct SessionSlots in_session = {{"id"}, {"local"}, {"owner"}, {"timeout_ms"}, {"bucket_ms"}};
+struct PipelineSlots in_pipeline = {{"zxid"},      {"preparer"},      {"tree"},       {"clock"},
+                                    {"dirty"},     {"outstanding"},   {"watches"},    {"_commitment"},
+                                    {"_gathered"}, {"_transactions"}, {"_batch_min"}, {"_is_commit_due"}};
+struct StatsSlots in_stats = {{"packets_received"}, {"packets_sent"}, {"bytes_received"}, {"bytes_sent"},
+                              {"latency"},          {"read_latency"}, {"reply_sizes"},    {"answered_at_once"}};
 
 PyTypeObject *connection_type, *pipeline_type, *stats_type, *tracker_type;
 
 static PyObject *use_serving_classes(PyObject *module, PyObject *args) {
-  (void)module;
-  PyObject *connection, *pipeline, *session, *stats, *tracker;
-  if (!PyArg_ParseTuple(args, "OOOOO", &connection, &pipeline, &session, &stats,
-                        &tracker))
-    return NULL;
-  if (FIND_SLOTS(connection, in_connection) ||
-      FIND_SLOTS(pipeline, in_pipeline) || FIND_SLOTS(session, in_session) ||
-      FIND_SLOTS(stats, in_stats))
-    return NULL;
-  connection_type = (PyTypeObject *)Py_NewRef(connection);
-  pipeline_type = (PyTypeObject *)Py_NewRef(pipeline);
-  stats_type = (PyTypeObject *)Py_NewRef(stats);
-  tracker_type = (PyTypeObject *)Py_NewRef(tracker);
-  Py_RETURN_NONE;
+    (void)module;
+    PyObject *connection, *pipeline, *session, *stats, *tracker;
+    if (!PyArg_ParseTuple(args, "OOOOO", &connection, &pipeline, &session, &stats, &tracker)) return NULL;
+    if (FIND_SLOTS(connection, in_connection) || FIND_SLOTS(pipeline, in_pipeline) || FIND_SLOTS(session, in_session) ||
+        FIND_SLOTS(stats, in_stats))
+        return NULL;
+    connection_type = (PyTypeObject *)Py_NewRef(connection);
+    pipeline_type = (PyTypeObject *)Py_NewRef(pipeline);
+    stats_type = (PyTypeObject *)Py_NewRef(stats);
+    tracker_type = (PyTypeObject *)Py_NewRef(tracker);
+    Py_RETURN_NONE;
 }
 
 static PyMethodDef methods[] = {
-    {"use_serving_classes", use_serving_classes, METH_VARARGS,
-     "Tell the module the classes that serve clients."},
+    {"use_serving_classes", use_serving_classes, METH_VARARGS, "Tell the module the classes that serve clients."},
     {NULL},
 };
 
-int add_serving(PyObject *module) {
-  return PyModule_AddFunctions(module, methods);
-}
+int add_serving(PyObject *module) { return PyModule_AddFunctions(module, methods); }

@@ -1,5 +1,4 @@
-/* Znodes in memory: the classes of `corral/zookeeper/tree`, and the layout of
- * what they hold. */
+/* Znodes in memory: the classes of `corral/zookeeper/tree`, and the layout of what they hold. */
 #ifndef CORRAL_TREE_H
 #define CORRAL_TREE_H
 
@@ -10,97 +9,80 @@
 /* Codes of operations, in requests and in transactions. */
 enum { CREATE = 1, DELETE = 2, GET_DATA = 4, SET_DATA = 5, CREATE2 = 15 };
 
-/* The body of a znode: length of the data, data, stat. Positions in the stat:
- */
+/* The body of a znode: length of the data, data, stat. Positions in the stat: */
 enum {
-  CZXID = 0,
-  MZXID = 8,
-  CTIME_AT = 16,
-  MTIME_AT = 24,
-  VERSION_AT = 32,
-  CVERSION = 36,
-  AVERSION = 40,
-  OWNER = 44,
-  DATA_LENGTH = 52,
-  CHILD_COUNT = 56,
-  PZXID = 60,
-  STAT_BYTES = 68,
+    CZXID = 0,
+    MZXID = 8,
+    CTIME_AT = 16,
+    MTIME_AT = 24,
+    VERSION_AT = 32,
+    CVERSION = 36,
+    AVERSION = 40,
+    OWNER = 44,
+    DATA_LENGTH = 52,
+    CHILD_COUNT = 56,
+    PZXID = 60,
+    STAT_BYTES = 68,
 };
 
 enum { OPEN_ACL_ID = -1 };
 
 extern struct NodeSlots {
-  Slot acl, body, children, crc, digest;
+    Slot acl, body, children, crc, digest;
 } in_node;
 
 extern struct ChildrenSlots {
-  Slot cversion, listing, paths, pzxid, stale;
+    Slot cversion, listing, paths, pzxid, stale;
 } in_children;
 
 extern struct TreeSlots {
-  Slot nodes, sessions, ephemerals, special_owners, has_quotas, last_zxid,
-      digest, data_size, keeps_digest, notes_changes, changes, reads, writes;
+    Slot nodes, sessions, ephemerals, special_owners, has_quotas, last_zxid, digest, data_size, keeps_digest,
+        notes_changes, changes, reads, writes;
 } in_tree;
 
-static inline uint8_t *bytes_of(PyObject *bytes) {
-  return (uint8_t *)PyBytes_AS_STRING(bytes);
-}
+static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_STRING(bytes); }
 
 /* The stat at the end of a body. */
-static inline uint8_t *stat_of(PyObject *body) {
-  return bytes_of(body) + PyBytes_GET_SIZE(body) - STAT_BYTES;
-}
+static inline uint8_t *stat_of(PyObject *body) { return bytes_of(body) + PyBytes_GET_SIZE(body) - STAT_BYTES; }
 
-static inline Py_ssize_t data_bytes(PyObject *body) {
-  return PyBytes_GET_SIZE(body) - 4 - STAT_BYTES;
-}
+static inline Py_ssize_t data_bytes(PyObject *body) { return PyBytes_GET_SIZE(body) - 4 - STAT_BYTES; }
 
-/* What `Znode.refreshed` returns, as a borrowed reference. NULL with an
- * exception. */
+/* What `Znode.refreshed` returns, as a borrowed reference. NULL with an exception. */
 PyObject *refreshed(PyObject *node);
 
-/* Whether Python does everything about a znode, because it may be one of the
- * configuration or of a quota. */
+/* Whether Python does everything about a znode, because it may be one of the configuration or of a quota. */
 static inline bool is_special(const uint8_t *path, Py_ssize_t size) {
-  return size >= 10 && !memcmp(path, "/zookeeper", 10);
+    return size >= 10 && !memcmp(path, "/zookeeper", 10);
 }
 
 static inline bool is_ascii(const uint8_t *text, Py_ssize_t size) {
-  for (Py_ssize_t i = 0; i < size; i++)
-    if (text[i] >= 0x80)
-      return false;
-  return true;
+    for (Py_ssize_t i = 0; i < size; i++)
+        if (text[i] >= 0x80) return false;
+    return true;
 }
 
-/* The length of a path before its last slash; -1 if it has none. If it is 1,
- * the path begins with two slashes, and its parent would be the root under its
- * second name: Python refuses that. */
+/* The length of a path before its last slash; -1 if it has none. If it is 1, the path begins with two slashes, and its
+ * parent would be the root under its second name: Python refuses that. */
 static inline Py_ssize_t last_slash(const uint8_t *path, Py_ssize_t size) {
-  while (--size >= 0 && path[size] != '/')
-    ;
-  return size;
+    while (--size >= 0 && path[size] != '/');
+    return size;
 }
 
-/* Counts an access to a znode, as `count_bytes` in `tree/traffic.py` does;
- * nothing if `traffic` is None. */
-int count_bytes(PyObject *traffic, const uint8_t *path, Py_ssize_t path_size,
-                int64_t size);
+/* Counts an access to a znode, as `count_bytes` in `tree/traffic.py` does; nothing if `traffic` is None. */
+int count_bytes(PyObject *traffic, const uint8_t *path, Py_ssize_t path_size, int64_t size);
 
 /* Fills in the stat of a new znode. */
-void make_stat(uint8_t *stat, int64_t zxid, int64_t time_ms, int64_t owner,
-               uint32_t data_size);
+void make_stat(uint8_t *stat, int64_t zxid, int64_t time_ms, int64_t owner, uint32_t data_size);
 
-/* The stored owner of a znode, which also marks containers; see
- * `DataTree.raw_owner`. */
+/* The stored owner of a znode, which also marks containers; see `DataTree.raw_owner`. */
 int64_t owner_of(PyObject *tree, PyObject *path, PyObject *body);
 
 bool is_tree(PyObject *object);
 
 extern PyObject *empty_bytes, *root_bytes;
 
-/* These do what the methods `put`, `add` and `remove` of `DataTree` do, but
- * note no changes for watchers. The ACLs must be open, and the znode must be
- * neither special nor a container nor have a time to live. */
+/* These do what the methods `put`, `add` and `remove` of `DataTree` do, but note no changes for watchers. The ACLs must
+ * be open, and the znode must be neither special nor a container nor have a time to live. */
 int put_node(PyObject *tree, PyObject *path, PyObject *node, PyObject *body);
 int add_node(PyObject *tree, PyObject *effect);
 int remove_node(PyObject *tree, PyObject *effect);

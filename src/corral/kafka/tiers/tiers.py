@@ -13,10 +13,11 @@ from corral.client import ClientClosedError, KeeperError
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.tiers.contents import TOPIC, topic_folder
 from corral.kafka.tiers.downloads import Downloads
+from corral.kafka.tiers.leader import ABANDONED_MS, TierLeader
 from corral.kafka.tiers.marker import MARKER_SEEN, MarkedStore
 from corral.kafka.tiers.stores import StoreError, open_store
 from corral.kafka.tiers.threads import Threads
-from corral.kafka.tiers.tier import ABANDONED_MS, Tier, TierContext
+from corral.kafka.tiers.tier import Tier, TierContext
 from corral.system.errors import StorageError
 from corral.system.metrics.rates import Rate
 
@@ -86,7 +87,7 @@ class Tiers:
         self._machine = machine
         self._replicas = replicas
         self._loop = loop
-        self._tiers: dict[PartitionKey, Tier] = {}
+        self._leaders: dict[PartitionKey, TierLeader] = {}
         """Also of partitions that this broker had, until their topics are deleted."""
         self._restoring: set[Partition] = set()
         """What this broker does not lead yet, because its files are lost."""
@@ -108,7 +109,7 @@ class Tiers:
         self._begin(self._ask("use the store", self._store.check))
 
     def __iter__(self) -> Iterator[Tier]:
-        return (tier for tier in self._tiers.values() if not tier.is_closed)
+        return (leader.tier for leader in self._leaders.values() if not leader.tier.is_closed)
 
     def configure(self, settings: TierSettings) -> None:
         """Use other limits from now on."""
@@ -117,24 +118,24 @@ class Tiers:
 
     def find(self, partition: Partition) -> Tier | None:
         """The old records of a partition, if its topic has tiered storage."""
-        tier = self._tiers.get((partition.topic, partition.index))
-        return tier if tier is not None and tier.partition is partition and not tier.is_closed else None
+        leader = self._leaders.get((partition.topic, partition.index))
+        return leader.tier if leader and leader.partition is partition and not leader.tier.is_closed else None
 
     # Work in the background
 
     def _schedule(self) -> asyncio.TimerHandle:
         return self._loop.call_later(self.settings.remote_log_manager_task_interval_ms / 1000, self._work)
 
-    def _work(self, rest: Iterator[Tier] | None = None) -> None:
+    def _work(self, rest: Iterator[TierLeader] | None = None) -> None:
         """Look after some partitions, and the rest of them after what clients have sent meanwhile."""
         if rest is None:
-            rest = iter(tuple(self))
+            rest = iter([leader for leader in self._leaders.values() if not leader.tier.is_closed])
             self._remove_unfinished_uploads()
             self._begin(self._note_marker())
         some = tuple(islice(rest, _PARTITIONS_AT_ONCE))
-        for tier in some:
-            if tier.partition.is_leader:
-                self._begin(tier.work())
+        for leader in some:
+            if leader.partition.is_leader:
+                self._begin(leader.work())
         self._timer = self._loop.call_soon(self._work, rest) if some else self._schedule()
 
     async def _note_marker(self) -> None:
@@ -181,10 +182,10 @@ class Tiers:
 
     def _leadership_changed(self, partition: Partition) -> None:
         key = partition.topic, partition.index
-        tier = self._tiers.get(key)
+        leader = self._leaders.get(key)
         if partition.is_closed:
-            if tier is not None:
-                tier.is_closed = True
+            if leader is not None:
+                leader.tier.is_closed = True
             return
         if partition.is_leader and self._lacks_files(partition):
             self._replicas.resign(partition)
@@ -194,12 +195,12 @@ class Tiers:
             return
         if not partition.log.config.remote_storage_enable or partition.topic_id == NO_UUID:
             return
-        if tier is None or tier.partition is not partition or tier.is_closed:
-            tier = self._tiers[key] = Tier(partition, self.context)
-            partition.old_records = tier
-        tier.leader_changed()
+        if leader is None or leader.partition is not partition or leader.tier.is_closed:
+            leader = self._leaders[key] = TierLeader(Tier(partition, self.context))
+            partition.old_records = leader.tier
+        leader.leader_changed()
         if partition.is_leader:
-            self._begin(tier.work())
+            self._begin(leader.work())
 
     def _lacks_files(self, partition: Partition) -> bool:
         """Whether the store may have records of a partition that begins without any on this broker."""
@@ -259,7 +260,7 @@ class Tiers:
         if self._announced:
             self._announced = {topic: known for topic, known in self._announced.items() if topic not in topic_ids}
         if deleted:
-            tiered = {topic for topic, _ in self._tiers}
+            tiered = {topic for topic, _ in self._leaders}
             self._announced.update((topic, topic_ids[topic]) for topic in deleted if topic in tiered)
 
     def _replica_deleted(self, topic: str) -> None:
@@ -268,9 +269,11 @@ class Tiers:
         if topic_id is None:
             return
         # The segments of an earlier topic with this name stay.
-        keys = [key for key, tier in self._tiers.items() if key[0] == topic and tier.partition.topic_id == topic_id]
+        keys = [
+            key for key, leader in self._leaders.items() if key[0] == topic and leader.partition.topic_id == topic_id
+        ]
         for key in keys:
-            tier = self._tiers.pop(key)
+            tier = self._leaders.pop(key).tier
             tier.is_closed = tier.is_deleted = True
         if keys:
             self._begin(self._delete_below(topic_folder(topic, topic_id), "the topic is deleted"))

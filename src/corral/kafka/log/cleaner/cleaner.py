@@ -19,7 +19,7 @@ from corral.system.disk.filesystem import remove_if_present
 from corral.system.errors import DiskError, StorageError, as_storage_error
 
 if TYPE_CHECKING:
-    from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.log.dirs.ports import Logs
     from corral.kafka.log.partition_log import PartitionLog
     from corral.system.clock import Clock
     from corral.system.workers import Worker
@@ -213,7 +213,7 @@ class Cleaning:
 class Cleaner:
     """Compacts one log at a time, in a thread of its own, so that syncs need not wait for it."""
 
-    def __init__(self, logs: LogManager, worker: Worker, clock: Clock) -> None:
+    def __init__(self, logs: Logs, worker: Worker, clock: Clock) -> None:
         self._logs = logs
         self._clock = clock
         self._worker = worker

@@ -12,26 +12,24 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.checkpoints import PARTITION_METADATA, encode_topic_id, read_topic_id
 from corral.kafka.log.cleaner.cleaner import Cleaner
-from corral.kafka.log.config import LONG_MAX, LogConfig
+from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.dirs.directory import (
     DELETE,
-    FUTURE,
-    KRAFT_METADATA,
     STRAY,
     LogDirectory,
     marked_name,
-    marked_partition,
     partition_of,
 )
+from corral.kafka.log.dirs.maintenance import Maintenance
 from corral.kafka.log.dirs.moves import Moves
 from corral.kafka.log.dirs.reloading import Reload
-from corral.kafka.log.dirs.schedule import Schedule, Steps
+from corral.kafka.log.dirs.schedule import Steps
+from corral.kafka.log.dirs.startup import KEPT, RecoveryProgress, scan
 from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
 from corral.kafka.log.files import OpenFiles
 from corral.kafka.log.loading import LastStop
 from corral.kafka.log.partition_log import PartitionLog
-from corral.kafka.log.retention import retain
 from corral.kafka.log.settings import ManagerSettings
 from corral.kafka.log.trash import Trash
 from corral.system.disk.filesystem import replace_file
@@ -48,15 +46,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_PROGRESS_MS: Final = 5_000
-"""Between two messages about a long recovery."""
-_CHECK_MS: Final = 1_000
-"""How exactly ``flush.ms``, ``file.delete.delay.ms`` and the rate of moves are kept."""
-_SEGMENTS_PER_STEP: Final = 4
-"""Retention deletes this many segments in one step. Each has up to five files to rename."""
 _RETRY_S: Final = 0.5
 """Pause before a job is repeated that lacked file descriptors or memory."""
-_KEPT: Final = "The broker never deletes it. `corral recover` makes a topic of it again"
 
 
 class CordonedError(StorageError):
@@ -96,8 +87,6 @@ class LogManager:
         )
         self._logs: dict[PartitionKey, PartitionLog] = {}
         self._trash = Trash(self._filesystem, self._machine.clock)
-        self._flushing: dict[PartitionLog, bool] = {}
-        """Logs that are being synced. True: more was written meanwhile that has to be synced, too."""
         self.on_flushed: Callable[[PartitionLog], None] | None = None
         """Called when more of a log may be acknowledged because it is on the disk now."""
         self.on_shortened: Callable[[PartitionLog], None] | None = None
@@ -114,9 +103,8 @@ class LogManager:
         self._unfinished_moves: list[tuple[PartitionKey, LogDirectory, Path]] = []
         self._wanted_directories: dict[PartitionKey, LogDirectory] = {}
         """For partitions that this broker does not have yet."""
-        self._schedule = Schedule()
+        self._maintenance = Maintenance(self, self._trash, self._machine.clock)
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._timer: asyncio.TimerHandle | None = None
         self._workers: dict[LogDirectory, Worker] = {}
         self._cleaner: Cleaner | None = None
         self._checker: TimestampChecker | None = None
@@ -150,41 +138,15 @@ class LogManager:
             raise error or StorageError("there is no log directory", Path())
 
     def _load_logs(self, directory: LogDirectory) -> None:
-        clock = self._machine.clock
-        names = []
-        for path in directory.path.iterdir():
-            if marked_partition(path.name, DELETE) is not None:
-                log.info("Deleting %s, which was marked for deletion before this start", path)
-                self._trash.add([path])
-            elif (moving := marked_partition(path.name, FUTURE)) is not None:
-                self._unfinished_moves.append((moving, directory, path))
-            elif marked_partition(path.name, STRAY) is not None:
-                log.warning("%s is a log that was set aside. %s", path, _KEPT)
-            elif path.name == KRAFT_METADATA:
-                log.info("%s is the metadata log of a KRaft node. It stays as it is", path)
-            elif (partition := partition_of(path.name)) is not None and path.is_dir():
-                names.append((partition, path))
-        checked = opened_count = 0
-        told_ms = clock.monotonic_ms()
-
-        def progress(size: int) -> None:
-            nonlocal checked, told_ms
-            checked += size
-            if clock.monotonic_ms() - told_ms >= _PROGRESS_MS:
-                told_ms = clock.monotonic_ms()
-                log.info(
-                    "Recovering %s: %d of %d logs opened, %d MB checked",
-                    directory.path,
-                    opened_count,
-                    len(names),
-                    checked // 1_000_000,
-                )
-
+        names, unfinished_moves, deleted = scan(directory.path)
+        self._trash.add(deleted)
+        self._unfinished_moves += [(key, directory, path) for key, path in unfinished_moves]
+        progress = RecoveryProgress(directory.path, len(names), self._machine.clock)
         for partition, path in names:
             other = self._logs.get(partition)
             last_stop = directory.last_stop(partition)
             try:
-                opened = self._open_log(directory, partition, path, last_stop, progress)
+                opened = self._open_log(directory, partition, path, last_stop, progress.checked)
             except DiskError:
                 raise
             except StorageError as error:
@@ -194,8 +156,7 @@ class LogManager:
             directory.restore(partition, opened)
             if other is not None:
                 self._choose(partition, other, opened)
-            opened_count += 1
-            progress(0)
+            progress.opened()
         if names:
             log.info("%s: %d logs are open", directory.path, len(names))
 
@@ -212,7 +173,7 @@ class LogManager:
             newer.directory,
             older.end_offset,
             aside,
-            _KEPT,
+            KEPT,
         )
 
     def _open_log(
@@ -243,25 +204,9 @@ class LogManager:
         self._cleaner = Cleaner(self, self._machine.worker("compaction", loop), self._machine.clock)
         self._checker = TimestampChecker(self._context, self._machine.worker("timestamp checks", loop))
         self._context.check_timestamps = self._checker.submit
-        self._context.flush_soon = self._flush_soon
+        self._context.flush_soon = self._maintenance.flush_soon
         self._context.discard = self._trash.add
-        settings = self.settings
-        now_ms = self._machine.clock.monotonic_ms()
-        later_ms = now_ms + settings.log_initial_task_delay_ms
-        high_watermarks_ms = settings.replica_high_watermark_checkpoint_interval_ms
-        for begin, period_ms, first_ms in (
-            (self._retain, settings.log_retention_check_interval_ms, later_ms),
-            (self._checkpoint, self._checkpoint_period_ms(), later_ms),
-            (self._checkpoint_high_watermarks, high_watermarks_ms, now_ms + high_watermarks_ms),
-            (self._flush_old, min(settings.log_flush_scheduler_interval_ms, _CHECK_MS), now_ms),
-            (self._expire_producers, settings.producer_id_expiration_check_interval_ms, later_ms),
-            (self._empty_trash, _CHECK_MS, now_ms),
-            (self._reload, _CHECK_MS, now_ms),
-        ):
-            self._schedule.add(begin, period_ms, first_ms)
-        self._schedule.add(
-            self._cleaner.choose, lambda: self.settings.log_cleaner_backoff_ms, now_ms + settings.log_cleaner_backoff_ms
-        )
+        self._maintenance.start(loop, self._reload, self._cleaner.choose)
         for key, directory, path in self._unfinished_moves:
             try:
                 self._restart_move(key, directory, path)
@@ -270,7 +215,7 @@ class LogManager:
         for _, each in self:
             if each.acknowledged_end < each.end_offset:
                 # The last program has ended before a sync. These records would stay unreadable until the next append.
-                self._flush_soon(each)
+                self._maintenance.flush_soon(each)
         self.advance()
 
     def _restart_move(self, key: PartitionKey, directory: LogDirectory, copy: Path) -> None:
@@ -279,32 +224,15 @@ class LogManager:
         if original is None or read_topic_id(copy / PARTITION_METADATA) not in (None, topic_id_of(original)):
             aside = copy.with_name(marked_name(key, STRAY))
             self._filesystem.rename(copy, aside)
-            log.warning("%s-%d: only the copy of an interrupted move is left. It is kept as %s. %s", *key, aside, _KEPT)
+            log.warning("%s-%d: only the copy of an interrupted move is left. It is kept as %s. %s", *key, aside, KEPT)
             return
         log.info("Deleting %s, the copy of an interrupted move of %s", copy, original.directory)
         self._trash.add([copy])
         self.move(*key, directory)
 
-    def _checkpoint_period_ms(self) -> int:
-        settings = self.settings
-        return min(
-            settings.log_flush_offset_checkpoint_interval_ms, settings.log_flush_start_offset_checkpoint_interval_ms
-        )
-
     def advance(self) -> None:
-        """Do some of the work that is due. A timer calls this; it need not be called."""
-        if self._loop is None:
-            return
-        if self._timer is not None:
-            self._timer.cancel()
-        now_ms = self._machine.clock.monotonic_ms()
-        try:
-            self._schedule.advance(now_ms)
-        except Exception:
-            # The task that has failed ends; it comes again when it is due.
-            log.exception("Work on the logs in the background has failed")
-        due_ms = self._schedule.next_deadline_ms() or now_ms
-        self._timer = self._loop.call_later(max(due_ms - now_ms, 0) / 1000, self.advance)
+        """Do some of the periodic work that is due, without waiting for its timer."""
+        self._maintenance.advance()
 
     def close(self, broker_epoch: int = -1) -> None:
         """Close all logs, so that the next start need not check them. Nothing may use the logs any more.
@@ -340,8 +268,7 @@ class LogManager:
         """Stop the work in the background."""
         if self._loop is None:
             return
-        if self._timer is not None:
-            self._timer.cancel()
+        self._maintenance.stop()
         self._loop = None
         if self._cleaner is not None:
             self._cleaner.stop()
@@ -363,10 +290,16 @@ class LogManager:
 
     def managed(self) -> Iterator[tuple[PartitionKey, PartitionLog]]:
         """The logs that retention and compaction may change: see :attr:`is_known`. All others stay as they are."""
-        return ((key, opened) for key, opened in self if self._is_managed(key, opened))
+        return ((key, opened) for key, opened in self if self.is_managed(key, opened))
 
-    def _is_managed(self, key: PartitionKey, opened: PartitionLog) -> bool:
+    def is_managed(self, key: PartitionKey, opened: PartitionLog) -> bool:
+        """Whether a log is still one of :meth:`managed`."""
         return self._logs.get(key) is opened and self.is_known(*key)
+
+    def is_open(self, opened: PartitionLog) -> bool:
+        """Whether a log is still in use."""
+        key = partition_of(opened.directory.name)
+        return key is not None and self._logs.get(key) is opened
 
     def find(self, topic: str, partition: int) -> PartitionLog | None:
         """The log of a partition, if there is one in a directory that works."""
@@ -419,7 +352,7 @@ class LogManager:
                     aside = path.with_name(marked_name(key, STRAY))
                     self._filesystem.rename(path, aside)
                     log.warning(
-                        "%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, _KEPT
+                        "%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, KEPT
                     )
                     continue
                 last_stop = LastStop(start_offset=directory.last_stop(key).start_offset)
@@ -486,7 +419,7 @@ class LogManager:
         key = topic, partition
         aside = self._set_aside(key, self._logs[key], STRAY)
         log.warning(
-            "%s-%d: the log belongs to an earlier topic with this name. It is kept as %s. %s", *key, aside, _KEPT
+            "%s-%d: the log belongs to an earlier topic with this name. It is kept as %s. %s", *key, aside, KEPT
         )
         return aside
 
@@ -590,7 +523,7 @@ class LogManager:
             except StorageError as error:
                 log.warning("cannot delete partition %s-%d: %s", *key, error)
         elif reload.opened.acknowledged_end < reload.opened.end_offset:
-            self._flush_soon(reload.opened)
+            self._maintenance.flush_soon(reload.opened)
 
     def _fail(self, directory: LogDirectory, error: StorageError) -> None:
         """Use a directory no more. What it may have lost is not known before the next start."""
@@ -644,105 +577,7 @@ class LogManager:
 
         self._workers[directory].submit(run, finish)
 
-    # Syncing
-
-    def _flush_soon(self, opened: PartitionLog) -> None:
-        """Sync a log in a thread. What is written meanwhile shares the next sync."""
-        if opened in self._flushing:
-            self._flushing[opened] = True
-            return
-        self._flushing[opened] = False
-        try:
-            # Without flush.messages and flush.ms, only closed segments are synced. Recovery reads the active one again.
-            only_closed = not opened.waits_for_disk and opened.config.flush_ms == LONG_MAX
-            flush = opened.begin_flush(only_closed=only_closed)
-        except StorageError as error:
-            del self._flushing[opened]
-            self.disk_failed(opened.directory, error)
-            return
-
-        def done() -> None:
-            opened.end_flush(flush)
-            if self._flushing.pop(opened) and self._loop is not None and self._is_open(opened):
-                self._flush_soon(opened)
-            if self.on_flushed is not None:
-                self.on_flushed(opened)
-
-        self.run_in_thread(self.directory_of(opened), flush.run, done)
-
-    def _is_open(self, opened: PartitionLog) -> bool:
-        key = partition_of(opened.directory.name)
-        return key is not None and self._logs.get(key) is opened
-
-    def _flush_old(self) -> Steps:
-        """Keep ``flush.ms``."""
-        for _, each in self:
-            if (
-                each.config.flush_ms != LONG_MAX
-                and each.synced.recovery_point < each.end_offset
-                and self._is_open(each)
-            ):
-                self._flush_soon(each)
-            yield
-
-    # Other work in the background
-
-    def _empty_trash(self) -> Steps:
-        for path in self._trash.due():
-            directory = next(each for each in self.directories if each.path in path.parents)
-            if directory.failure is None:
-                self.run_in_thread(directory, partial(self._trash.remove, path), _nothing)
-            yield
-
-    def _retain(self) -> Steps:
-        now_ms = self._machine.clock.wall_ms()
-        for key, opened in self.managed():
-            while self._delete_expired(opened, now_ms) == _SEGMENTS_PER_STEP:
-                yield
-                if not self._is_managed(key, opened):
-                    break
-            yield
-
-    def _delete_expired(self, opened: PartitionLog, now_ms: int) -> int:
-        """One step of retention. Returns the number of deleted segments."""
-        # Not the start offset: after DeleteRecords up to the end, the files still hold the records.
-        if opened.end_offset == opened.first_stored_offset:
-            return 0
-        try:
-            count = retain(opened, now_ms, _SEGMENTS_PER_STEP)
-        except (StorageError, OSError) as error:
-            self.log_failed(opened.directory, as_storage_error(error, opened.directory))
-            return 0
-        if count and self.on_shortened is not None:
-            self.on_shortened(opened)
-        return count
-
-    def _expire_producers(self) -> Steps:
-        now_ms = self._machine.clock.wall_ms()
-        for _, each in self:
-            each.producers.expire(now_ms, self.settings.producer_id_expiration_ms)
-            yield
-
-    def _checkpoint(self) -> Steps:
-        return self._write(LogDirectory.write_checkpoints)
-
-    def _checkpoint_high_watermarks(self) -> Steps:
-        return self._write(LogDirectory.write_high_watermarks)
-
-    def _write(self, write: Callable[[LogDirectory], None]) -> Steps:
-        for directory in self.directories:
-            if directory.failure is None:
-                self.run_in_thread(directory, partial(write, directory), _nothing)
-            yield
-
 
 def topic_id_of(opened: PartitionLog) -> bytes | None:
     """The id of the topic that a log belongs to; None for a log from before Kafka 2.8. Raises StorageError."""
     return read_topic_id(opened.directory / PARTITION_METADATA)
-
-
-def _nothing() -> None:
-    """The job has done all that there was to do."""
-
-
-__all__ = ["CordonedError", "LogManager", "ManagerSettings", "topic_id_of"]

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.kafka.log.dirs.directory import LogDirectory
-    from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.log.dirs.ports import Logs
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.log.trash import Trash
     from corral.kafka.protocol.partitions import PartitionKey
@@ -35,7 +35,7 @@ _COPYING_MAX: Final = 2
 class Moves:
     """See the module."""
 
-    def __init__(self, logs: LogManager, trash: Trash, machine: Machine) -> None:
+    def __init__(self, logs: Logs, trash: Trash, machine: Machine) -> None:
         self.running: dict[PartitionKey, Move] = {}
         self.loop: asyncio.AbstractEventLoop | None = None
         """Set while there is work in the background. Without it, nothing is held back."""

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from corral.kafka.client.authentication import SaslSettings
 from corral.kafka.controller.controller import ControllerSettings
 from corral.kafka.groups.config import GroupConfig
-from corral.kafka.log.dirs.manager import ManagerSettings
+from corral.kafka.log.settings import ManagerSettings
 from corral.kafka.metadata.internal_topics import InternalTopicSettings
 from corral.kafka.replication.quotas import ReplicationQuotaSettings
 from corral.kafka.replication.settings import ReplicationSettings

@@ -1,0 +1,179 @@
+"""The periodic work on a broker's logs: syncing, retention, checkpoints, and the removal of deleted files."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.log.config import LONG_MAX
+from corral.kafka.log.dirs.directory import LogDirectory
+from corral.kafka.log.dirs.schedule import Schedule, Steps
+from corral.kafka.log.retention import retain
+from corral.system.errors import StorageError, as_storage_error
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable
+
+    from corral.kafka.log.dirs.ports import Logs
+    from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.log.trash import Trash
+    from corral.system.clock import Clock
+
+log = logging.getLogger(__name__)
+
+_CHECK_MS: Final = 1_000
+"""How exactly ``flush.ms``, ``file.delete.delay.ms`` and the rate of moves are kept."""
+_SEGMENTS_PER_STEP: Final = 4
+"""Retention deletes this many segments in one step. Each has up to five files to rename."""
+
+
+class Maintenance:
+    """Runs on the event loop from :meth:`start` until :meth:`stop`. The disks are used in their threads."""
+
+    def __init__(self, logs: Logs, trash: Trash, clock: Clock) -> None:
+        self._logs = logs
+        self._trash = trash
+        self._clock = clock
+        self._flushing: dict[PartitionLog, bool] = {}
+        """Logs that are being synced. True: more was written meanwhile that has to be synced, too."""
+        self._schedule = Schedule()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self, loop: asyncio.AbstractEventLoop, reload: Callable[[], Steps], compact: Callable[[], Steps]) -> None:
+        """Schedule all tasks, among them the reloading of closed logs and compaction. :meth:`advance` follows."""
+        self._loop = loop
+        settings = self._logs.settings
+        now_ms = self._clock.monotonic_ms()
+        later_ms = now_ms + settings.log_initial_task_delay_ms
+        high_watermarks_ms = settings.replica_high_watermark_checkpoint_interval_ms
+        checkpoint_ms = min(
+            settings.log_flush_offset_checkpoint_interval_ms, settings.log_flush_start_offset_checkpoint_interval_ms
+        )
+        for begin, period_ms, first_ms in (
+            (self._retain, settings.log_retention_check_interval_ms, later_ms),
+            (self._checkpoint, checkpoint_ms, later_ms),
+            (self._checkpoint_high_watermarks, high_watermarks_ms, now_ms + high_watermarks_ms),
+            (self._flush_old, min(settings.log_flush_scheduler_interval_ms, _CHECK_MS), now_ms),
+            (self._expire_producers, settings.producer_id_expiration_check_interval_ms, later_ms),
+            (self._empty_trash, _CHECK_MS, now_ms),
+            (reload, _CHECK_MS, now_ms),
+        ):
+            self._schedule.add(begin, period_ms, first_ms)
+        self._schedule.add(
+            compact, lambda: self._logs.settings.log_cleaner_backoff_ms, now_ms + settings.log_cleaner_backoff_ms
+        )
+
+    def advance(self) -> None:
+        """Do some of the work that is due. Then a timer calls this again."""
+        if self._loop is None:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        now_ms = self._clock.monotonic_ms()
+        try:
+            self._schedule.advance(now_ms)
+        except Exception:
+            # The task that has failed ends; it comes again when it is due.
+            log.exception("Work on the logs in the background has failed")
+        due_ms = self._schedule.next_deadline_ms() or now_ms
+        self._timer = self._loop.call_later(max(due_ms - now_ms, 0) / 1000, self.advance)
+
+    def stop(self) -> None:
+        """Begin no more work."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._loop = None
+
+    # Syncing
+
+    def flush_soon(self, opened: PartitionLog) -> None:
+        """Sync a log in a thread. What is written meanwhile shares the next sync."""
+        if opened in self._flushing:
+            self._flushing[opened] = True
+            return
+        self._flushing[opened] = False
+        try:
+            # Without flush.messages and flush.ms, only closed segments are synced. Recovery reads the active one again.
+            only_closed = not opened.waits_for_disk and opened.config.flush_ms == LONG_MAX
+            flush = opened.begin_flush(only_closed=only_closed)
+        except StorageError as error:
+            del self._flushing[opened]
+            self._logs.disk_failed(opened.directory, error)
+            return
+
+        def done() -> None:
+            opened.end_flush(flush)
+            if self._flushing.pop(opened) and self._loop is not None and self._logs.is_open(opened):
+                self.flush_soon(opened)
+            if self._logs.on_flushed is not None:
+                self._logs.on_flushed(opened)
+
+        self._logs.run_in_thread(self._logs.directory_of(opened), flush.run, done)
+
+    def _flush_old(self) -> Steps:
+        """Keep ``flush.ms``."""
+        for _, each in self._logs:
+            if (
+                each.config.flush_ms != LONG_MAX
+                and each.synced.recovery_point < each.end_offset
+                and self._logs.is_open(each)
+            ):
+                self.flush_soon(each)
+            yield
+
+    # Other tasks
+
+    def _empty_trash(self) -> Steps:
+        for path in self._trash.due():
+            directory = next(each for each in self._logs.directories if each.path in path.parents)
+            if directory.failure is None:
+                self._logs.run_in_thread(directory, partial(self._trash.remove, path), _nothing)
+            yield
+
+    def _retain(self) -> Steps:
+        now_ms = self._clock.wall_ms()
+        for key, opened in self._logs.managed():
+            while self._delete_expired(opened, now_ms) == _SEGMENTS_PER_STEP:
+                yield
+                if not self._logs.is_managed(key, opened):
+                    break
+            yield
+
+    def _delete_expired(self, opened: PartitionLog, now_ms: int) -> int:
+        """One step of retention. Returns the number of deleted segments."""
+        # Not the start offset: after DeleteRecords up to the end, the files still hold the records.
+        if opened.end_offset == opened.first_stored_offset:
+            return 0
+        try:
+            count = retain(opened, now_ms, _SEGMENTS_PER_STEP)
+        except (StorageError, OSError) as error:
+            self._logs.log_failed(opened.directory, as_storage_error(error, opened.directory))
+            return 0
+        if count and self._logs.on_shortened is not None:
+            self._logs.on_shortened(opened)
+        return count
+
+    def _expire_producers(self) -> Steps:
+        now_ms = self._clock.wall_ms()
+        for _, each in self._logs:
+            each.producers.expire(now_ms, self._logs.settings.producer_id_expiration_ms)
+            yield
+
+    def _checkpoint(self) -> Steps:
+        return self._write(LogDirectory.write_checkpoints)
+
+    def _checkpoint_high_watermarks(self) -> Steps:
+        return self._write(LogDirectory.write_high_watermarks)
+
+    def _write(self, write: Callable[[LogDirectory], None]) -> Steps:
+        for directory in self._logs.directories:
+            if directory.failure is None:
+                self._logs.run_in_thread(directory, partial(write, directory), _nothing)
+            yield
+
+
+def _nothing() -> None:
+    """The job has done all that there was to do."""

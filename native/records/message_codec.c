@@ -1,4 +1,4 @@
-/* Decodes and encodes small Kafka messages by their declarations: what `_Codec` in `corral/kafka/protocol/schema.py`
+/* Decodes and encodes small Kafka messages by their declarations: what `_Codec` in `corral/kafka/protocol/codec.py`
  * does. For anything unusual or invalid the result is None, and Python does the work or reports the error. */
 #include "records/records.h"
 
@@ -6,7 +6,7 @@
 enum { MESSAGE_BYTES = 8000 };
 enum { UUID_BYTES = 16 };
 
-/* `_Presence` in `corral/kafka/protocol/schema.py`. */
+/* `_Presence` in `corral/kafka/protocol/codec.py`. */
 enum { ORDINARY, TAGGED, MUST_BE_DEFAULT, IGNORED };
 
 typedef struct Layout Layout;

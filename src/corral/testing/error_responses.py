@@ -9,7 +9,8 @@ from corral.kafka.protocol.schema import Struct
 if TYPE_CHECKING:
     from corral.kafka.protocol.apis import Api
     from corral.kafka.protocol.errors import ErrorCode
-    from corral.kafka.protocol.schema import Field, Message
+    from corral.kafka.protocol.schema import Message
+    from corral.kafka.protocol.structs import Field
 
 _CODE: Final = "error_code"
 _FETCHES: Final = frozenset({1, 78, 79})

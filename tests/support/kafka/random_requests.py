@@ -6,7 +6,8 @@ import struct
 from random import Random
 from typing import Any
 
-from corral.kafka.protocol.schema import Field, Message, Struct
+from corral.kafka.protocol.schema import Message, Struct
+from corral.kafka.protocol.structs import Field
 from corral.kafka.records.batch import Record, build_batch
 
 TOPICS = ["a", "b", "c.d", "c_d", "__consumer_offsets"]

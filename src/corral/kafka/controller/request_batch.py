@@ -23,7 +23,8 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataRequest,
     UpdateMetadataTopicState,
 )
-from corral.kafka.protocol.schema import Message, SharedList
+from corral.kafka.protocol.schema import Message
+from corral.kafka.protocol.structs import SharedList
 from corral.system.turns import slices
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from corral.kafka.controller import topics as topic_creation
-from corral.kafka.protocol import schema
+from corral.kafka.protocol import codec
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import cluster, configs, groups, offsets, topics, transactions
@@ -114,7 +114,7 @@ def test_large_requests_take_turns_and_get_whole_responses(tmp_path: Path, monke
                 with monkeypatch.context() as patch:
                     patch.setattr(dispatch, "find_split", lambda _: None)
                     patch.setattr(offset_handlers, "_FETCHED_AT_ONCE", sys.maxsize)
-                    patch.setattr(schema, "CHUNK_BYTES", sys.maxsize)
+                    patch.setattr(codec, "CHUNK_BYTES", sys.maxsize)
                     connection.send(request, version)
                     assert in_turns == await receive_bytes(connection), type(request)
             own = configs.DescribeConfigsResource(resource_type=4, resource_name=str(services.broker.node_id))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from corral.kafka.protocol.schema import (
     Message,
-    SharedStruct,
     Struct,
     array,
     boolean,
@@ -15,6 +14,7 @@ from corral.kafka.protocol.schema import (
     string,
     uuid,
 )
+from corral.kafka.protocol.structs import SharedStruct
 
 
 class LeaderAndIsrPartitionState(SharedStruct):

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.kafka.controller.topics import TopicError, check_name
 from corral.kafka.metadata.cache import MetadataCache, TopicMetadata
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
+from corral.kafka.protocol.codec import Encoded
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import AUTO_CREATED_TOPICS_MAX
 from corral.kafka.protocol.messages.cluster import (
@@ -29,7 +30,6 @@ from corral.kafka.protocol.messages.cluster import (
     MetadataResponseTopic,
 )
 from corral.kafka.protocol.primitives import NO_UUID
-from corral.kafka.protocol.schema import Encoded
 from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.requests.authorization import cluster_operations
 from corral.system.turns import Steps, Turn, gather_in_turns
@@ -357,7 +357,11 @@ def _encode(cache: MetadataCache, topic: TopicMetadata, request: Request, operat
             )
         )
         yield _PARTITION_US
-    return (yield from Encoded.in_steps(described, MetadataResponse, request.version))
+    return (
+        yield from Encoded.in_steps(
+            described, request.version, is_flexible=request.version in MetadataResponse.FLEXIBLE
+        )
+    )
 
 
 def _leader_error(cache: MetadataCache, state: UpdateMetadataPartitionState, request: Request) -> ErrorCode:

@@ -26,7 +26,7 @@ from corral.kafka.protocol.messages.topics import (
     DeleteTopicState,
 )
 from corral.kafka.protocol.primitives import NO_UUID
-from corral.kafka.protocol.schema import SharedList
+from corral.kafka.protocol.structs import SharedList
 from corral.kafka.server.config_entries import describe_topic
 from corral.kafka.server.requests.mutation_quota import MutationQuota
 from corral.system.turns import gather_in_turns, in_turns

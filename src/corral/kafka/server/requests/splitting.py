@@ -12,6 +12,7 @@ from copy import copy
 from typing import Any, Final, NamedTuple
 
 from corral.kafka.protocol.chunks import check_response_size
+from corral.kafka.protocol.codec import Encoded
 from corral.kafka.protocol.messages import (
     configs,
     consumer_groups,
@@ -25,7 +26,7 @@ from corral.kafka.protocol.messages import (
     topics,
     transactions,
 )
-from corral.kafka.protocol.schema import Encoded, Message, Struct
+from corral.kafka.protocol.schema import Message, Struct
 from corral.system.turns import Turn, slices
 
 
@@ -181,7 +182,7 @@ async def handle_in_pieces(
         _join(results, getattr(response, split.results[0]), split.results[1:])
         # Encoded results need a tenth of the memory. The last result stays, because the next piece may continue it.
         for result in results[:-1]:
-            encoded.append(await turn.run(Encoded.in_steps(result, type(response), version)))
+            encoded.append(await turn.run(Encoded.in_steps(result, version, is_flexible=version in response.FLEXIBLE)))
             encoded_bytes += len(encoded[-1].data)
             check_response_size(encoded_bytes)
         del results[:-1]

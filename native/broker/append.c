@@ -15,7 +15,7 @@ static bool takes_plain_appends(PyObject *log) {
 
 /* Notes what a written batch changes. `producer` is NULL if it has none. Returns -1 with an exception. */
 static int note_batch(PyObject *log, PyObject *segment, PyObject *producer, const RecordBatch *batch) {
-    int begins_transaction = producer ? note_in_producer(log, producer, batch) : 0;
+    int begins_transaction = producer ? note_in_producer(SLOT(log, in_log.producers), producer, batch) : 0;
     if (begins_transaction < 0) return -1;
     if (begins_transaction) {
         /* Reads of committed records will end here. */
@@ -79,9 +79,8 @@ Outcome append_as_leader(PyObject *log, RecordBatch batch, int64_t leader_epoch,
     return outcome;
 }
 
-/* For committed offsets, states of transactions, and commit markers. */
-static Outcome append_for_coordinator(PyObject *log, RecordBatch batch, int64_t leader_epoch, bool must_raise_epoch,
-                                      Appended *appended) {
+Outcome append_for_coordinator(PyObject *log, RecordBatch batch, int64_t leader_epoch, bool must_raise_epoch,
+                               Appended *appended) {
     PyObject *producer = NULL;
     SegmentPlan plan;
     if (!takes_leaders_append(log, leader_epoch, &plan) || !admit_coordinators_batch(SLOT(log, in_log.rules), &batch))

@@ -26,6 +26,10 @@ typedef struct {
 Outcome append_as_leader(PyObject *log, RecordBatch batch, int64_t leader_epoch, int64_t now_ms, PyObject *budget,
                          Appended *appended);
 
+/* `PartitionLog.append` for committed offsets, states of transactions, and commit markers. */
+Outcome append_for_coordinator(PyObject *log, RecordBatch batch, int64_t leader_epoch, bool must_raise_epoch,
+                               Appended *appended);
+
 /* `PartitionLog.append_as_follower`: all of the batches, or none. */
 Outcome append_as_follower(PyObject *log, uint8_t *batches, Py_ssize_t size);
 

@@ -1,7 +1,7 @@
 /* Handles the Produce requests that one read of a connection has brought; see `corral/kafka/server/produce/`.
  *
- * It stops after a request whose response has to wait, and at the first partition that is refused or needs a
- * transaction coordinator. Python continues from there (`native.py`).
+ * It stops after a request whose response has to wait, and at the first partition that is refused or has to wait for
+ * a transaction coordinator. Python continues from there (`native.py`).
  */
 #include "broker/acknowledgement.h"
 #include "broker/authorization.h"
@@ -90,26 +90,54 @@ static Outcome authorize_transactional_id(Run *run, Span transactional_id) {
     return outcome;
 }
 
-/* Whether all transactional batches continue an open transaction of one producer. Otherwise the coordinator has to
- * confirm that their partitions are part of it (KIP-890). */
-static Outcome check_transaction(Run *run, const ProduceRequest *request) {
-    bool has_id = request->transactional_id.size > 0;
-    RecordBatch first = {NULL}, batch;
+/* Collects the partitions in which a transactional batch does not continue an open transaction. All such batches must
+ * be of one producer, whose first batch is put into `*first`. */
+static Outcome find_unverified(Run *run, const ProduceRequest *request, RecordBatch *first, PyObject **keys) {
     for (int i = 0; i < request->partition_count; i++) {
         Span records = request->partitions[i].records;
+        RecordBatch batch;
         if (!read_batch(records.data, records.size, &batch)) return DECLINED;
         if (!(batch.attributes & BATCH_TRANSACTIONAL)) continue;
-        if (!first.data) first = batch;
-        if (!has_id || batch.producer_id != first.producer_id || batch.producer_epoch != first.producer_epoch)
+        if (!first->data) *first = batch;
+        if (request->transactional_id.size <= 0 || batch.producer_id != first->producer_id ||
+            batch.producer_epoch != first->producer_epoch)
             return DECLINED;
         PyObject *partition;
         Outcome outcome = find_replica(run, request, i, &partition);
         if (outcome != HANDLED) return outcome;
         PyObject *producer = find_producer(SLOT(partition, in_partition.log), &batch);
-        if (!producer || !has_epoch_of(producer, &batch) || !has_open_transaction(producer))
-            return PyErr_Occurred() ? RAISED : DECLINED;
+        if (producer && has_epoch_of(producer, &batch) && has_open_transaction(producer)) continue;
+        if (PyErr_Occurred()) return RAISED;
+        if (!is_leader(partition)) return DECLINED;
+        if (!*keys && !(*keys = PyList_New(0))) return RAISED;
+        if (append_taken(*keys, TUPLE(Py_NewRef(run->topic.name), INT(request->partitions[i].index))) < 0)
+            return RAISED;
     }
-    return has_id ? authorize_transactional_id(run, request->transactional_id) : HANDLED;
+    return HANDLED;
+}
+
+/* The transaction's coordinator has to confirm that partitions are part of it (KIP-890). */
+static Outcome ask_coordinator(Run *run, const ProduceRequest *request, const RecordBatch *batch, PyObject *keys) {
+    PyObject *admission = PyObject_GetAttrString(run->context, "transaction_admission");
+    if (!admission) return RAISED;
+    PyObject *result = PyObject_CallMethod(admission, "admit_at_once", "s#(Li)Oi", request->transactional_id.data,
+                                           request->transactional_id.size, (long long)batch->producer_id,
+                                           (int)batch->producer_epoch, keys, request->header.version);
+    Py_DECREF(admission);
+    bool is_admitted = result == Py_True;
+    return drop_result(result) < 0 ? RAISED : is_admitted ? HANDLED : DECLINED;
+}
+
+/* Whether all transactional batches may be appended now. */
+static Outcome check_transaction(Run *run, const ProduceRequest *request) {
+    RecordBatch first = {NULL};
+    PyObject *keys = NULL;
+    Outcome outcome = find_unverified(run, request, &first, &keys);
+    if (outcome == HANDLED && request->transactional_id.size > 0)
+        outcome = authorize_transactional_id(run, request->transactional_id);
+    if (outcome == HANDLED && keys) outcome = ask_coordinator(run, request, &first, keys);
+    Py_XDECREF(keys);
+    return outcome;
 }
 
 /* `Produce._find_partition`: whether a replica may take a batch. */

@@ -2,8 +2,6 @@
 
 #include "records/records.h"
 
-enum { KEPT_BATCHES = 5 };
-
 enum { WRITTEN_LAST_SEQUENCE = 1 };                     /* in `WrittenBatch` */
 enum { ENDED_FIRST_OFFSET = 1, ENDED_LAST_OFFSET = 2 }; /* in `EndedTransaction` */
 
@@ -14,15 +12,22 @@ PyObject *find_producer(PyObject *log, const RecordBatch *batch) {
     return look_up(SLOT(SLOT(log, in_log.producers), in_producers.by_id), INT(batch->producer_id));
 }
 
-int32_t read_commit_marker(const RecordBatch *batch) {
+int32_t read_marker(const RecordBatch *batch, bool *is_commit) {
     const uint8_t *end = batch->data + batch->size;
     Record record;
     if (batch->attributes & BATCH_CODEC_MASK || batch->record_count != 1 ||
         !read_record(batch->data + BATCH_HEADER_BYTES, end, &record) || record.key_size != MARKER_KEY_BYTES ||
-        record.value_size != MARKER_VALUE_BYTES || get16(record.key + 2) != MARKER_COMMIT)
+        record.value_size != MARKER_VALUE_BYTES || get16(record.key + 2) > MARKER_COMMIT)
         return -1;
+    *is_commit = get16(record.key + 2) == MARKER_COMMIT;
     const uint8_t *value_length = record.key + MARKER_KEY_BYTES;
     return *value_length < 0x80 ? (int32_t)get32(value_length + 1 + 2) : -1;
+}
+
+int32_t read_commit_marker(const RecordBatch *batch) {
+    bool is_commit = false;
+    int32_t coordinator_epoch = read_marker(batch, &is_commit);
+    return is_commit ? coordinator_epoch : -1;
 }
 
 bool is_valid_commit(PyObject *producer, const RecordBatch *batch, bool must_raise_epoch) {
@@ -52,21 +57,23 @@ static int keep_batch(PyObject *batches, PyObject *written) {
     return 0;
 }
 
-static int begin_transaction(PyObject *log, PyObject *producer, const RecordBatch *batch) {
+static int begin_transaction(PyObject *producers, PyObject *producer, const RecordBatch *batch) {
     if (set_number(producer, in_producer.transaction_start, batch->base_offset) < 0) return -1;
-    PyObject *id = INT(batch->producer_id), *open = SLOT(SLOT(log, in_log.producers), in_producers.open);
+    PyObject *id = INT(batch->producer_id), *open = SLOT(producers, in_producers.open);
     int status = id ? PyDict_SetItem(open, id, SLOT(producer, in_producer.transaction_start)) : -1;
     Py_XDECREF(id);
     return status < 0 ? -1 : 1;
 }
 
-static int commit_transaction(PyObject *log, PyObject *producer, const RecordBatch *batch) {
-    if (set_number(producer, in_producer.coordinator_epoch, read_commit_marker(batch)) < 0) return -1;
+static int end_transaction(PyObject *producers, PyObject *producer, const RecordBatch *batch) {
+    bool is_commit = false;
+    if (set_number(producer, in_producer.coordinator_epoch, read_marker(batch, &is_commit)) < 0) return -1;
     if (!has_open_transaction(producer)) return 0;
-    PyObject *producers = SLOT(log, in_log.producers);
     PyObject *ended = NAMED_TUPLE(broker.ended_transaction, INT(batch->producer_id),
                                   Py_NewRef(SLOT(producer, in_producer.transaction_start)), INT(batch->base_offset),
-                                  Py_NewRef(Py_False));
+                                  PyBool_FromLong(!is_commit));
+    /* Recovery may make millions. */
+    if (ended) PyObject_GC_UnTrack(ended);
     if (append_taken(SLOT(producers, in_producers.ended), ended) < 0) return -1;
     set_slot(producer, in_producer.transaction_start, Py_NewRef(Py_None));
     return PyDict_DelItem(SLOT(producers, in_producers.open), FIELD(ended, 0));
@@ -81,13 +88,13 @@ int forget_replicated_transactions(PyObject *log, int64_t high_watermark) {
     return 0;
 }
 
-int note_in_producer(PyObject *log, PyObject *producer, const RecordBatch *batch) {
+int note_in_producer(PyObject *producers, PyObject *producer, const RecordBatch *batch) {
     if (int_in(producer, in_producer.epoch) != batch->producer_epoch &&
         (set_number(producer, in_producer.epoch, batch->producer_epoch) < 0 ||
          PyList_SetSlice(SLOT(producer, in_producer.batches), 0, PY_SSIZE_T_MAX, NULL) < 0))
         return -1;
     if (set_number(producer, in_producer.last_timestamp, batch->max_timestamp) < 0) return -1;
-    if (batch->attributes & BATCH_CONTROL) return commit_transaction(log, producer, batch);
+    if (batch->attributes & BATCH_CONTROL) return end_transaction(producers, producer, batch);
     int64_t sequence = batch->base_sequence;
     int64_t last_sequence = sequence < 0 ? sequence : (sequence + batch->last_offset_delta) & INT32_MAX;
     PyObject *written = NAMED_TUPLE(broker.written_batch, INT(sequence), INT(last_sequence), INT(batch->base_offset),
@@ -96,7 +103,7 @@ int note_in_producer(PyObject *log, PyObject *producer, const RecordBatch *batch
     if (written) PyObject_GC_UnTrack(written);
     if (keep_batch(SLOT(producer, in_producer.batches), written) < 0) return -1;
     bool begins = batch->attributes & BATCH_TRANSACTIONAL && !has_open_transaction(producer);
-    return begins ? begin_transaction(log, producer, batch) : 0;
+    return begins ? begin_transaction(producers, producer, batch) : 0;
 }
 
 PyObject *last_stable_offset(PyObject *log) {

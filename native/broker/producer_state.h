@@ -5,6 +5,8 @@
 #include "broker/broker_objects.h"
 #include "records/record_batch.h"
 
+enum { KEPT_BATCHES = 5 };
+
 /* The batch's producer, borrowed. NULL if the log does not know it, or with an exception. */
 PyObject *find_producer(PyObject *log, const RecordBatch *batch);
 
@@ -19,6 +21,9 @@ static inline bool has_open_transaction(PyObject *producer) {
 /* Whether `Producers.check` accepts the batch as the producer's next one. */
 bool is_next_batch(PyObject *producer, const RecordBatch *batch);
 
+/* The coordinator epoch in a control batch that ends a transaction. Negative for each other control batch. */
+int32_t read_marker(const RecordBatch *batch, bool *is_commit);
+
 /* The coordinator epoch in a control batch that commits a transaction. Negative for each other control batch. */
 int32_t read_commit_marker(const RecordBatch *batch);
 
@@ -28,9 +33,9 @@ bool is_valid_commit(PyObject *producer, const RecordBatch *batch, bool must_rai
 /* `Producers.replicated_to`. Returns -1 with an exception. */
 int forget_replicated_transactions(PyObject *log, int64_t high_watermark);
 
-/* `Producers.written`, or `Producers.ended` for a commit marker. Returns 1 if the batch begins a transaction, else 0;
+/* `Producers.written`, or `Producers.ended` for a marker. Returns 1 if the batch begins a transaction, else 0;
  * -1 with an exception. */
-int note_in_producer(PyObject *log, PyObject *producer, const RecordBatch *batch);
+int note_in_producer(PyObject *producers, PyObject *producer, const RecordBatch *batch);
 
 /* `PartitionLog.last_stable_offset`, borrowed. */
 PyObject *last_stable_offset(PyObject *log);

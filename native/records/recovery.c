@@ -6,7 +6,7 @@
 #include "records/records.h"
 #include "records/segment_reader.h"
 
-enum { STEP_BYTES = 16 << 20, STEP_ENTRIES = 1 << 16, OFFSET_ENTRY = 8, TIME_ENTRY = 12, KEPT_BATCHES = 5 };
+enum { STEP_BYTES = 16 << 20, STEP_ENTRIES = 1 << 16, OFFSET_ENTRY = 8, TIME_ENTRY = 12 };
 
 /* The most batches that a step can select. */
 static size_t step_entries(const SegmentReader *reader) {
@@ -73,72 +73,6 @@ static PyObject *skip_leader_epoch(PyObject *module, PyObject *args) {
     return PyLong_FromLongLong(reader.position);
 }
 
-/* A batch that Python has to replay: its position and its header. */
-typedef struct {
-    uint8_t position[8], header[BATCH_HEADER_BYTES];
-} Selected;
-
-/* The latest batches of a producer that have one epoch, and are all in one transaction or all in none. */
-typedef struct {
-    uint64_t id_plus_one; /* 0: the slot is free */
-    uint32_t kind;        /* 0 after a control batch */
-    uint32_t followers;   /* the batches after the first one, which may begin a transaction and always stays */
-    uint16_t latest[KEPT_BATCHES];
-} Run;
-
-static Run *run_of(Run *runs, size_t mask, uint64_t producer_id) {
-    size_t at = (size_t)(producer_id * 0x9E3779B97F4A7C15u >> 32) & mask;
-    while (runs[at].id_plus_one && runs[at].id_plus_one != producer_id + 1) at = (at + 1) & mask;
-    runs[at].id_plus_one = producer_id + 1;
-    return &runs[at];
-}
-
-/* Where a batch goes: in the place of one that the producer's state would have forgotten by now, or at the end. */
-static size_t place_of(Run *run, const StoredBatch *batch, size_t *count) {
-    uint32_t epoch = get16(batch->data + BATCH_PRODUCER_EPOCH_AT);
-    uint32_t kind = batch->attributes & BATCH_CONTROL ? 0 : epoch << 8 | (batch->attributes & BATCH_TRANSACTIONAL) | 1;
-    if (!kind || kind != run->kind) {
-        run->kind = kind;
-        run->followers = 0;
-        return (*count)++;
-    }
-    uint16_t *place = &run->latest[run->followers % KEPT_BATCHES];
-    if (run->followers++ < KEPT_BATCHES) *place = (uint16_t)(*count)++;
-    return *place;
-}
-
-static int by_position(const void *first, const void *second) { return memcmp(first, second, 8); }
-
-static PyObject *select_producer_batches(PyObject *module, PyObject *args) {
-    (void)module;
-    SegmentReader reader = {0};
-    if (!PyArg_ParseTuple(args, "iLL", &reader.descriptor, &reader.position, &reader.end)) return NULL;
-    size_t capacity = step_entries(&reader), count = 0, slots = 1;
-    while (slots < 2 * capacity) slots *= 2;
-    Selected *selected = PyMem_RawMalloc(capacity * sizeof *selected);
-    Run *runs = PyMem_RawCalloc(slots, sizeof *runs);
-    PyObject *result;
-    if (selected && runs) {
-        Py_BEGIN_ALLOW_THREADS;
-        for (StoredBatch batch; count < capacity && read_header(&reader, &batch); reader.position += batch.size) {
-            uint64_t producer_id = get64(batch.data + BATCH_PRODUCER_ID_AT);
-            if (producer_id > INT64_MAX) continue;
-            Selected *entry = &selected[place_of(run_of(runs, slots - 1, producer_id), &batch, &count)];
-            put64(entry->position, (uint64_t)reader.position);
-            memcpy(entry->header, batch.data, BATCH_HEADER_BYTES);
-        }
-        qsort(selected, count, sizeof *selected, by_position);
-        close_reader(&reader);
-        Py_END_ALLOW_THREADS;
-        result = Py_BuildValue("Ly#", reader.position, selected, (Py_ssize_t)(count * sizeof *selected));
-    } else {
-        result = PyErr_NoMemory();
-    }
-    PyMem_RawFree(selected);
-    PyMem_RawFree(runs);
-    return result;
-}
-
 static bool has_right_timestamp(const StoredBatch *batch) {
     int32_t count = (int32_t)get32(batch->data + BATCH_RECORD_COUNT_AT);
     if (batch->attributes & BATCH_LOG_APPEND_TIME || !count) return true;
@@ -171,8 +105,6 @@ static PyMethodDef methods[] = {
      "Check batches and compute their index entries: see `Segment.index_intact`."},
     {"skip_leader_epoch", skip_leader_epoch, METH_VARARGS,
      "The position after the batches whose leader epoch is at most the given one."},
-    {"select_producer_batches", select_producer_batches, METH_VARARGS,
-     "The position reached, and position and header of each batch that the state of producers depends on."},
     {"skip_right_timestamps", skip_right_timestamps, METH_VARARGS,
      "The position after the batches whose headers have the largest timestamp of their records, and that timestamp."},
     {NULL},

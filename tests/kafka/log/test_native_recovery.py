@@ -32,6 +32,7 @@ pytestmark = pytest.mark.skipif(NATIVE is None, reason="there is no C extension"
 
 def random_marker(rng, producer_id, epoch):
     marker = WritableTxnMarker(producer_id=producer_id, producer_epoch=epoch, transaction_result=rng.random() < 0.5)
+    marker.coordinator_epoch = rng.randrange(-1, 50)  # An administrator's abort has -1, which C leaves to Python.
     return marker_batch(marker, rng.randrange(5000))
 
 
@@ -159,13 +160,19 @@ def test_recovery_is_alike_over_several_steps(tmp_path, monkeypatch):
     assert in_both(tmp_path, monkeypatch, without_times)[0] == count
 
 
-def test_python_sees_few_batches_of_an_idempotent_producer(tmp_path, monkeypatch):
+@pytest.mark.parametrize("has_markers", [False, True])
+def test_python_sees_few_batches(tmp_path, monkeypatch, has_markers):
     fields = {"producer_id": 7, "producer_epoch": 0, "leader_epoch": 0}
-    batches = (build_batch([Record(offset, 5, b"k", b"v")], base_sequence=offset, **fields) for offset in range(2000))
-    (tmp_path / file_name(0, LOG)).write_bytes(b"".join(batches))
+    rng, attributes = random.Random(0), TRANSACTIONAL * has_markers
+    with (tmp_path / file_name(0, LOG)).open("wb") as file:
+        for offset in range(2000):
+            batch = build_batch([Record(offset, 5, b"k", b"v")], base_sequence=offset, attributes=attributes, **fields)
+            if has_markers and offset % 2:
+                marker = WritableTxnMarker(producer_id=7, transaction_result=rng.random() < 0.5)
+                batch = offset.to_bytes(8) + marker_batch(marker, 5)[8:]
+            file.write(batch)
     decoded = []
-    for module in (segment, replay):
-        monkeypatch.setattr(module, "make_header", lambda values: decoded.append(values) or BatchHeader(*values))
+    monkeypatch.setattr(segment, "make_header", lambda values: decoded.append(values) or BatchHeader(*values))
     assert loading.load(tmp_path, LogContext(), loading.LastStop(), LogConfig(), 0).end_offset == 2000
     assert len(decoded) < 100
 

@@ -9,13 +9,6 @@ from typing import TYPE_CHECKING
 import pytest
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.transactions import (
-    WritableTxnMarker,
-    WritableTxnMarkerPartitionResult,
-    WritableTxnMarkerResult,
-    WritableTxnMarkerTopicResult,
-    WriteTxnMarkersResponse,
-)
 from corral.kafka.records.batch import BatchHeader, Record, build_batch
 from corral.kafka.transactions.coordinator import EXPIRY_INTERVAL_MS, TransactionCoordinator, TransactionSettings
 from corral.kafka.transactions.markers import MarkerSender
@@ -87,19 +80,13 @@ class World:
         self._next_id += 1
         done(self._next_id)
 
-    def _write_marker(
-        self, broker: int, marker: WritableTxnMarker, done: Callable[[WriteTxnMarkersResponse | None], None]
-    ) -> None:
+    def _write_marker(self, broker, marker, partitions, done) -> None:
         assert broker == 1
         assert marker.coordinator_epoch == 5
-        result = WritableTxnMarkerResult(producer_id=marker.producer_id)
-        for topic in marker.topics:
-            partitions = [WritableTxnMarkerPartitionResult(partition_index=each) for each in topic.partition_indexes]
-            result.topics.append(WritableTxnMarkerTopicResult(name=topic.name, partitions=partitions))
-            for index in topic.partition_indexes:
-                written = marker.producer_id, marker.producer_epoch, marker.transaction_result
-                self.markers.setdefault((topic.name, index), []).append(written)
-        done(WriteTxnMarkersResponse(markers=[result]))
+        for key in partitions:
+            written = marker.producer_id, marker.producer_epoch, marker.transaction_result
+            self.markers.setdefault(key, []).append(written)
+        done({})
 
     def wait(self, duration_ms: int) -> None:
         self.now_ms += duration_ms

@@ -82,6 +82,9 @@ class Coordinator:
     def verify_partition(self, transactional_id: str, producer: Any, key: tuple[str, int]) -> ErrorCode:
         return ErrorCode.INVALID_TXN_STATE if key in self.excluded else ErrorCode.NONE
 
+    def has_partitions(self, transactional_id: str, producer: Any, partitions: Any) -> bool:
+        return self.excluded.isdisjoint(partitions)
+
     def add_partitions(
         self, transactional_id: str, producer: Any, partitions: Any, done: Any, *_: Any, **__: Any
     ) -> None:

@@ -73,8 +73,8 @@ class GroupCoordinator:
         self._context = GroupContext(
             config, self.settings, topics, self.timers, random, wall_ms, self._registry.write, self._member_left
         )
-        self._offsets = OffsetRequests(self._context, self._registry, journal)
-        self._expiry = OffsetExpiry(self._context, self._registry, self._offsets)
+        self.offsets = OffsetRequests(self._context, self._registry, journal)
+        self._expiry = OffsetExpiry(self._context, self._registry, self.offsets)
         self._loading: dict[int, LoadedGroups] = {}
 
     # The partitions of __consumer_offsets, see corral.kafka.replication.journal.JournalReader
@@ -369,11 +369,11 @@ class GroupCoordinator:
         now_ms: int,
     ) -> None:
         """Store offsets. The answer comes when they are replicated."""
-        self._offsets.commit(message, caller, reply, now_ms)
+        self.offsets.commit(message, caller, reply, now_ms)
 
     def fetch_offsets(self, message: offsets.OffsetFetchRequest, caller: Caller) -> offsets.OffsetFetchResponse:
         """The committed offsets of groups."""
-        return self._offsets.fetch(message, caller)
+        return self.offsets.fetch(message, caller)
 
     def committed_offsets(self, group_id: str) -> Mapping[str, Mapping[int, CommittedOffset]]:
         """The offsets of a group by topic and partition; none if this broker does not have the group."""
@@ -384,7 +384,7 @@ class GroupCoordinator:
         self, message: offsets.OffsetDeleteRequest, reply: Callable[[offsets.OffsetDeleteResponse], None]
     ) -> None:
         """Delete offsets of topics that no member reads."""
-        self._offsets.delete(message, reply, self._expiry.remove_if_unused)
+        self.offsets.delete(message, reply, self._expiry.remove_if_unused)
 
     def commit_transactional_offsets(
         self,
@@ -397,7 +397,7 @@ class GroupCoordinator:
 
         The caller has made sure that the group's partition is part of the transaction.
         """
-        self._offsets.commit_transactional(message, caller, reply, now_ms)
+        self.offsets.commit_transactional(message, caller, reply, now_ms)
 
     def complete_transaction(self, partition: int, producer_id: int, *, is_committed: bool) -> None:
         """A transaction marker was written to a partition of ``__consumer_offsets``."""

@@ -93,6 +93,10 @@ class Group:
         """Whether a member, or a client outside the group, may commit offsets now."""
         raise NotImplementedError
 
+    def checks_partitions(self, member_id: str, epoch: int) -> bool:
+        """Whether :meth:`check_partition` has to decide about each partition of a member's commit."""
+        return False
+
     def check_partition(self, member_id: str, epoch: int, topic: str, partition: int) -> ErrorCode:
         """Whether a member whose request is valid may commit an offset of this partition."""
         return ErrorCode.NONE

@@ -217,10 +217,12 @@ class ReconcilingGroup(IncrementalGroup, Generic[Member, Item]):
         # An older epoch may do: see check_partition.
         return ErrorCode.NONE if epoch <= member.epoch else ErrorCode.STALE_MEMBER_EPOCH
 
-    def check_partition(self, member_id: str, epoch: int, topic: str, partition: int) -> ErrorCode:
+    def checks_partitions(self, member_id: str, epoch: int) -> bool:
         member = self.members.get(member_id)
-        if member is None or epoch == member.epoch:
-            return ErrorCode.NONE
+        return member is not None and epoch != member.epoch
+
+    def check_partition(self, member_id: str, epoch: int, topic: str, partition: int) -> ErrorCode:
+        member = self.members[member_id]
         item = self._item_of(topic, partition)
         since = None if item is None else member.assigned.get(item, member.revoking.get(item))
         # A member that does not know its new epoch yet may still commit what it has read since it got the partition.

@@ -175,8 +175,8 @@ class Segments:
         for segment in self.from_offset(first):
             if not segment.has_aborted:
                 continue
-            for aborted in transaction_index.read(segment.path(TRANSACTION_INDEX)):
-                if aborted.last_offset >= first and aborted.first_offset <= last:
+            for aborted in transaction_index.read_from(segment.path(TRANSACTION_INDEX), first):
+                if aborted.first_offset <= last:
                     found.append((aborted.producer_id, aborted.first_offset))
                 if aborted.last_stable_offset > last:
                     return found

@@ -37,6 +37,9 @@ _REPLICATION_POLL_S: Final = 0.01
 
 WRITE_TIMEOUT_MS: Final = 5000
 
+_COORDINATOR: Final = Origin.COORDINATOR
+_NO_ERROR: Final = ErrorCode.NONE
+
 _COORDINATOR_ERRORS: Final = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -108,36 +111,34 @@ class TopicJournal:
         self, partition: int, records: Sequence[tuple[bytes, bytes | None]], done: Callable[[ErrorCode], None]
     ) -> None:
         """See :class:`Journal`."""
-        self.append_batch(partition, bytes(keyed_batch(records, self._clock.wall_ms())), done)
+        now_ms = self._clock.wall_ms()
+        self._write(partition, keyed_batch(records, now_ms), now_ms, done)
 
     def append_batch(self, partition: int, batch: bytes, done: Callable[[ErrorCode], None]) -> None:
         """See :class:`Journal`."""
+        self._write(partition, bytearray(batch), self._clock.wall_ms(), done)
 
-        def finish(code: ErrorCode) -> None:
-            done(_COORDINATOR_ERRORS.get(code, code))
-
+    def _write(self, partition: int, batch: bytearray, now_ms: int, done: Callable[[ErrorCode], None]) -> None:
         replica = self._replicas.find(self._topic, partition)
         if replica is None:
-            finish(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         elif not replica.is_leader:
-            finish(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            code = ErrorCode.NOT_LEADER_OR_FOLLOWER
         elif not replica.has_enough_replicas:
-            finish(ErrorCode.NOT_ENOUGH_REPLICAS)
+            code = ErrorCode.NOT_ENOUGH_REPLICAS
         else:
             try:
-                appended = replica.append(bytearray(batch), self._clock.wall_ms(), Origin.COORDINATOR)
-            except AppendError as error:
+                end_offset = replica.append(batch, now_ms, _COORDINATOR).last_offset + 1
+            except (AppendError, StorageError) as error:
                 log.warning("cannot write to %r: %s", replica, error)
-                finish(error.code)
-            except StorageError as error:
-                log.warning("cannot write to %r: %s", replica, error)
-                finish(ErrorCode.KAFKA_STORAGE_ERROR)
+                code = error.code if isinstance(error, AppendError) else ErrorCode.KAFKA_STORAGE_ERROR
             else:
-                end_offset = appended.last_offset + 1
                 if replica.high_watermark >= end_offset:
-                    replica.when_replicated(end_offset, finish)
+                    done(_NO_ERROR)
                 else:
-                    replica.when_replicated(end_offset, _once(finish, self._timeout_ms))
+                    replica.when_replicated(end_offset, _once(done, self._timeout_ms))
+                return
+        done(_COORDINATOR_ERRORS.get(code, code))
 
     def end_offset(self, partition: int) -> int:
         """See :class:`Journal`."""
@@ -160,7 +161,7 @@ def _once(done: Callable[[ErrorCode], None], timeout_ms: int) -> Callable[[Error
         if not is_done:
             is_done = True
             timer.cancel()
-            done(code)
+            done(_COORDINATOR_ERRORS.get(code, code))
 
     timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, finish, ErrorCode.REQUEST_TIMED_OUT)
     return finish

@@ -77,6 +77,7 @@ from corral.kafka.server.metrics.traffic import Traffic
 from corral.kafka.server.network.connection_rates import ConnectionRates
 from corral.kafka.server.network.connections import Connections
 from corral.kafka.server.network.socket_server import SocketServer
+from corral.kafka.server.offset_commits import OffsetCommits
 from corral.kafka.server.offset_search import OffsetSearch
 from corral.kafka.server.produce.batch_work import BatchWork
 from corral.kafka.server.produce.context import ProduceContext
@@ -468,6 +469,7 @@ class Broker:
             self.metadata,
             self.request_times,
             self.throttling,
+            OffsetCommits(self.authorizer, self.clock, self.groups.offsets).try_commit,
         )
         await self.socket_server.accept(self.dispatcher, self.share_groups.disconnected)
 

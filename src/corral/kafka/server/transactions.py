@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from typing import TYPE_CHECKING
 
 from corral.kafka.metadata.internal_topics import TRANSACTIONS
 from corral.kafka.metadata.producer_ids import ProducerIds, highest_id
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import (
     WritableTxnMarker,
+    WritableTxnMarkerTopic,
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
@@ -19,7 +22,8 @@ from corral.kafka.server.handlers.markers import MarkerHandlers
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.server.timer import Timer
 from corral.kafka.transactions.coordinator import TransactionCoordinator, TransactionSettings
-from corral.kafka.transactions.markers import MarkerSender
+from corral.kafka.transactions.markers import Failures, MarkerSender
+from corral.kafka.transactions.transaction import indexes_by_topic
 from corral.system.timers import Timers
 
 if TYPE_CHECKING:
@@ -30,6 +34,8 @@ if TYPE_CHECKING:
     from corral.kafka.groups.coordinator import GroupCoordinator
     from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.schema import Message
     from corral.kafka.replication.replicas import Replicas
     from corral.system.clock import Clock
 
@@ -91,14 +97,29 @@ class Transactions:
         return max(state.leader, -1)
 
     def _send(
-        self, broker_id: int, marker: WritableTxnMarker, done: Callable[[WriteTxnMarkersResponse | None], None]
+        self, broker_id: int, marker: WritableTxnMarker, keys: list[PartitionKey], done: Callable[[Failures], None]
     ) -> None:
         if broker_id == self._node_id:
-            self.markers.write_markers(WriteTxnMarkersRequest(markers=[marker]), done)
-        else:
-            self._requests.send(
-                broker_id,
-                marker.producer_id,
-                marker,
-                lambda response: done(response if isinstance(response, WriteTxnMarkersResponse) else None),
-            )
+            self.markers.append(marker, keys, done)
+            return
+        addressed = copy(marker)
+        addressed.topics = [
+            WritableTxnMarkerTopic(name=topic, partition_indexes=indexes) for topic, indexes in indexes_by_topic(keys)
+        ]
+        self._requests.send(
+            broker_id, marker.producer_id, addressed, lambda response: done(_failures(response, marker, keys))
+        )
+
+
+def _failures(response: Message | None, marker: WritableTxnMarker, keys: list[PartitionKey]) -> Failures:
+    """A partition that the response does not name has failed. The response may have other producers, too."""
+    codes: dict[PartitionKey, int] = {}
+    if isinstance(response, WriteTxnMarkersResponse):
+        codes = {
+            (topic.name, partition.partition_index): partition.error_code
+            for result in response.markers
+            if result.producer_id == marker.producer_id
+            for topic in result.topics
+            for partition in topic.partitions
+        }
+    return {key: code for key in keys if (code := codes.get(key, ErrorCode.NETWORK_EXCEPTION))}

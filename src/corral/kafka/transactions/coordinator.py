@@ -15,13 +15,14 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.transactions import WritableTxnMarker
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import BatchHeader, Record
 from corral.kafka.replication.coordinators import coordinator_partition
 from corral.kafka.replication.journal import Journal
 from corral.kafka.transactions import transitions
-from corral.kafka.transactions.markers import Marker, MarkerSender
+from corral.kafka.transactions.markers import MarkerSender
 from corral.kafka.transactions.transaction import (
     NO_EPOCH,
     NO_PRODUCER,
@@ -191,10 +192,12 @@ class TransactionCoordinator:
 
     def _entry(self, transactional_id: str) -> Entry:
         """The entry of an id that no change is being written for. Raises RefusedError."""
-        code = self.error_for(transactional_id)
-        if code:
-            raise RefusedError(code)
-        entry = self._partitions[self.partition_of(transactional_id)].get(transactional_id)
+        count = self._partition_count()
+        partition = coordinator_partition(transactional_id, count) if count else -1
+        entries = self._partitions.get(partition)
+        if entries is None or partition in self._loading or not transactional_id:
+            raise RefusedError(self.error_for(transactional_id))
+        entry = entries.get(transactional_id)
         if entry is None:
             raise RefusedError(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
         if entry.following is not None:
@@ -318,6 +321,15 @@ class TransactionCoordinator:
             return ErrorCode.CONCURRENT_TRANSACTIONS
         return ErrorCode.NONE if partition in entry.current.partitions else ErrorCode.TRANSACTION_ABORTABLE
 
+    def has_partitions(self, transactional_id: str, producer: Identity, partitions: Iterable[PartitionKey]) -> bool:
+        """Whether :meth:`verify_partition` has no error for any of the partitions."""
+        try:
+            transaction = self._entry(transactional_id).current
+            transitions.check_producer(transaction, *producer)
+        except RefusedError:
+            return False
+        return transaction.state is State.ONGOING and transaction.partitions.issuperset(partitions)
+
     def end(
         self,
         transactional_id: str,
@@ -404,12 +416,12 @@ class TransactionCoordinator:
 
     def _write_markers(self, entry: Entry, now_ms: int) -> None:
         transaction = entry.current
-        marker = Marker(
-            transaction.producer_id,
-            transaction.epoch,
-            transaction.state is State.PREPARE_COMMIT,
-            self._epochs[entry.partition],
-            transaction.client_version,
+        marker = WritableTxnMarker(
+            producer_id=transaction.producer_id,
+            producer_epoch=transaction.epoch,
+            transaction_result=transaction.state is State.PREPARE_COMMIT,
+            coordinator_epoch=self._epochs[entry.partition],
+            transaction_version=transaction.client_version,
         )
         entry.cancel_markers = None
         is_done = False

@@ -36,7 +36,7 @@ def test_an_ended_transaction_and_a_new_leadership_are_not_taken_for_verified(tm
             broker.replicas.resign(broker.replicas.find("t", 2))
             number = client.send(transactional(3, sequence=1), 9)
             await until(lambda: questions)
-            broker._transactions.admission.transaction_ended(("t", 0), 5)
+            broker._transactions.admission.transaction_ended([("t", 0)], 5)
             broker.replicas.end_resignation(broker.replicas.find("t", 2))
             questions.pop()({})
             expected = [ErrorCode.INVALID_TXN_STATE, 0, ErrorCode.NOT_LEADER_OR_FOLLOWER]

@@ -46,6 +46,7 @@ from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import TRANSACTIONAL
 from corral.kafka.records.keyed import keyed_batch
 from corral.kafka.replication.journal import Journal
+from corral.system.native import NATIVE
 
 log: Final = logging.getLogger(__name__)
 
@@ -56,6 +57,9 @@ _TIME_MAX: Final = 2**63 - 1
 
 Accepted = tuple[str, int, CommittedOffset]
 """Topic, partition, and the offset to store."""
+Records = Sequence[tuple[bytes, bytes | None]]
+ParsedCommit = tuple[str, str, str | None, int, list[str], list[Accepted], Records, bytes]
+"""Group id, member id, instance id, member epoch, topics, offsets, their records, and the response without errors."""
 
 
 class OffsetRequests:
@@ -98,8 +102,41 @@ class OffsetRequests:
         if group is None or not accepted:
             answer(ErrorCode.NONE)
             return
-        offsets = group.offsets
         self._registry.put(group)
+        self.store(group, accepted, encode_offsets(message.group_id, accepted), answer)
+
+    def parse_commit(self, data: memoryview, position: int, version: int) -> ParsedCommit | None:
+        """Parse the body of a request in C. None if it is unusual or a partition is not valid."""
+        if NATIVE is None:
+            return None
+        context = self._context
+        parsed: ParsedCommit | None = NATIVE.parse_offset_commit(
+            data,
+            position,
+            version,
+            context.topics,
+            context.config.offset_metadata_max_bytes,
+            context.wall_ms(),
+            self._registry.next_order(),
+            CommittedOffset,
+        )
+        return parsed
+
+    def accepting_group(
+        self, group_id: str, member_id: str, instance_id: str | None, epoch: int, version: int, now_ms: int
+    ) -> Group | None:
+        """The group, if it exists and lets the member commit offsets of any partition."""
+        group = self._registry.find(group_id)
+        if group is None or group.checks_partitions(member_id, epoch):
+            return None
+        error = group.check_commit(member_id, instance_id, epoch, now_ms, version=version, is_transactional=False)
+        return None if error else group
+
+    def store(
+        self, group: Group, accepted: list[Accepted], records: Records, done: Callable[[ErrorCode], None]
+    ) -> None:
+        """Write the records of accepted offsets. The offsets count when they are replicated."""
+        offsets = group.offsets
         offsets.writes += 1
 
         def stored(error: ErrorCode) -> None:
@@ -107,9 +144,9 @@ class OffsetRequests:
             if not error:
                 for topic, partition, committed in accepted:
                     offsets.put(topic, partition, committed)
-            answer(error)
+            done(error)
 
-        self._registry.append(message.group_id, encode_offsets(message.group_id, accepted), stored)
+        self._registry.append(group.group_id, records, stored)
 
     def _committing_group(
         self,
@@ -154,6 +191,7 @@ class OffsetRequests:
         wall_ms = self._context.wall_ms()
         metadata_max = self._context.config.offset_metadata_max_bytes
         member_id, epoch = message.member_id, message.generation_id_or_member_epoch
+        checking = group if group is not None and group.checks_partitions(member_id, epoch) else None
         for topic in topics:
             name: str | None = topic.name
             absence = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -169,8 +207,8 @@ class OffsetRequests:
                 code = error if 0 <= index < partition_count else absence
                 if metadata and not code and len(metadata.encode()) > metadata_max:
                     code = ErrorCode.OFFSET_METADATA_TOO_LARGE
-                if not code and name and group is not None:
-                    code = group.check_partition(member_id, epoch, name, index)
+                if not code and name and checking is not None:
+                    code = checking.check_partition(member_id, epoch, name, index)
                 topic_codes.append((index, code))
                 if not code and name:
                     offset, leader_epoch = partition.committed_offset, partition.committed_leader_epoch

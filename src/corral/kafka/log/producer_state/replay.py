@@ -7,8 +7,8 @@ only the log still knows.
 from __future__ import annotations
 
 import logging
-import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +24,7 @@ from corral.kafka.log.producer_state.producers import (
     read_marker,
 )
 from corral.kafka.log.segment import Segment
-from corral.kafka.records.batch import HEADER, BatchHeader, make_header
+from corral.kafka.records.batch import BatchHeader
 from corral.system.disk.filesystem import FileSystem, remove_if_present
 from corral.system.errors import DiskError, StorageError
 from corral.system.native import NATIVE
@@ -35,7 +35,8 @@ _WINDOW_BYTES: Final = 64 << 10
 """How much of a log is searched at a time, from its end to its beginning."""
 _SEARCHED_BATCHES: Final = 10_000
 """How many of the newest batches are searched for one that a producer has sent again. It takes about 20 ms."""
-_SELECTED: Final = struct.Struct(">q" + HEADER.format.removeprefix(">"))
+_REPLAYED_AT_ONCE: Final = 1000
+"""After this many batches in Python, the C extension gets another chance."""
 
 
 def find_snapshots(directory: Path) -> list[int]:
@@ -89,7 +90,25 @@ def load_producers(
 
 def _replay(segment: Segment, producers: Producers, offset: int, filesystem: FileSystem, *, is_checked: bool) -> None:
     found = segment.find(offset)
-    for position, header in _decisive_batches(segment, found[0]) if found else ():
+    position = found[0] if found else segment.size
+    while position < segment.size:
+        start, entries = position, b""
+        if NATIVE is not None:
+            descriptor = segment.file().descriptor
+            position, entries = NATIVE.replay_producers(producers, Producer, descriptor, start, segment.size)
+        if position == start:
+            position, entries = _replay_in_python(segment, producers, start)
+        if entries and is_checked:
+            transaction_index.append_encoded(segment.path(TRANSACTION_INDEX), entries, filesystem)
+            segment.has_aborted = True
+
+
+def _replay_in_python(segment: Segment, producers: Producers, start: int) -> tuple[int, bytes]:
+    """Replay some batches. Returns the position after them, and their entries of the transaction index."""
+    entries = bytearray()
+    end = segment.size
+    for position, header in islice(segment.headers(start), _REPLAYED_AT_ONCE):
+        end = position + header.size
         if header.producer_id < 0:
             continue
         if not header.is_control:
@@ -97,21 +116,9 @@ def _replay(segment: Segment, producers: Producers, offset: int, filesystem: Fil
             continue
         marker = read_marker(segment.read(position, header.size))
         ended = producers.ended(header, marker, header.base_offset) if marker else None
-        if ended is not None and ended.is_aborted and is_checked:
-            transaction_index.append(segment.path(TRANSACTION_INDEX), producers.aborted(ended), filesystem)
-            segment.has_aborted = True
-
-
-def _decisive_batches(segment: Segment, position: int) -> Iterator[tuple[int, BatchHeader]]:
-    """The batches from a position on. The C extension omits those that leave no trace in a producer's state."""
-    while NATIVE is not None and position < segment.size:
-        end, selected = NATIVE.select_producer_batches(segment.file().descriptor, position, segment.size)
-        if end == position:
-            break
-        for fields in _SELECTED.iter_unpack(selected):
-            yield fields[0], make_header(fields[1:])
-        position = end
-    yield from segment.headers(position)
+        if ended is not None and ended.is_aborted:
+            entries += transaction_index.encode(producers.aborted(ended))
+    return end, bytes(entries)
 
 
 def from_offset(segments: Sequence[Segment], offset: int) -> Sequence[Segment]:

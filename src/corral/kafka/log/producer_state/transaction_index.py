@@ -1,12 +1,14 @@
 """The transactions of a segment that were aborted: ``read_committed`` consumers skip their records.
 
-Entries lie in the segment that has the abort marker. There are few, so a file is read as a whole.
+Entries lie in the segment that has the abort marker. They are in the order of their markers.
 """
 
 from __future__ import annotations
 
 import os
 import struct
+from bisect import bisect_left
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -14,6 +16,8 @@ from corral.system.disk.filesystem import FileSystem, remove_if_present, write_f
 from corral.system.errors import DiskError, StorageError
 
 _ENTRY: Final = struct.Struct(">hqqqq")
+_READ_ENTRIES: Final = 120
+"""A search reads this many at once: about one page."""
 
 
 class AbortedTransaction(NamedTuple):
@@ -33,6 +37,29 @@ def read(path: Path) -> list[AbortedTransaction]:
         return []
     except OSError as error:
         raise DiskError("read the transaction index", error, path) from error
+    return _decode(data, path)
+
+
+def read_from(path: Path, offset: int) -> Iterator[AbortedTransaction]:
+    """The entries whose markers are at an offset or later. Each Fetch asks, so it reads only what it needs."""
+    try:
+        with path.open("rb", buffering=0) as file:
+
+            def entries(first: int, count: int) -> list[AbortedTransaction]:
+                return _decode(os.pread(file.fileno(), count * _ENTRY.size, first * _ENTRY.size), path)
+
+            # An incomplete entry counts, so that it is noticed.
+            indexes = range(-(-os.fstat(file.fileno()).st_size // _ENTRY.size))
+            start = bisect_left(indexes, offset, key=lambda index: entries(index, 1)[0].last_offset)
+            for first in indexes[start::_READ_ENTRIES]:
+                yield from entries(first, _READ_ENTRIES)
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise DiskError("read the transaction index", error, path) from error
+
+
+def _decode(data: bytes, path: Path) -> list[AbortedTransaction]:
     if len(data) % _ENTRY.size:
         raise StorageError("the transaction index ends within an entry", path)
     entries = list(_ENTRY.iter_unpack(data))
@@ -41,15 +68,25 @@ def read(path: Path) -> list[AbortedTransaction]:
     return [AbortedTransaction._make(entry[1:]) for entry in entries]
 
 
+def encode(aborted: AbortedTransaction) -> bytes:
+    """An entry."""
+    return _ENTRY.pack(0, *aborted)
+
+
 def append(path: Path, aborted: AbortedTransaction, filesystem: FileSystem) -> None:
-    """Add an entry. The file is created for the first one."""
+    """Add an entry."""
+    append_encoded(path, encode(aborted), filesystem)
+
+
+def append_encoded(path: Path, entries: bytes, filesystem: FileSystem) -> None:
+    """Add entries. The file is created for the first ones."""
     try:
         try:
             descriptor = filesystem.open(path)
         except FileNotFoundError:
             descriptor = filesystem.create(path)
         try:
-            write_fully(filesystem, descriptor, _ENTRY.pack(0, *aborted), os.fstat(descriptor).st_size)
+            write_fully(filesystem, descriptor, entries, os.fstat(descriptor).st_size)
         finally:
             filesystem.close(descriptor)
     except OSError as error:

@@ -94,10 +94,29 @@ class TransactionAdmission:
         """Ask nothing any more."""
         self._requests.close()
 
-    def transaction_ended(self, partition: PartitionKey, producer_id: int) -> None:
-        """A partition has got the end of a transaction. Answers that were given before do not count for the next."""
+    def transaction_ended(self, partitions: Collection[PartitionKey], producer_id: int) -> None:
+        """Partitions have got the end of a transaction. Answers that were given before do not count for the next."""
         for ended in self._checks.values():
-            ended.add((partition, producer_id))
+            ended.update((partition, producer_id) for partition in partitions)
+
+    def admit_at_once(
+        self, transactional_id: str, producer: Producer, partitions: list[PartitionKey], version: int
+    ) -> bool:
+        """For C: admit the batches of a Produce request if that needs no other broker. Else :meth:`admit` decides."""
+        if self._coordinator(transactional_id) != self._node_id:
+            return False
+        transactions = self._transactions
+        if version < ADDS_PARTITIONS:
+            return transactions.has_partitions(transactional_id, producer, partitions)
+        journal = self._replicas.find(TRANSACTIONS, transactions.partition_of(transactional_id))
+        if journal is None or journal.followers is not None or journal.log.waits_for_disk:
+            return False
+        codes: list[ErrorCode] = []
+        now_ms = self._clock.monotonic_ms()
+        transactions.add_partitions(
+            transactional_id, producer, partitions, codes.append, now_ms, client_version=SECOND_PROTOCOL
+        )
+        return codes == [0]
 
     def admit(
         self,

@@ -60,6 +60,7 @@ _INT32: Final = struct.Struct(">i")
 _PRODUCE: Final = 0
 _FETCH: Final = 1
 _METADATA: Final = 3
+_OFFSET_COMMIT: Final = 8
 _API_VERSIONS: Final = 18
 _OF_BROKERS: Final = {
     request.API_KEY
@@ -97,7 +98,10 @@ class Dispatcher:
         metadata: MetadataCache,
         request_times: RequestMetrics,
         throttling: Throttling,
+        try_commit: Callable[[Responder, memoryview, int], bool] = lambda *_: False,
     ) -> None:
+        """``try_commit`` may handle an OffsetCommit request from its bytes, and returns whether it has."""
+        self._try_commit = try_commit
         self._produce_context = produce_context
         self._fetch_context = fetch_context
         self._authorizer = authorizer
@@ -189,6 +193,8 @@ class Dispatcher:
             self._start(responder, self._handle_large(responder, bytes(data[position:])))
             return
         try:
+            if key == _OFFSET_COMMIT and self._try_commit(responder, data, position):
+                return
             handling = self._call(responder, api.request.decode(data, version, position))
         except Exception as error:
             responder.fail(error)

@@ -21,10 +21,10 @@ TOPICS = {"brokers": "b:1", "prefix": "p"}
         ({"where": {"a.t": "at > NOW()"}}, "with NOW it depends on more than the row"),
         ({"where": {"a.t": "id IN (SELECT id FROM u)"}}, "with SELECT"),
         ({"where": {"a.t": "1) OR (1"}}, "not a complete condition"),
-        ({"where": {"a": {"t": "id > 1"}}}, "must be a text"),
+        ({"where": {"a": {"t": "id > 1"}}}, "must be a string"),
         ({"where": {"a.t": "id > 1"}, "two_way": True}, "remove where"),
         ({"source": TOPICS, "conflicts": "source"}, "conflicts cannot be used if the source is topics"),
-        ({"source": TOPICS | {"schemas": True}}, "unknown key schemas"),
+        ({"source": TOPICS | {"schemas": True}}, "schemas is not known"),
     ],
 )
 def test_a_setting_is_refused(table: dict[str, Any], message: str) -> None:

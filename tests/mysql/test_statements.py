@@ -159,13 +159,13 @@ def test_patterns_select_tables() -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"inclde": ["a"]}, "shop has the unknown key inclde: did you mean include?"),
+        ({"inclde": ["a"]}, "shop.inclde is not known; did you mean include?"),
         ({"include": "a"}, "shop.include must be a list, not 'a'"),
-        ({"source": {"port": "3306"}}, "shop.source.port must be a number, not '3306'"),
+        ({"source": {"port": "3306"}}, "shop.source.port must be an integer, not '3306'"),
         ({"source": {"password_env": "CORRAL_NO_SUCH"}}, "the environment has no variable CORRAL_NO_SUCH"),
         ({"source": {"password": "a", "password_file": "b"}}, "shop.source has more than one password"),
         ({"target": None}, "shop.target is missing: it needs host, user and password"),
-        ({"server_id": True}, "shop.server_id must be a number, not True"),
+        ({"server_id": True}, "shop.server_id must be an integer, not True"),
     ],
 )
 def test_wrong_settings_are_named(change: dict[str, Any], message: str) -> None:

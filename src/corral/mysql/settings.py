@@ -7,7 +7,6 @@ import re
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from difflib import get_close_matches
 from enum import Enum
 from pathlib import Path
 from typing import Any, Final
@@ -18,6 +17,7 @@ from corral.mysql.servers import Address
 from corral.mysql.source.row_filter import why_unusable
 from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.fields import Fields
 
 
 class ConflictRule(Enum):
@@ -130,176 +130,142 @@ _FROM_TOPICS: Final = frozenset({"source", "target", "include", "exclude", "hide
 _PASSWORDS: Final = ("password_env", "password_file")
 
 
-def read_task(name: str, table: Mapping[str, Any]) -> TaskSettings:
+class _Table(Fields):
+    """A table of ``tasks.toml``."""
+
+    @staticmethod
+    def error(place: str, problem: str) -> ReplicationError:
+        return ReplicationError(f"{place} {problem}")
+
+
+def read_task(name: str, given: Mapping[str, Any]) -> TaskSettings:
     """The settings of a task from its table. Raises ReplicationError with the key that is wrong."""
-    _check_keys(name, table, _KEYS)
-    renamed = _typed(name, table, "rename", dict, {})
-    for key, value in renamed.items():
-        if not isinstance(value, str) or not value:
-            raise ReplicationError(f"{name}.rename.{key} must be a text")
-    topics = _read_topics(f"{name}.topics", table["topics"]) if "topics" in table else None
-    webhook = _read_webhook(f"{name}.webhook", table["webhook"]) if "webhook" in table else None
+    table = _Table(dict(given), name)
+    table.only(_KEYS)
+    renamed = table.part("rename")
+    topics = _read_topics(table.part("topics")) if "topics" in table else None
+    webhook = _read_webhook(table.part("webhook")) if "webhook" in table else None
     targets = [key for key in ("target", "topics", "webhook") if key in table]
     if len(targets) > 1:
         raise ReplicationError(f"{name} has both {' and '.join(targets)}: make several tasks of it")
-    rules = [rule.value for rule in ConflictRule]
-    rule = _typed(name, table, "conflicts", str, "stop")
-    if rule not in rules:
-        raise ReplicationError(f"{name}.conflicts must be one of {', '.join(rules)}, not {rule!r}")
-    if (rule == "newest") != ("newest_by" in table):
+    rule = table.choice("conflicts", {rule.value: rule for rule in ConflictRule}, "stop")
+    if (rule is ConflictRule.NEWEST) != ("newest_by" in table):
         raise ReplicationError(f'{name}: conflicts = "newest" and newest_by = "COLUMN" belong together')
-    start_at = _typed(name, table, "start_at", str, None)
-    if start_at is not None and (not start_at.strip() or table.get("first_copy") is not False):
-        raise ReplicationError(f"{name}.start_at needs GTIDs or FILE:OFFSET, and first_copy = false")
-    if "truncates" in table and topics is None and webhook is None:
-        raise ReplicationError(f"{name}.truncates is for topics and webhooks: a database always follows a TRUNCATE")
-    source_topics = _read_source_topics(name, table)
+    start_at = table.take("start_at", str, None)
+    if start_at is not None and (not start_at.strip() or table.any("first_copy") is not False):
+        raise table.wrong("start_at", "needs GTIDs or FILE:OFFSET, and first_copy = false")
+    if topics is None and webhook is None:
+        table.refuse("truncates", "is for topics and webhooks: a database always follows a TRUNCATE")
+    source_topics = _read_source_topics(table)
     return TaskSettings(
         name,
-        _read_address(f"{name}.source", table.get("source")) if source_topics is None else Address(),
-        _read_address(f"{name}.target", table.get("target")) if topics is None and webhook is None else Address(),
+        _read_address(table, "source") if source_topics is None else Address(),
+        _read_address(table, "target") if topics is None and webhook is None else Address(),
         Selection(
-            _patterns(name, table, "include", ("*",)),
-            _patterns(name, table, "exclude", ()),
-            renamed,
-            _hidden(name, table),
-            _filters(name, table),
+            _patterns(table, "include") if "include" in table else ("*",),
+            _patterns(table, "exclude"),
+            {key: renamed.text(key) for key in renamed.given},
+            _hidden(table),
+            _filters(table),
         ),
-        first_copy=_typed(name, table, "first_copy", bool, True),
-        server_id=_typed(name, table, "server_id", int, None),
-        two_way=_typed(name, table, "two_way", bool, False),
-        conflicts=ConflictRule(rule),
-        newest_by=_typed(name, table, "newest_by", str, None),
-        writers=_typed(name, table, "writers", int, 4),
+        first_copy=table.take("first_copy", bool, True),
+        server_id=table.take("server_id", int, None),
+        two_way=table.take("two_way", bool, False),
+        conflicts=rule,
+        newest_by=table.take("newest_by", str, None),
+        writers=table.take("writers", int, 4),
         topics=topics,
         webhook=webhook,
         start_at=start_at,
-        truncates=_typed(name, table, "truncates", bool, False),
+        truncates=table.take("truncates", bool, False),
         source_topics=source_topics,
     )
 
 
-def _read_source_topics(name: str, table: Mapping[str, Any]) -> Topics | None:
-    source = table.get("source")
-    if not isinstance(source, Mapping) or "brokers" not in source:
+def _read_source_topics(task: _Table) -> Topics | None:
+    source = task.part("source")
+    if "brokers" not in source:
         return None
-    if others := sorted(table.keys() - _FROM_TOPICS):
-        raise ReplicationError(
-            f"{name}.{others[0]} cannot be used if the source is topics: known are {', '.join(sorted(_FROM_TOPICS))}"
-        )
-    _check_keys(f"{name}.source", source, ("brokers", "prefix", "properties", "command_config"))
-    return _read_topics(f"{name}.source", source)
+    for key in sorted(task.given.keys() - _FROM_TOPICS):
+        task.refuse(key, f"cannot be used if the source is topics: known are {', '.join(sorted(_FROM_TOPICS))}")
+    source.only(("brokers", "prefix", "properties", "command_config"))
+    return _read_topics(source)
 
 
-def _filters(name: str, table: Mapping[str, Any]) -> dict[str, str]:
-    filters = dict(_typed(name, table, "where", dict, {}))
-    if filters and table.get("two_way"):
-        raise ReplicationError(f"{name}: with two_way, both servers have the same rows: remove where")
-    for pattern, condition in filters.items():
+def _filters(task: _Table) -> dict[str, str]:
+    filters = task.part("where")
+    if filters.given and task.any("two_way"):
+        raise ReplicationError(f"{task.place}: with two_way, both servers have the same rows: remove where")
+    for pattern, condition in filters.given.items():
         if not isinstance(condition, str):
-            raise ReplicationError(f'{name}.where.{pattern} must be a text: write "shop.orders" = "total > 0"')
+            raise filters.wrong(pattern, 'must be a string: write "shop.orders" = "total > 0"')
         if reason := why_unusable(condition):
-            raise ReplicationError(f"{name}.where.{pattern} cannot be used: {reason}")
-    return filters
+            raise filters.wrong(pattern, f"cannot be used: {reason}")
+    return dict(filters.given)
 
 
-def _read_topics(place: str, table: object) -> Topics:
-    if not isinstance(table, Mapping) or "brokers" not in table or "prefix" not in table:
-        raise ReplicationError(f"{place} needs brokers and prefix")
+def _read_topics(table: _Table) -> Topics:
+    table.only(("brokers", "prefix", "properties", "command_config", "heartbeat_s", "schemas"))
     # The commands replace command_config by its settings when they read the file.
-    _check_keys(place, table, ("brokers", "prefix", "properties", "command_config", "heartbeat_s", "schemas"))
-    if "command_config" in table:
-        raise ReplicationError(f"{place}.command_config must be the path of a file, in tasks.toml")
-    prefix = _typed(place, table, "prefix", str, None)
+    table.refuse("command_config", "must be the path of a file, in tasks.toml")
+    brokers, prefix, properties = table.text("brokers"), table.text("prefix"), table.part("properties")
     if not re.fullmatch(r"[a-zA-Z0-9._-]+", prefix):
-        raise ReplicationError(f"{place}.prefix may have only letters, digits, '.', '_' and '-', not {prefix!r}")
-    properties = _typed(place, table, "properties", dict, {})
-    for key, value in properties.items():
+        raise table.wrong("prefix", f"may have only letters, digits, '.', '_' and '-', not {prefix!r}")
+    texts = {}
+    for key, value in properties.given.items():
         if key in _OWN_PROPERTIES:
-            raise ReplicationError(f"{place}.properties: the task sets {key} itself")
+            raise ReplicationError(f"{properties.place}: the task sets {key} itself")
         if not isinstance(value, str | int | float):
-            raise ReplicationError(
-                f"{place}.properties.{key} must be a text or a number: put names with dots in quotes"
-            )
-    texts = {key: str(value).lower() if isinstance(value, bool) else str(value) for key, value in properties.items()}
-    heartbeat_s = _typed(place, table, "heartbeat_s", int, 0)
-    if heartbeat_s < 0:
-        raise ReplicationError(f"{place}.heartbeat_s must be at least 0, not {heartbeat_s}")
-    schemas = _typed(place, table, "schemas", bool, False)
-    return Topics(_typed(place, table, "brokers", str, None), prefix, texts, heartbeat_s, schemas)
+            raise properties.wrong(key, "must be a string or a number: put names with dots in quotes")
+        texts[key] = str(value).lower() if isinstance(value, bool) else str(value)
+    return Topics(brokers, prefix, texts, table.at_least("heartbeat_s", 0, 0), table.take("schemas", bool, False))
 
 
-def _read_webhook(place: str, table: object) -> Webhook:
-    if not isinstance(table, Mapping) or "url" not in table:
-        raise ReplicationError(f"{place} needs url")
-    _check_keys(place, table, ("url", "headers", "rows"))
-    url = _typed(place, table, "url", str, None)
+def _read_webhook(table: _Table) -> Webhook:
+    table.only(("url", "headers", "rows"))
+    url, headers = table.text("url"), table.part("headers")
     try:
         parse_url(url)
     except ValueError as error:
-        raise ReplicationError(f"{place}.url: {error}") from None
-    headers = _typed(place, table, "headers", dict, {})
-    for key, value in headers.items():
+        raise ReplicationError(f"{table.at('url')}: {error}") from None
+    for key, value in headers.given.items():
         if not isinstance(value, str) or not value.isprintable() or not key.isascii():
-            raise ReplicationError(f"{place}.headers.{key} must be a text in one line")
-    rows = _typed(place, table, "rows", int, 500)
-    if rows < 1:
-        raise ReplicationError(f"{place}.rows must be at least 1, not {rows}")
-    return Webhook(url, headers, rows)
+            raise headers.wrong(key, "must be a string in one line")
+    return Webhook(url, headers.given, table.at_least("rows", 1, 500))
 
 
-def _check_keys(place: str, table: Mapping[str, Any], known: tuple[str, ...]) -> None:
-    for key in table:
-        if key not in known:
-            near = get_close_matches(key, known, 1)
-            advice = f"did you mean {near[0]}?" if near else f"known are {', '.join(known)}"
-            raise ReplicationError(f"{place} has the unknown key {key}: {advice}")
-
-
-def _typed(place: str, table: Mapping[str, Any], key: str, kind: type, default: Any) -> Any:
-    value = table.get(key, default)
-    # True is an int for Python, but not for people.
-    if value is not default and (not isinstance(value, kind) or (kind is int and isinstance(value, bool))):
-        names = {str: "a text", int: "a number", bool: "true or false", list: "a list", dict: "a table"}
-        raise ReplicationError(f"{place}.{key} must be {names[kind]}, not {value!r}")
-    return value
-
-
-def _patterns(place: str, table: Mapping[str, Any], key: str, default: tuple[str, ...]) -> tuple[str, ...]:
-    value = _typed(place, table, key, list, default)
-    if not all(isinstance(each, str) and each for each in value):
-        raise ReplicationError(f'{place}.{key} must be a list of names, such as ["shop", "crm.customers"]')
-    return tuple(value)
-
-
-def _hidden(name: str, table: Mapping[str, Any]) -> tuple[str, ...]:
-    patterns = _patterns(name, table, "hide", ())
-    for pattern in patterns:
-        if pattern.count(".") != 2:
-            raise ReplicationError(f"{name}.hide: {pattern!r} is not DATABASE.TABLE.COLUMN")
+def _patterns(task: _Table, key: str) -> tuple[str, ...]:
+    if not all(patterns := tuple(task.names(key))):
+        raise task.wrong(key, 'must be a list of names, such as ["shop", "crm.customers"]')
     return patterns
 
 
-def _read_address(place: str, table: object) -> Address:
-    if not isinstance(table, Mapping):
-        raise ReplicationError(f"{place} is missing: it needs host, user and password")
-    known = {each.name: each for each in fields(Address)}
-    _check_keys(place, table, (*known, *_PASSWORDS))
-    values = {key: _typed(place, table, key, int if key == "port" else str, None) for key in known if key in table}
+def _hidden(task: _Table) -> tuple[str, ...]:
+    patterns = _patterns(task, "hide")
+    for pattern in patterns:
+        if pattern.count(".") != 2:
+            raise ReplicationError(f"{task.at('hide')}: {pattern!r} is not DATABASE.TABLE.COLUMN")
+    return patterns
+
+
+def _read_address(task: _Table, side: str) -> Address:
+    if side not in task:
+        raise task.wrong(side, "is missing: it needs host, user and password")
+    table, known = task.part(side), [declared.name for declared in fields(Address)]
+    table.only((*known, *_PASSWORDS))
+    values: dict[str, Any] = {key: table.take(key, int if key == "port" else str) for key in known if key in table}
     if sum(key in table for key in ("password", *_PASSWORDS)) > 1:
-        raise ReplicationError(f"{place} has more than one password")
-    variable = _typed(place, table, "password_env", str, None)
-    if variable is not None:
+        raise task.wrong(side, "has more than one password")
+    if (variable := table.take("password_env", str, None)) is not None:
         if variable not in os.environ:
-            raise ReplicationError(f"{place}.password_env: the environment has no variable {variable}")
+            raise ReplicationError(f"{table.at('password_env')}: the environment has no variable {variable}")
         values["password"] = os.environ[variable]
-    file = _typed(place, table, "password_file", str, None)
-    if file is not None:
+    if (file := table.take("password_file", str, None)) is not None:
         try:
             values["password"] = Path(file).read_text().rstrip("\r\n")
         except OSError as error:
-            raise ReplicationError(f"{place}.password_file: cannot read {file}: {error.strerror}") from error
+            raise ReplicationError(f"{table.at('password_file')}: cannot read {file}: {error.strerror}") from error
     try:
         return Address(**values)
     except ConfigError as error:
-        raise ReplicationError(f"{place}: {error}") from error
+        raise ReplicationError(f"{table.place}: {error}") from error

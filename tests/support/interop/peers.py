@@ -46,8 +46,15 @@ SSHD: Final = "/usr/sbin/sshd"
 
 HERE: Final = Path(__file__).resolve().parent
 
-QUIET_JVM: Final = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Xshare:auto", "-Xmx256m")
-"""One small heap, one compiler, nothing left behind: start-up in about a second on a busy machine."""
+QUICK_JVM: Final = (
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:-UsePerfData",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+)
+"""One compiler, no bytecode verification, nothing left behind: start-up in about a second on a busy machine."""
+QUIET_JVM: Final = (*QUICK_JVM, "-Xshare:auto", "-Xmx256m")
 
 LOOPBACK: Final = "127.0.0.1"
 PORTS: Final = (10_000, 32_000)

@@ -10,7 +10,7 @@ import urllib.request
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from tests.support.interop.peers import LOOPBACK, PEERS, class_path, free_port
+from tests.support.interop.peers import LOOPBACK, PEERS, QUICK_JVM, class_path, free_port
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -27,17 +27,10 @@ _OPENED: Final = (
     "sun.nio.ch",
     "sun.util.calendar",
 )
-_QUICK_JVM: Final = (
-    "-XX:+UseSerialGC",
-    "-XX:TieredStopAtLevel=1",
-    "-XX:-UsePerfData",
-    "-XX:+UnlockDiagnosticVMOptions",
-    "-XX:-BytecodeVerificationRemote",
-)
 _SMALL_CLUSTER: Final = {
     "spark.master": "local-cluster[2,1,512]",
     "spark.executor.memory": "512m",
-    "spark.executor.extraJavaOptions": " ".join(_QUICK_JVM),
+    "spark.executor.extraJavaOptions": " ".join(QUICK_JVM),
     "spark.sql.shuffle.partitions": "2",
     "spark.network.timeout": "900s",
     "spark.locality.wait": "0",
@@ -152,5 +145,5 @@ def spark_cluster(home: Path) -> Iterator[Spark]:
             "software.amazon.awssdk.auth.credentials.EnvironmentVariableCredentialsProvider"
         ),
     }
-    with connect_server(home, settings, (*_QUICK_JVM, "-Xmx768m")) as (address, pid):
+    with connect_server(home, settings, (*QUICK_JVM, "-Xmx768m")) as (address, pid):
         yield Spark(address, ui_port, pid)

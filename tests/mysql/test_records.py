@@ -8,9 +8,8 @@ from decimal import Decimal
 
 import pytest
 
-from corral.mysql.binlog.events import Change, Header, Rows
+from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.binlog.tables import Column, Kind, Table
-from corral.mysql.binlog.tracker import Transaction
 from corral.mysql.pipeline.record_rows import ImageReader
 from corral.mysql.sinks.change_records import RecordEncoder
 

@@ -281,6 +281,20 @@ def test_a_database_after_conflicts(source: Database, target: Database) -> None:
     target.run("ALTER TABLE corral_replicator.tasks COMMENT ''")
 
 
+def test_a_skip_leaves_out_only_the_transaction_that_has_failed(source: Database, target: Database) -> None:
+    source.run("CREATE DATABASE skipped", "CREATE TABLE skipped.t (id INT PRIMARY KEY)")
+    with Task(source, target, "skipped", include=("skipped",)) as task:
+        task.catch_up()
+    insert = "INSERT INTO skipped.t VALUES ({})".format
+    # These are one batch of the task.
+    source.run(insert(1), insert(2), "SET binlog_format = STATEMENT", insert(3), "SET binlog_format = ROW", insert(4))
+    with task, pytest.raises(ReplicationError, match="as a statement"):
+        task.fail()
+    with task.skipping():
+        task.catch_up()
+    assert target.run("SELECT id FROM skipped.t ORDER BY id") == ((1,), (2,), (4,))
+
+
 def test_a_table_is_added_while_the_source_is_never_idle(
     source: Database, target: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import struct
 import zlib
-from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from uuid import UUID
 
 import cramjam
@@ -42,23 +42,26 @@ FILE_MAGIC: Final = b"\xfebin"
 
 _HEADER: Final = struct.Struct("<IBIIIH")
 _new_tuple: Final = tuple.__new__
-_CRC_RESIDUE: Final = 0x2144DF1C
+CRC_RESIDUE: Final = 0x2144DF1C
 """The CRC-32 of any data that ends with its own."""
+DAMAGE: Final = (struct.error, IndexError, ValueError, KeyError, zlib.error)
+"""What reading a damaged event can raise."""
 _NO_SESSION: Final = Session()
 _QUERY_HEAD: Final = struct.Struct("<I4xB2xH")
 _NO_TABLE: Final = 0xFFFFFF.to_bytes(6, "little")
+_CACHED: Final = 10_000
 _IGNORABLE: Final = 0x80
 """The flag of events that a reader may skip if it does not know them."""
 
-_QUERY, _ROTATE, _FORMAT, _XID, _TABLE_MAP, _HEARTBEAT, _HEARTBEAT_2 = 2, 4, 15, 16, 19, 27, 41
-_GTID, _ANONYMOUS_GTID, _XA_PREPARE, _PARTIAL_UPDATE, _PAYLOAD, _TAGGED_GTID = 33, 34, 38, 39, 40, 42
-_LOAD_QUERY, _MARIADB_GTID, _COMPRESSED_QUERY = 18, 162, 165
-_ROWS: Final = {
+QUERY, _ROTATE, _FORMAT, XID, TABLE_MAP, _HEARTBEAT, _HEARTBEAT_2 = 2, 4, 15, 16, 19, 27, 41
+GTID, ANONYMOUS_GTID, _XA_PREPARE, _PARTIAL_UPDATE, _PAYLOAD, _TAGGED_GTID = 33, 34, 38, 39, 40, 42
+_LOAD_QUERY, MARIADB_GTID, _COMPRESSED_QUERY = 18, 162, 165
+ROWS: Final = {
     first + index: (change, version, is_compressed)
     for first, version, is_compressed in ((23, 1, False), (30, 2, False), (166, 1, True), (169, 2, True))
     for index, change in enumerate((Change.INSERT, Change.UPDATE, Change.DELETE))
 }
-_ROWS[_PARTIAL_UPDATE] = (Change.UPDATE, 2, False)
+ROWS[_PARTIAL_UPDATE] = (Change.UPDATE, 2, False)
 """The events with rows: the change, the version of the event, and whether the rows are compressed."""
 _SKIPPED: Final = frozenset({3, 5, 9, 11, 13, 14, 17, 28, 29, 35, 36, 37, 160, 161, 163, 164})
 """Events that change no data: the end of a file, variables and input files of statements, texts of statements, lists of
@@ -67,6 +70,11 @@ _UNSUPPORTED: Final = {
     26: "a note of the source that changes are missing from its log: copy the tables again",
     172: "a part of a row that is larger than an event",
 }
+
+
+_Layout: TypeAlias = "tuple[bytes, int, Reader, Change, bool, bool, bool]"
+"""What is the same in most events of a table: the bytes between the header and the rows, their end, the function for
+the rows, and four fields of ``Rows``. A plain tuple unpacks faster than a named one."""
 
 
 class Decoder:
@@ -86,8 +94,14 @@ class Decoder:
         self._describe = describe
         self._is_mariadb = False
         self._head_sizes = b""
+        self._map_start = 27
+        self._file = ""
         self._tables: dict[bytes, Table] = {}
         self._known: dict[bytes, Table] = {}
+        self._unnamed: dict[bytes, Table] = {}
+        """Tables that ``describe`` has left as they were. It is asked again, because a snapshot may have begun."""
+        self._layouts: dict[tuple[Table, int], _Layout] = {}
+        """That of the last event, by its table and its type."""
 
     def decode(self, data: bytes) -> list[Event]:
         """The events in the bytes of one event: none if it does not matter, several if it was compressed.
@@ -103,12 +117,12 @@ class Decoder:
                 # This event says itself whether it has a checksum, and has room for it in any case.
                 self._has_checksums = data[-5] == 1
             if self._has_checksums:
-                if zlib.crc32(data) != _CRC_RESIDUE:
+                if zlib.crc32(data) != CRC_RESIDUE:
                     raise CorruptEventError(f"the checksum of the event that ends at {position} is wrong")
                 data = data[:-4]
             elif kind == _FORMAT:
                 data = data[:-4]
-            if kind == _TABLE_MAP:
+            if kind == TABLE_MAP:
                 self._map_table(data)
                 return []
             header = _new_tuple(Header, fields)
@@ -118,22 +132,22 @@ class Decoder:
             return [] if event is None else [event]
         except BinlogError:
             raise
-        except (struct.error, IndexError, ValueError, KeyError, zlib.error) as error:
+        except DAMAGE as error:
             raise CorruptEventError(f"an event is damaged: {type(error).__name__}: {error}") from error
 
     def _event(self, header: Header, data: bytes) -> Event | None:
         kind = header.type
-        if kind in _ROWS:
+        if kind in ROWS:
             return self._rows(header, data)
-        if kind == _TABLE_MAP:
+        if kind == TABLE_MAP:
             self._map_table(data)
             return None
-        if kind in (_QUERY, _LOAD_QUERY, _COMPRESSED_QUERY):
+        if kind in (QUERY, _LOAD_QUERY, _COMPRESSED_QUERY):
             return self._query(header, data)
-        if kind == _XID:
+        if kind == XID:
             self._tables.clear()
             return Commit(header)
-        if kind == _MARIADB_GTID:
+        if kind == MARIADB_GTID:
             number, domain, flags = struct.unpack_from("<QIB", data, 19)
             return TransactionStart(
                 header,
@@ -141,13 +155,14 @@ class Decoder:
                 stands_alone=bool(flags & 1),
                 prepares=_xa_name(data, 40 if flags & 2 else 32) if flags & 0x40 else None,
             )
-        if kind in (_GTID, _ANONYMOUS_GTID):
+        if kind in (GTID, ANONYMOUS_GTID):
             return _mysql_start(header, data)
         if kind == _TAGGED_GTID:
             start = read_tagged_gtid(data, 19)
             return TransactionStart(header, start.gtid, committed_at_us=start.committed_at_us)
         if kind == _ROTATE:
-            return Rotation(header, data[27:].decode(), int.from_bytes(data[19:27], "little"))
+            self._file = data[27:].decode()
+            return Rotation(header, self._file, int.from_bytes(data[19:27], "little"))
         if kind == _FORMAT:
             return self._format(header, data)
         if kind == _HEARTBEAT:
@@ -167,6 +182,7 @@ class Decoder:
         self._is_mariadb = "MariaDB" in version
         # The last byte tells whether events have checksums.
         self._head_sizes = b"\0" + data[76:-1]
+        self._map_start = 19 + self._head_size(TABLE_MAP, 8)
         self._tables.clear()
         return Format(header, version)
 
@@ -190,19 +206,26 @@ class Decoder:
         return Query(header, database, text, read_session(data[variables:schema]), thread)
 
     def _map_table(self, data: bytes) -> None:
-        table = self._table(data[19 + self._head_size(_TABLE_MAP, 8) :])
-        self._tables[data[19:25]] = table
+        body = data[self._map_start :]
+        self._tables[data[19:25]] = self._known.get(body) or self._table(body)
 
     def _table(self, body: bytes) -> Table:
-        table = self._known.get(body)
-        if table is None:
-            if len(self._known) >= 10_000:
-                self._known.clear()
-            table = parse_table(body, is_mariadb=self._is_mariadb)
-            if self._describe is not None and not table.is_named:
-                self._describe(table)
-            if self._describe is None or table.is_named:
-                self._known[body] = table
+        if body in self._known:
+            return self._known[body]
+        if max(len(self._layouts), len(self._known), len(self._unnamed)) >= _CACHED:
+            for cache in (self._layouts, self._known, self._unnamed):
+                cache.clear()
+        table = self._unnamed.get(body)
+        if table is not None and self._describe is not None:
+            self._describe(table)
+            if not table.is_named:
+                return table
+            # Its readers were compiled without the signs of its columns.
+            del self._unnamed[body]
+        table = parse_table(body, is_mariadb=self._is_mariadb)
+        if self._describe is not None and not table.is_named:
+            self._describe(table)
+        (self._known if self._describe is None or table.is_named else self._unnamed)[body] = table
         return table
 
     def decode_again(self, table: bytes, data: bytes) -> Rows:
@@ -213,31 +236,40 @@ class Decoder:
         return event
 
     def _rows(self, header: Header, data: bytes) -> Rows | None:
-        change, version, is_compressed = _ROWS[header.type]
-        table_id, flags = data[19:25], data[25]
-        at = 19 + self._head_size(header.type, 8 if version == 1 else 10)
-        if version == 2:
-            # The size of what partitions and clusters add includes its own two bytes.
-            at += int.from_bytes(data[at - 2 : at], "little") - 2
-        table = self._tables.get(table_id)
-        # What is between the head and the rows is the same in most events of a table.
-        known = table and table.last_readers.get(header.type)
-        if table is None or not known or not data.startswith(known[0], at):
-            if table is None and table_id == _NO_TABLE and not Fields(data, at).length():
+        kind, table = header.type, self._tables.get(data[19:25])
+        if table is None:
+            if data[19:25] == _NO_TABLE and not Fields(data, self._columns_start(kind, data)).length():
                 # Only says that a statement ends, for tables that are not copied.
                 return None
-            if table is None:
-                raise CorruptEventError(
-                    f"rows of table {int.from_bytes(table_id, 'little')} come before its description"
-                )
-            known = table.last_readers[header.type] = _rows_reader(table, header.type, data, at)
-        columns, read = known
-        start = at + len(columns)
-        body, start = (_inflated(data[start:]), 0) if is_compressed else (data, start)
-        logs_cascades = bool(flags & 0x10) and not self._is_mariadb
-        return Rows(
-            header, change, table, read(body, start, len(body)), data, not flags & 2, logs_cascades, header.start
-        )
+            raise CorruptEventError(
+                f"rows of table {int.from_bytes(data[19:25], 'little')} come before its description"
+            )
+        layout = self._layouts.get((table, kind))
+        if layout is None or not data.startswith(layout[0], 19):
+            layout = self._layouts[table, kind] = self._layout(table, kind, data)
+        _, start, read, change, checks_foreign_keys, logs_cascades, is_full = layout
+        rows, offset = read(data, start, len(data)), header.position - header.size & 0xFFFFFFFF
+        return Rows(header, change, table, rows, data, checks_foreign_keys, logs_cascades, offset, is_full)
+
+    def _columns_start(self, kind: int, data: bytes) -> int:
+        version = ROWS[kind][1]
+        at = 19 + self._head_size(kind, 8 if version == 1 else 10)
+        # The size of what partitions and clusters add includes its own two bytes.
+        return at if version == 1 else at + int.from_bytes(data[at - 2 : at], "little") - 2
+
+    def _layout(self, table: Table, kind: int, data: bytes) -> _Layout:
+        change, _, is_compressed = ROWS[kind]
+        fields = Fields(data, self._columns_start(kind, data))
+        count = fields.length()
+        if count != len(table.columns):
+            raise CorruptEventError(f"{table.schema}.{table.name} has {len(table.columns)} columns, its rows {count}")
+        images = [fields.take((count + 7) // 8) for _ in range(2 if change is Change.UPDATE else 1)]
+        read = rows_reader(table, images, is_partial=kind == _PARTIAL_UPDATE)
+        if is_compressed:
+            read = partial(_read_compressed, read)
+        is_full = not any(~int.from_bytes(bits, "little") & (1 << count) - 1 for bits in images)
+        logs_cascades = bool(data[25] & 0x10) and not self._is_mariadb
+        return data[19 : fields.at], fields.at, read, change, not data[25] & 2, logs_cascades, is_full
 
     def _unpack(self, whole: Header, data: bytes) -> list[Event]:
         """The events of a transaction that MySQL has compressed as a whole. In the file they all end together."""
@@ -269,14 +301,9 @@ class Decoder:
         return events
 
 
-def _rows_reader(table: Table, kind: int, data: bytes, at: int) -> tuple[bytes, Reader]:
-    """The bytes at ``at`` that say which columns the rows of an event have, and the function that reads such rows."""
-    fields = Fields(data, at)
-    count = fields.length()
-    if count != len(table.columns):
-        raise CorruptEventError(f"{table.schema}.{table.name} has {len(table.columns)} columns, its rows {count}")
-    images = [fields.take((count + 7) // 8) for _ in range(2 if _ROWS[kind][0] is Change.UPDATE else 1)]
-    return data[at : fields.at], rows_reader(table, images, is_partial=kind == _PARTIAL_UPDATE)
+def _read_compressed(read: Reader, data: bytes, start: int, end: int) -> list[Any]:
+    body = _inflated(data[start:end])
+    return read(body, 0, len(body))
 
 
 def _mysql_start(header: Header, data: bytes) -> TransactionStart:
@@ -285,13 +312,13 @@ def _mysql_start(header: Header, data: bytes) -> TransactionStart:
         # The highest bit says that the time of the first commit follows.
         committed_at = int.from_bytes(data[61:68], "little") & (1 << 55) - 1
     gtid = None
-    if header.type == _GTID:
-        gtid = f"{_server_uuid(data[20:36])}:{int.from_bytes(data[36:44], 'little')}"
+    if header.type == GTID:
+        gtid = f"{server_uuid(data[20:36])}:{int.from_bytes(data[36:44], 'little')}"
     return TransactionStart(header, gtid, committed_at_us=committed_at)
 
 
 @lru_cache(64)
-def _server_uuid(data: bytes) -> str:
+def server_uuid(data: bytes) -> str:
     return str(UUID(bytes=data))
 
 

@@ -136,6 +136,8 @@ class Rows:
     """MySQL 9.6 and later: the rows that foreign keys have changed are in the log, too."""
     offset: int = 0
     """Where the event begins in its file, or the compressed transaction that contains it."""
+    has_all_columns: bool = False
+    """Whether it is known that no value is ABSENT."""
 
     @property
     def images(self) -> list[tuple[Row | None, Row | None]]:
@@ -174,6 +176,30 @@ class XaPrepare:
 
     header: Header
     commits_at_once: bool
+
+
+@dataclass(slots=True)
+class Transaction:
+    """Where changes come from."""
+
+    id: str
+    """The GTID, or ``FILE:OFFSET`` for a reader without GTIDs; see :meth:`Position.has`. Empty for the snapshot."""
+    file: str
+    gtid: str | None = None
+    committed_at_us: int | None = None
+    thread: int | None = None
+    """The connection that has made it. MariaDB does not log it."""
+
+
+@dataclass(slots=True)
+class Batch:
+    """Committed transactions that have only rows, in place of their events. Their GTIDs are consecutive."""
+
+    transactions: list[tuple[Transaction, list[Rows]]]
+    offset: int = 0
+    """Where the last one ends in its file."""
+    latest_s: int = 0
+    """The highest timestamp of the events that begin them."""
 
 
 Event = Rotation | Format | Heartbeat | TransactionStart | Query | Rows | Commit | XaPrepare

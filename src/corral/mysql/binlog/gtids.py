@@ -39,6 +39,11 @@ class GtidSet:
         else:
             self._add_range(key, value, value)
 
+    def add_all(self, first: str, last: str) -> None:
+        """Add consecutive transactions."""
+        key, _, number = first.rpartition(":")
+        self._add_range(key, int(number), int(last.rpartition(":")[2]))
+
     def _add_range(self, key: str, first: int, last: int) -> None:
         merged: list[tuple[int, int]] = []
         for start, end in sorted([*self._ranges.get(key, []), (first, last)]):
@@ -114,6 +119,10 @@ class MariadbPosition:
         """Move on to a transaction, ``DOMAIN-SERVER-NUMBER``."""
         domain, server, number = map(int, gtid.split("-"))
         self._last[domain] = f"{domain}-{server}-{number}"
+
+    def add_all(self, first: str, last: str) -> None:
+        """Move over consecutive transactions of one domain."""
+        self.add(last)
 
     def __le__(self, other: object) -> bool:
         """Whether ``other`` is at least as far in all domains."""

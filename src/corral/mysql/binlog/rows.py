@@ -180,7 +180,11 @@ class _Source:
             size = _INTEGER_SIZES[type_]
             if size == 1 and column.unsigned:
                 return [f"{value} = d[p]", "p += 1"]
-            return self._number(value, size, "little", signed=not column.unsigned)
+            if type_ not in _FORMATS:
+                return self._number(value, size, "little", signed=not column.unsigned)
+            code = _FORMATS[type_].upper() if column.unsigned else _FORMATS[type_]
+            self._names[f"unpack_{code}"] = struct.Struct(f"<{code}").unpack_from
+            return [f"{value}, = unpack_{code}(d, p)", f"p += {size}"]
         if column.kind in (Kind.FLOAT, Kind.DOUBLE):
             size = 4 if column.kind is Kind.FLOAT else 8
             self._names[f"unpack{size}"] = struct.Struct("<f" if size == 4 else "<d").unpack_from

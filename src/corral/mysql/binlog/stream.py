@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import select
 import struct
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Self
 
 import pymysql
 from pymysql.protocol import MysqlPacket
 
-from corral.mysql.binlog.decoder import Decoder
+from corral.mysql.binlog.batches import STARTS, BatchDecoder
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.errors import BinlogError
 from corral.mysql.pymysql_internals import read_ok_packet, send_command, socket_of
@@ -18,7 +19,7 @@ from corral.mysql.servers import connect, disconnect, identify, query, text_lite
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from corral.mysql.binlog.events import Event, Rows
+    from corral.mysql.binlog.events import Batch, Event, Rows
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
     from corral.mysql.servers import Address
@@ -32,6 +33,8 @@ _BY_GTID: Final = 4
 _LARGEST_PACKET: Final = 0xFFFFFF
 _PACKET_HEAD: Final = struct.Struct("<IB")
 _RECEIVE_BYTES: Final = 256 * 1024
+_BATCH_BYTES: Final = 32 * 1024
+"""The objects of a larger batch would wake the garbage collector."""
 
 
 class Stream:
@@ -65,10 +68,11 @@ class Stream:
         """All that the source has sent."""
         self._received, self._at = b"", 0
         self._arrivals = select.poll()
+        self._by_gtids = start.has_gtids
         try:
             server = identify(self._connection)
             checksum = query(self._connection, "SELECT @@global.binlog_checksum")[0][0].decode()
-            self._decoder = Decoder(has_checksums=checksum == "CRC32", describe=describe)
+            self._decoder = BatchDecoder(has_checksums=checksum == "CRC32", describe=describe)
             for name in ("master", "source"):
                 query(self._connection, f"SET @{name}_binlog_checksum='{checksum}'")
                 query(self._connection, f"SET @{name}_heartbeat_period={HEARTBEAT_S * 10**9}")
@@ -136,17 +140,30 @@ class Stream:
 
     def __iter__(self) -> Iterator[Event]:
         """The events. Ends never, but with an error."""
-        decode = self._decoder.decode
         while True:
-            data, at = self._received, self._at
-            # Nearly all events are whole in what has arrived: a size, a sequence number and a zero come before each.
-            head, status = _PACKET_HEAD.unpack_from(data, at) if at + 5 < len(data) else (0, 1)
-            end = at + 4 + (head & _LARGEST_PACKET)
-            if not status and end <= len(data) and 5 < end - at < _LARGEST_PACKET:
-                self._at = end
-                yield from decode(data[at + 5 : end])
-            else:
-                yield from decode(self._packet())
+            yield from self.read_events()
+
+    def read_events(self) -> list[Event]:
+        """Wait for the next event of the log. See :meth:`Decoder.decode`."""
+        data, at = self._received, self._at
+        # Nearly all events are whole in what has arrived: a size, a sequence number and a zero come before each.
+        head, status = _PACKET_HEAD.unpack_from(data, at) if at + 5 < len(data) else (0, 1)
+        end = at + 4 + (head & _LARGEST_PACKET)
+        if not status and end <= len(data) and 5 < end - at < _LARGEST_PACKET:
+            self._at = end
+            return self._decoder.decode(data[at + 5 : end])
+        return self._decoder.decode(self._packet())
+
+    @property
+    def is_at_transaction(self) -> bool:
+        """Whether the next event has arrived, and begins a transaction."""
+        return self._at + 9 < len(self._received) and self._received[self._at + 9] in STARTS
+
+    def read_batch(self) -> Batch | None:
+        """The small transactions that come next and have arrived, if there are any."""
+        end = min(len(self._received), self._at + _BATCH_BYTES)
+        batch, self._at = self._decoder.decode_batch(self._received, self._at, end, by_gtids=self._by_gtids)
+        return batch
 
     @property
     def has_more(self) -> bool:
@@ -189,15 +206,23 @@ class Stream:
     def _receive(self, size: int) -> None:
         """Wait until ``size`` bytes are there, and forget those that were taken."""
         parts = [self._received[self._at :]]
-        missing = size - len(parts[0])
-        while missing > 0:
-            try:
-                data = socket_of(self._connection).recv(max(_RECEIVE_BYTES, min(missing, _LARGEST_PACKET)))
-            except (OSError, ValueError) as error:
-                raise pymysql.OperationalError(2013, f"the connection to the source is lost: {error}") from error
-            if not data:
-                raise pymysql.OperationalError(2013, "the source has closed the connection")
-            parts.append(data)
-            missing -= len(data)
-            self.received_bytes += len(data)
+        there = len(parts[0])
+        while there < size:
+            parts.append(self._recv(size - there))
+            there += len(parts[-1])
+        # With TLS a call gives 16 KiB at most. If the connection is lost, what has arrived may tell why.
+        with suppress(pymysql.OperationalError):
+            while there < _RECEIVE_BYTES and self._arrivals.poll(0):
+                parts.append(self._recv(0))
+                there += len(parts[-1])
         self._received, self._at = b"".join(parts), 0
+
+    def _recv(self, missing: int) -> bytes:
+        try:
+            data = socket_of(self._connection).recv(max(_RECEIVE_BYTES, min(missing, _LARGEST_PACKET)))
+        except (OSError, ValueError) as error:
+            raise pymysql.OperationalError(2013, f"the connection to the source is lost: {error}") from error
+        if not data:
+            raise pymysql.OperationalError(2013, "the source has closed the connection")
+        self.received_bytes += len(data)
+        return data

@@ -117,10 +117,6 @@ class Table:
     """What the event says about the table."""
     readers: dict[tuple[int, ...], Callable[[bytes, int, int], list[Any]]] = field(default_factory=dict, repr=False)
     """The functions that read the rows of this table, by what an event contains."""
-    last_readers: dict[int, tuple[bytes, Callable[[bytes, int, int], list[Any]]]] = field(
-        default_factory=dict, repr=False
-    )
-    """By the type of an event: how the last one has listed its columns, and the function for it."""
 
     @property
     def is_named(self) -> bool:

@@ -70,14 +70,17 @@ def readers_of(kind: str, digits: int) -> tuple[Callable[[bytes, int], str], int
     unit = 100 ** (3 - size)
 
     if kind == "datetime":
-        bits, length = 8 * size, 20 + digits
+        bits, one, end = 8 * size, 100**size, 1 + digits
         mask = (1 << bits) - 1
 
         def read_datetime(data: bytes, position: int) -> str:
             value = int.from_bytes(data[position : position + 5 + size])
             whole = value >> bits
-            text = _day(whole >> 17 & 0x3FFFFF) + _HOURS_AND_MINUTES[whole >> 6 & 2047] + _TWO_DIGITS[whole & 63]
-            return f"{text}.{(value & mask) * unit:06d}"[:length] if digits else text
+            day, minute = _day(whole >> 17 & 0x3FFFFF), _HOURS_AND_MINUTES[whole >> 6 & 2047]
+            if not digits:
+                return f"{day}{minute}{_TWO_DIGITS[whole & 63]}"
+            # The leading 1 keeps the zeros, which is faster than a format with a width.
+            return f"{day}{minute}{_TWO_DIGITS[whole & 63]}.{str(one + (value & mask))[1:end]}"
 
         return read_datetime, 5 + size
 

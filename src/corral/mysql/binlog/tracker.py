@@ -2,35 +2,31 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from corral.mysql.binlog.events import Commit, Format, Heartbeat, Query, Rotation, Rows, TransactionStart, XaPrepare
+from corral.mysql.binlog.events import (
+    Commit,
+    Format,
+    Heartbeat,
+    Query,
+    Rotation,
+    Rows,
+    Transaction,
+    TransactionStart,
+    XaPrepare,
+)
 from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError
 
 if TYPE_CHECKING:
-    from corral.mysql.binlog.events import Event
+    from corral.mysql.binlog.events import Batch, Event
     from corral.mysql.servers import Server
 
 _BEGINNINGS: Final = (b"BEGIN", b"XA START", b"XA BEGIN")
 _ENDS: Final = (b"COMMIT", b"ROLLBACK")
 _MOVES: Final = (Rotation, Heartbeat)
 _COMMITS: Final = (Commit, XaPrepare)
-
-
-@dataclass(slots=True)
-class Transaction:
-    """Where changes come from."""
-
-    id: str
-    """The GTID, or ``FILE:OFFSET`` for a reader without GTIDs; see :meth:`Position.has`. Empty for the snapshot."""
-    file: str
-    gtid: str | None = None
-    committed_at_us: int | None = None
-    thread: int | None = None
-    """The connection that has made it. MariaDB does not log it."""
 
 
 def log_was_reset(file: str) -> ReplicationError:
@@ -87,6 +83,13 @@ class Tracker:
                 return False
             return self._end() if not self.is_in_transaction or event.text.upper() in _ENDS else False
         return self._end() if isinstance(event, _COMMITS) else False
+
+    def follow_batch(self, batch: Batch) -> None:
+        """Note whole transactions."""
+        self.transaction, self.is_in_transaction, self._stands_alone = batch.transactions[-1][0], False, False
+        self._offset = batch.offset or self._offset
+        if self._gtids is not None:
+            self._gtids.add_all(batch.transactions[0][0].id, self.transaction.id)
 
     def _identify_file(self, created: int) -> None:
         """A server sends the first event of a file wherever the reader begins in it."""

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING
 
-from corral.mysql.binlog.events import Heartbeat, Query, Rows, TransactionStart
+from corral.mysql.binlog.events import Change, Heartbeat, Query, Rows, TransactionStart
 from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.errors import ReplicationError
 from corral.mysql.pipeline.status import Reporter, Status
@@ -25,7 +25,7 @@ from corral.mysql.source.start_position import read_position, resolve_position
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from corral.mysql.binlog.events import Event
+    from corral.mysql.binlog.events import Batch, Event, Transaction
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
     from corral.mysql.sinks.base import Sink, SinkContext
@@ -68,6 +68,8 @@ class Pipeline:
         self._is_skipping = False
         self._is_deferred = False
         """Whether transactions have ended since the sink was given a checkpoint."""
+        self.last_applied = ""
+        """The id of the last transaction that the sink was given in full."""
         self._copied_rows = self._changed_rows = 0
         self._prepared_after: dict[str, Position] = {}
         """Where the binlog must be read from for each prepared XA transaction."""
@@ -144,12 +146,38 @@ class Pipeline:
             if isinstance(passed, TransactionStart):
                 self._is_known = self._is_replaying and self._has(self._position, tracker.transaction.id)
             elif isinstance(passed, Rows) and not self._is_known:
-                self._apply_rows(passed)
+                self._apply_rows(passed, tracker.transaction)
                 self.reporter.tick()
             elif isinstance(passed, Query) and passed.text != b"BEGIN" and not self._is_known:
                 self._apply_statement(passed)
             if not tracker.is_in_transaction and (is_end or isinstance(passed, Heartbeat)):
+                self.last_applied = tracker.transaction.id
                 self._advance(is_end=is_end, has_more=has_more())
+
+    @property
+    def takes_batches(self) -> bool:
+        """Whether nothing is due between the next transactions."""
+        is_busy = self._is_replaying or self._skips or self._snapshot.pending or self._sink.is_recovering
+        return self._sink.takes_batches and not is_busy
+
+    def handle_batch(self, batch: Batch, has_more: Callable[[], bool]) -> None:
+        """As :meth:`handle`, if :attr:`takes_batches`."""
+        sink, pending = self._sink, self._snapshot.pending
+        sink.filter_batch(batch)
+        is_parent = cache(lambda name: self._source.foreign_keys(self._settings.selection).is_parent(name))
+        direct: dict[Table, TableName | None] = {}
+        """The tables whose rows go to the sink as they are. That holds until a cascade makes a table pending."""
+        for transaction, events in batch.transactions:
+            for event in events:
+                name = direct.get(event.table)
+                if name is None or pending or (event.change is not Change.INSERT and is_parent(name)):
+                    direct[event.table] = self._apply_rows(event, transaction)
+                else:
+                    self._changed_rows += len(event.rows)
+                    sink.write_rows(event, name, transaction)
+            self.last_applied = transaction.id
+        self._tracker.follow_batch(batch)
+        self._advance(is_end=True, has_more=has_more())
 
     def _advance(self, *, is_end: bool, has_more: bool) -> None:
         """Between transactions: after the end of one, or at a heartbeat."""
@@ -182,23 +210,27 @@ class Pipeline:
             return False
         return sink.has_changes and not sink.is_full
 
-    def _apply_rows(self, event: Rows) -> None:
-        sink, tracker = self._sink, self._tracker
+    def _apply_rows(self, event: Rows, transaction: Transaction) -> TableName | None:
+        """Returns the name of the table if the sink has taken the event as it is."""
+        sink = self._sink
         name = TableName(event.table.schema, event.table.name)
         is_selected = self._is_selected(name) and not self._source.is_sequence(name)
         if self._skips:
             if is_selected or sink.has_cascades(event, name):
                 self._skip(f"{event.change.value} in {name}: {event.rows}")
-            return
-        sink.follow_cascades(event, name)
+            return None
+        if event.change is not Change.INSERT:
+            sink.follow_cascades(event, name)
         if not is_selected or not sink.wants_rows(name):
-            return
-        schema = sink.schema(name)
-        for rows in (event,) if schema is None or schema.row_end is None else without_history(event, schema.row_end):
+            return None
+        schema, condition = sink.schema(name), self._condition(name)
+        row_end = None if schema is None else schema.row_end
+        for rows in (event,) if row_end is None else without_history(event, row_end):
             self._snapshot.note_rows(rows, name)
-            for passed in self._filter(name, rows.table).changes(rows) if self._condition(name) else (rows,):
+            for passed in self._filter(name, rows.table).changes(rows) if condition else (rows,):
                 self._changed_rows += len(passed.rows)
-                sink.write_rows(passed, name, tracker.transaction)
+                sink.write_rows(passed, name, transaction)
+        return name if row_end is None and not condition else None
 
     def _filter(self, name: TableName, table: Table) -> RowFilter:
         if name not in self._filters or self._filters[name].table is not table:

@@ -14,7 +14,7 @@ from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_replica
 from corral.mysql.checks.task import check_filters, check_task
-from corral.mysql.errors import ConflictError, PurgedError, ReplicationError, UnreachableError
+from corral.mysql.errors import ConflictError, HopelessError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.delays import find_delay
 from corral.mysql.pipeline.pipeline import Pipeline
@@ -91,6 +91,9 @@ class Replication:
         self._careful_until = 0.0
         """Until then each transaction is committed alone, and each row has its own statement. So the one that fails is
         known, and the order is the source's."""
+        self._commits_after: str | None = None
+        """The transaction before the one that has failed. A skip leaves out the one after the checkpoint."""
+        self._pipeline: Pipeline | None = None
         self._stopped = Flag()
         self._stream: Stream | None = None
         self._connections: list[_Closable] = []
@@ -122,10 +125,9 @@ class Replication:
             try:
                 with ExitStack() as opened:
                     self._run(opened)
-            except ConflictError:
-                if self._stopped.is_set():
+            except HopelessError as error:
+                if self._stopped.is_set() or not self._prepare_repetition(error):
                     raise
-                self._careful_until = time.monotonic() + _CAREFUL_S
                 with ExitStack() as opened:
                     self._run(opened)
         except Exception as error:
@@ -139,6 +141,14 @@ class Replication:
                 # What is wrong with a server may pass: it is away, its disk is full, a password has changed.
                 raise UnreachableError(self._explain(error)) from error
             raise
+
+    def _prepare_repetition(self, error: HopelessError) -> bool:
+        """Whether the run must begin again, so that its checkpoint ends right before what has failed."""
+        if isinstance(error, ConflictError):
+            self._careful_until = time.monotonic() + _CAREFUL_S
+        elif self._pipeline is not None and self._pipeline.last_applied:
+            self._commits_after = self._pipeline.last_applied
+        return bool(self._careful_until or self._commits_after)
 
     def _explain(self, error: pymysql.MySQLError) -> str:
         """What is wrong, and how to solve it if that is known."""
@@ -158,7 +168,8 @@ class Replication:
         self._sides = [("source", settings.source, source)]
         raise_for_errors(check_binlog(settings, source))
         snapshot = Snapshot(source, settings.selection, for_records=settings.writes_records)
-        context = SinkContext(settings, source, snapshot, self._notes, is_careful=bool(self._careful_until))
+        is_careful = bool(self._careful_until or self._commits_after)
+        context = SinkContext(settings, source, snapshot, self._notes, is_careful)
         sink = self._keep(opened, sink_class(settings)(context))
         self._sides.insert(0, ("target", settings.target, sink))
         sink.open()
@@ -174,7 +185,7 @@ class Replication:
 
     def _follow(self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline) -> None:
         """Give the pipeline the changes that the source has committed."""
-        self._stream = self._keep(opened, stream)
+        self._stream, self._pipeline = self._keep(opened, stream), pipeline
         # Once is enough, also if this has to begin again.
         self._start, self._skips = None, False
         selection = self._settings.selection
@@ -188,20 +199,27 @@ class Replication:
         reporter = pipeline.reporter
 
         def has_more() -> bool:
-            return stream.has_more and time.monotonic() >= self._careful_until
+            is_commit_due = time.monotonic() < self._careful_until or pipeline.last_applied == self._commits_after
+            return stream.has_more and not is_commit_due
+
+        def takes_batches() -> bool:
+            return pipeline.takes_batches and not self._commits_after and time.monotonic() >= self._careful_until
 
         checked = time.monotonic()
-        for event in stream:
-            if self._stopped.is_set():
-                return
-            reporter.follow(event)
-            for kept in rollbacks.follow(event):
-                for each in prepared.follow(kept):
-                    pipeline.handle(each, has_more)
+        while not self._stopped.is_set():
+            if stream.is_at_transaction and takes_batches() and (batch := stream.read_batch()):
+                reporter.follow_batch(batch)
+                pipeline.handle_batch(batch, has_more)
+            else:
+                for event in stream.read_events():
+                    reporter.follow(event)
+                    for kept in rollbacks.follow(event):
+                        for each in prepared.follow(kept):
+                            pipeline.handle(each, has_more)
+                    if isinstance(event, Heartbeat) and time.monotonic() - checked > _CHECK_S:
+                        checked = time.monotonic()
+                        raise_for_errors(check_replica(source))
             reporter.tick()
-            if isinstance(event, Heartbeat) and time.monotonic() - checked > _CHECK_S:
-                checked = time.monotonic()
-                raise_for_errors(check_replica(source))
 
     def _add_bytes(self, status: Status) -> None:
         self._report(replace(status, log_bytes=self._stream.received_bytes if self._stream is not None else 0))

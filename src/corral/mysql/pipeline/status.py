@@ -11,7 +11,7 @@ from corral.mysql.binlog.events import Heartbeat, TransactionStart
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.mysql.binlog.events import Event
+    from corral.mysql.binlog.events import Batch, Event
     from corral.mysql.binlog.positions import Position
 
 _REPORT_S: Final = 1.0
@@ -56,6 +56,11 @@ class Reporter:
             self.measure(event.committed_at_us / 1e6 if event.committed_at_us else event.header.timestamp)
         elif isinstance(event, Heartbeat):
             self.measure(None)
+
+    def follow_batch(self, batch: Batch) -> None:
+        """Note transactions that are about to be applied."""
+        committed_at_us = batch.transactions[0][0].committed_at_us
+        self.measure(committed_at_us / 1e6 if committed_at_us else batch.latest_s)
 
     def measure(self, changed_at: float | None) -> None:
         """Note the time of the change that is being applied; None if the source has sent everything."""

@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from corral.mysql.binlog.events import Event, Query, Rows
+    from corral.mysql.binlog.events import Batch, Event, Query, Rows, Transaction
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
-    from corral.mysql.binlog.tracker import Transaction
     from corral.mysql.findings import Finding
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import TableName
@@ -77,7 +76,9 @@ class Sink(ABC):
     idle_commit_s: float = 10.0
     """How often the checkpoint is committed without changes. The source purges old binlogs."""
     needs_each_checkpoint: bool = True
-    """False if only :meth:`commit` uses what :meth:`reach` is given. It is then left out within a batch."""
+    """False if only :meth:`commit` uses what :meth:`reach` is given. It is then left out until a commit is near."""
+    takes_batches: bool = False
+    """True if :meth:`reach` may be left out between transactions that have only rows."""
     ends_with: str | None = None
     """If the previous run's last batch must be repeated exactly: the GTID after which the next commit must come."""
 
@@ -111,6 +112,10 @@ class Sink(ABC):
         """The events to apply in place of one from the binlog: for loop prevention."""
         return (event,)
 
+    def filter_batch(self, batch: Batch) -> None:
+        """As :meth:`filter`, but remove the events from a batch."""
+        return
+
     def describe(self, table: Table) -> None:
         """Add the column names that the binlog lacks without ``binlog_row_metadata=FULL``."""
         return
@@ -120,7 +125,7 @@ class Sink(ABC):
         return False
 
     def follow_cascades(self, event: Rows, name: TableName) -> None:
-        """Called before each change of any table, selected or not."""
+        """Called before each update and delete in any table, selected or not."""
         return
 
     @abstractmethod

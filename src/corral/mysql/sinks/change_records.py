@@ -15,10 +15,9 @@ from corral.version import __version__
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from corral.mysql.binlog.events import Header, Rows
+    from corral.mysql.binlog.events import Header, Rows, Transaction
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Table
-    from corral.mysql.binlog.tracker import Transaction
     from corral.mysql.sinks.json_columns import Decoders
 
 Record: TypeAlias = "tuple[bytes | None, bytes | None, list[tuple[str, Any]] | None]"
@@ -37,14 +36,15 @@ class Envelopes:
 
     def around_row(self, header: Header, offset: int, transaction: Transaction) -> tuple[str, str]:
         """The text between the images and the row's number, and between that number and the operation."""
-        micros = transaction.committed_at_us or header.timestamp * 10**6
-        now = time.time_ns()
+        # Slicing is faster than writing each number.
+        micros = str(transaction.committed_at_us or header.timestamp * 10**6 or 1000)
+        now = str(time.time_ns())
         gtid = f'"{transaction.gtid}"' if transaction.gtid else "null"
         return (
-            f'{self._names}"ts_ms":{micros // 1000},"ts_us":{micros},"ts_ns":{micros}000,'
+            f'{self._names}"ts_ms":{micros[:-3]},"ts_us":{micros},"ts_ns":{micros}000,'
             f'"snapshot":"{"false" if transaction.id else "true"}","server_id":{header.server_id},"gtid":{gtid},'
             f'"file":{json_string(transaction.file)},"pos":{offset},"thread":{transaction.thread or "null"},"row":'
-        ), f'}},"transaction":null,"ts_ms":{now // 10**6},"ts_us":{now // 1000},"ts_ns":{now},"op":'
+        ), f'}},"transaction":null,"ts_ms":{now[:-6]},"ts_us":{now[:-3]},"ts_ns":{now},"op":'
 
     def truncate(self, header: Header, transaction: Transaction) -> Record:
         """The record that says that all rows are gone."""
@@ -69,22 +69,24 @@ class RecordEncoder:
         self._envelopes = Envelopes(server, table.schema, table.name)
         self._values = [json_writer(column, decoders) for column in table.columns]
         self._writers: dict[tuple[bool, ...], tuple[Callable[[Row], str], Callable[[Row], bytes | None]]] = {}
+        self._for_all = self._writers_for((None,) * len(table.columns))
 
     def records(self, event: Rows, transaction: Transaction) -> list[Record]:
         """The records for an event. A transaction without an id is a step of the snapshot."""
         source, end = self._envelopes.around_row(event.header, event.offset, transaction)
         if event.change is Change.UPDATE:
-            return self._updates(event.rows, source, end)
-        image, key = self._writers_for(event.rows[0])
+            return self._updates(event, source, end)
+        image, key = self._for_all if event.has_all_columns else self._writers_for(event.rows[0])
         if not transaction.id:
             rest = f'{source}0{end}"r"}}'
             return [(key(row), f'{{"before":null,"after":{image(row)}{rest}'.encode(), None) for row in event.rows]
-        if event.change is Change.INSERT:
-            return [
-                (key(row), f'{{"before":null,"after":{image(row)}{source}{number}{end}"c"}}'.encode(), None)
-                for number, row in enumerate(event.rows)
-            ]
         records: list[Record] = []
+        if event.change is Change.INSERT:
+            # For a single row, a comprehension is slower.
+            for number, row in enumerate(event.rows):
+                value = f'{{"before":null,"after":{image(row)}{source}{number}{end}"c"}}'
+                records.append((key(row), value.encode(), None))
+            return records
         for number, row in enumerate(event.rows):
             old = key(row)
             records.append((old, f'{{"before":{image(row)},"after":null{source}{number}{end}"d"}}'.encode(), None))
@@ -92,10 +94,11 @@ class RecordEncoder:
                 records.append((old, None, None))
         return records
 
-    def _updates(self, rows: list[tuple[Row, Row]], source: str, end: str) -> list[Record]:
-        (old_image, old_key), (new_image, new_key) = map(self._writers_for, rows[0])
+    def _updates(self, event: Rows, source: str, end: str) -> list[Record]:
+        writers = (self._for_all, self._for_all) if event.has_all_columns else map(self._writers_for, event.rows[0])
+        (old_image, old_key), (new_image, new_key) = writers
         records: list[Record] = []
-        for number, (old_row, new_row) in enumerate(rows):
+        for number, (old_row, new_row) in enumerate(event.rows):
             old, new = old_key(old_row), new_key(new_row)
             before, after, rest = old_image(old_row), new_image(new_row), f"{source}{number}{end}"
             if old == new:
@@ -126,11 +129,11 @@ class RecordEncoder:
     def _compile(self, indexes: Iterable[int], suffix: str = "") -> Any:
         """A function that writes these columns of a row as an object. It is generated, as in ``binlog.rows``."""
         names: dict[str, object] = {}
-        members, values = [], []
+        parts = []
         for index in indexes:
+            # Names are data here, never source text.
+            names[f"name{index}"] = f"{',' if parts else ''}{json_string(str(self.labels[index]))}:"
             names[f"write{index}"] = self._values[index]
-            members.append(json_string(str(self.labels[index])).replace("%", "%%") + ":%s")
             value = f"row[{index}]" if self._values[index] is None else f"write{index}(row[{index}])"
-            values.append(f"'null' if row[{index}] is None else {value},")
-        names["template"] = f"{{{','.join(members)}}}"
-        return eval(f"lambda row: (template % ({' '.join(values)})){suffix}", names)
+            parts.append(f"{{name{index}}}{{'null' if row[{index}] is None else {value}}}")
+        return eval('lambda row: f"{{' + "".join(parts) + '}}"' + suffix, names)

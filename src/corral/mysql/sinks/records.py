@@ -9,8 +9,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
-from corral.mysql.binlog.events import Change, Header, Rows
-from corral.mysql.binlog.tracker import Transaction
+from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.findings import some
 from corral.mysql.schema.changes import Action
 from corral.mysql.schema.selection import TableName

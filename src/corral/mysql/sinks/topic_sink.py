@@ -65,6 +65,7 @@ class TopicSink(RecordSink):
     """
 
     needs_each_checkpoint = False
+    takes_batches = True
 
     def __init__(self, context: SinkContext) -> None:
         super().__init__(context)

@@ -18,7 +18,7 @@ from corral.mysql.schema.selection import OWN_DATABASE, TableName
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from corral.mysql.binlog.events import Event
+    from corral.mysql.binlog.events import Batch, Event
     from corral.mysql.schema.selection import Selection
 
 _POSITION, _PENDING = 2, 3
@@ -50,22 +50,31 @@ class LoopPrevention:
         if isinstance(event, TransactionStart):
             self._is_loop = self._has_rows = False
         elif isinstance(event, Rows):
-            if event.table.schema == OWN_DATABASE:
-                self._read_mark(event)
+            if not self._passes(event):
                 return
-            if self._is_loop:
-                return
-            if not self._has_rows:
-                name = TableName(event.table.schema, event.table.name)
-                if name not in self._copied:
-                    self._copied[name] = self._selection.has(name)
-                self._has_rows = self._copied[name]
         elif isinstance(event, Query) and self.announced and self._is_announced(event):
             self.announced = ""
             # Only the end of a transaction.
             yield Commit(event.header)
             return
         yield event
+
+    def follow_batch(self, batch: Batch) -> None:
+        """Remove the rows that are not to be applied."""
+        for _, events in batch.transactions:
+            self._is_loop = self._has_rows = False
+            events[:] = filter(self._passes, events)
+
+    def _passes(self, event: Rows) -> bool:
+        if event.table.schema == OWN_DATABASE:
+            self._read_mark(event)
+            return False
+        if not (self._is_loop or self._has_rows):
+            name = TableName(event.table.schema, event.table.name)
+            if name not in self._copied:
+                self._copied[name] = self._selection.has(name)
+            self._has_rows = self._copied[name]
+        return not self._is_loop
 
     def _read_mark(self, event: Rows) -> None:
         if event.table.name != "tasks" or event.change is not Change.UPDATE:

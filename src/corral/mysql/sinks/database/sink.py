@@ -24,10 +24,9 @@ from corral.mysql.source.snapshot import Phase
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from corral.mysql.binlog.events import Event, Query, Rows
+    from corral.mysql.binlog.events import Batch, Event, Query, Rows, Transaction
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
-    from corral.mysql.binlog.tracker import Transaction
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.sinks.base import Checkpoint, SinkContext
@@ -38,6 +37,7 @@ class DatabaseSink(Sink):
     """Applies rows and DDL. The checkpoint is in the target's database ``corral_replicator``."""
 
     idle_commit_s = 1.0
+    takes_batches = True
 
     def __init__(self, context: SinkContext) -> None:
         super().__init__(context)
@@ -95,6 +95,9 @@ class DatabaseSink(Sink):
                 self._source.forget_schemas()
                 self._target.forget_schemas()
                 self._tables.reconcile(fills_empty=False)
+
+    def filter_batch(self, batch: Batch) -> None:
+        self._loops.follow_batch(batch)
 
     def describe(self, table: Table) -> None:
         # The target has the same columns at the same position.

@@ -1,0 +1,116 @@
+"""Decodes many small transactions in one loop.
+
+Applications mostly commit a row or two. Event by event, Python would spend ten times as long on passing on the five
+events of such a transaction as on its row. Whatever is unusual or damaged ends the batch, and is left to ``Decoder``.
+"""
+
+from __future__ import annotations
+
+import struct
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+from corral.mysql.binlog.decoder import (
+    ANONYMOUS_GTID,
+    CRC_RESIDUE,
+    DAMAGE,
+    GTID,
+    MARIADB_GTID,
+    QUERY,
+    ROWS,
+    TABLE_MAP,
+    XID,
+    Decoder,
+    server_uuid,
+)
+from corral.mysql.binlog.events import Batch, Header, Transaction
+from corral.mysql.errors import HopelessError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.binlog.events import Rows
+
+STARTS: Final = frozenset({GTID, ANONYMOUS_GTID, MARIADB_GTID})
+"""The types of the events with which a batch can begin."""
+_PACKET: Final = struct.Struct("<IBIBIIIH")
+"""The size and the sequence number of a packet, its status, and the header of its event."""
+_MYSQL_START: Final = struct.Struct("<20x16sQ")
+_MARIADB_START: Final = struct.Struct("<19xQIB")
+_THREAD: Final = struct.Struct("<19xI")
+_NOT_ORDINARY: Final = 0x01 | 0x40 | 0x80
+"""MariaDB's flags for a statement without a transaction, and for the two phases of XA."""
+_STATEMENT_TEXTS: Final = (29, 160)
+_LARGE_EVENT: Final = 4096
+"""Its transaction may not end in the buffer. Then the rows would be decoded twice."""
+
+
+class BatchDecoder(Decoder):
+    """Also reads the packets of a binlog dump."""
+
+    def decode_batch(self, data: bytes, at: int, end: int, *, by_gtids: bool) -> tuple[Batch | None, int]:
+        """The ordinary transactions that are whole between two offsets, and the offset after the last of them."""
+        batch = Batch([])
+        with suppress(HopelessError, *DAMAGE):
+            for reached in self._read(data, at, end, batch, by_gtids=by_gtids):
+                at = reached
+        self._tables.clear()
+        return batch if batch.transactions else None, at
+
+    def _read(self, data: bytes, at: int, end: int, batch: Batch, *, by_gtids: bool) -> Iterator[int]:
+        """Add transactions with consecutive GTIDs, and yield the offset after each."""
+        unpack, new_tuple, file, transactions = _PACKET.unpack_from, tuple.__new__, self._file, batch.transactions
+        checksum_size = 4 * self._has_checksums
+        transaction: Transaction | None = None
+        changes: list[Rows] = []
+        origin, next_number, prefix, needs_begin = None, 0, "", False
+        while at + 24 <= end:
+            packet, status, timestamp, kind, server_id, size, position, flags = unpack(data, at)
+            start = at + 5
+            at = start + size
+            if status or at > end or size > _LARGE_EVENT or packet & 0xFFFFFF != size + 1:
+                return
+            event = data[start:at]
+            if checksum_size and crc32(event) != CRC_RESIDUE:
+                return
+            size_without_checksum = size - checksum_size
+            if transaction is None:
+                gtid = committed_at_us = None
+                if kind == MARIADB_GTID:
+                    number, domain, properties = _MARIADB_START.unpack_from(event)
+                    if properties & _NOT_ORDINARY or (transactions and (domain, number) != (origin, next_number)):
+                        return
+                    gtid, origin, next_number = f"{domain}-{server_id}-{number}", domain, number + 1
+                elif kind == GTID:
+                    uuid, number = _MYSQL_START.unpack_from(event)
+                    if not transactions:
+                        prefix, origin = f"{server_uuid(uuid)}:", uuid
+                    elif number != next_number or uuid != origin:
+                        return
+                    gtid, next_number = f"{prefix}{number}", number + 1
+                elif kind != ANONYMOUS_GTID or by_gtids:
+                    return
+                needs_begin = kind != MARIADB_GTID
+                if needs_begin and size_without_checksum >= 68:
+                    committed_at_us = int.from_bytes(event[61:68], "little") & (1 << 55) - 1
+                if timestamp > batch.latest_s:
+                    batch.latest_s = timestamp
+                name = gtid if by_gtids and gtid else f"{file}:{position}"
+                transaction, changes = Transaction(name, file, gtid, committed_at_us), []
+            elif needs_begin:
+                if kind != QUERY or not event.endswith(b"\0BEGIN", 0, size_without_checksum):
+                    return
+                (transaction.thread,), needs_begin = _THREAD.unpack_from(event), False
+            elif kind == TABLE_MAP:
+                self._map_table(event[:size_without_checksum])
+            elif kind == XID:
+                transactions.append((transaction, changes))
+                transaction, batch.offset = None, position
+                yield at
+            elif kind in ROWS:
+                header = new_tuple(Header, (timestamp, kind, server_id, size, position, flags))
+                if (rows := self._rows(header, event[:size_without_checksum])) is not None:
+                    changes.append(rows)
+            elif kind not in _STATEMENT_TEXTS:
+                return

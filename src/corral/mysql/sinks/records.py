@@ -7,7 +7,7 @@ import time
 from abc import abstractmethod
 from dataclasses import replace
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.findings import some
@@ -32,6 +32,17 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("corral.replicator")
 
+_REMOVES_ROWS: Final = {
+    Action.CREATE_TABLE: [("OR", "REPLACE")],
+    Action.ALTER_TABLE: [
+        ("DROP", "PARTITION"),
+        ("TRUNCATE", "PARTITION"),
+        ("IMPORT", "TABLESPACE"),
+        ("IGNORE", "TABLE"),
+    ],
+}
+"""Keywords with which a statement can remove rows of its table."""
+
 
 class RecordSink(Sink):
     """Turns rows into records. A subclass adds :meth:`write`, ``open``, ``close`` and the commits of :class:`Sink`."""
@@ -47,6 +58,13 @@ class RecordSink(Sink):
     @abstractmethod
     def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
         """Take records for a table's name after ``rename``. They are of the snapshot if ``gtid`` is None."""
+
+    def write_truncate(self, table: TableName, records: list[Record], gtid: str | None) -> None:
+        """Take the record that says that all rows of a table are gone."""
+        self.write(table, records, gtid)
+
+    def note_dropped_database(self, database: str, cause: str) -> None:
+        """Tell consumers, if the sink can, that the rows of all tables of a source database are gone."""
 
     def note_unlogged(self, table: TableName, cause: str, *, unless_empty: bool = False) -> None:
         """Tell consumers, if the sink can, that rows of a table may have changed without records.
@@ -93,23 +111,28 @@ class RecordSink(Sink):
         self.write(target, self._encode(encoder.records(event, transaction), target, encoder), transaction.id or None)
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
-        emptied = [name for name in _emptied(statement) if self._selection.has(name)]
+        database = statement.database
+        if (statement.action is Action.DROP_DATABASE or statement.replaces) and self._selection.has_database(database):
+            # The binlog does not name the tables, so there are no truncate records.
+            log.warning("rows have changed without records: %s", statement.text)
+            self.note_dropped_database(database, f"the database {database} was dropped")
+        moves = {} if _is_online_schema_change(statement.moves) else statement.moves
+        emptied = [name for name in (*_emptied(statement), *moves) if self._selection.has(name)]
         if emptied and not self._settings.truncates:
             log.warning("rows have changed without records (set truncates = true to get them): %s", statement.text)
             for name in emptied:
-                cause = f"TRUNCATE or other DDL has removed rows of {name}, and the task lacks truncates = true"
+                cause = f"TRUNCATE, RENAME or other DDL has removed rows of {name}, and the task lacks truncates = true"
                 self.note_unlogged(self._selection.target(name), cause, unless_empty=True)
         for name in emptied if self._settings.truncates else ():
             target = self._selection.target(name)
             record = Envelopes(self._server, *name).truncate(event.header, transaction)
-            self.write(target, self._encode([record], target, None), transaction.id)
-            if statement.action in (Action.ALTER_TABLE, Action.MOVE_PARTITION):
+            self.write_truncate(target, self._encode([record], target, None), transaction.id)
+            if statement.action in (Action.ALTER_TABLE, Action.MOVE_PARTITION) and name not in moves:
                 # The log does not tell which rows remain.
                 self.restart_snapshot(name)
-        names, moves = statement.tables, statement.moves
+        names = statement.tables
         if self._snapshot.pending.keys().isdisjoint(names):
-            # A table that replaces a selected one is the result of an online schema change, and has the same rows.
-            names = [new for old, new in moves.items() if not self._selection.has(old) and new not in moves]
+            names = list(moves.values())
         for name in filter(self._selection.has, names):
             self.restart_snapshot(name)
         for name in filter(self._selection.has, statement.tables[-1:]):
@@ -143,12 +166,18 @@ class RecordSink(Sink):
 
 
 def _emptied(statement: Statement) -> list[TableName]:
-    """The tables that lose rows by DDL."""
+    """The tables that lose rows by DDL other than a rename."""
     if statement.action in (Action.TRUNCATE_TABLE, Action.DROP_TABLE, Action.MOVE_PARTITION):
         return statement.tables
     pairs = set(pairwise(token.word for token in statement.tokens))
-    loses_partition = not pairs.isdisjoint([("DROP", "PARTITION"), ("TRUNCATE", "PARTITION")])
-    return statement.tables[:1] if loses_partition or statement.replaces else []
+    return [] if pairs.isdisjoint(_REMOVES_ROWS.get(statement.action, ())) else statement.tables[:1]
+
+
+def _is_online_schema_change(moves: Mapping[TableName, TableName]) -> bool:
+    """Whether gh-ost or pt-online-schema-change replaces a table with its copy, which has the same rows."""
+    return len(moves) == 2 and any(
+        new in moves and old.table in (f"_{new.table}_gho", f"_{new.table}_new") for old, new in moves.items()
+    )
 
 
 def tables_to_json(tables: Mapping[TableName, TableState]) -> dict[str, Any]:

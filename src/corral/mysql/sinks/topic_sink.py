@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException
 from confluent_kafka import TopicPartition as Assignment
 
-from corral.kafka.admin.cluster import describe_topics
+from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.admin.topics import NewTopic, create_topics, wait_for_leaders
 from corral.kafka.client.blocking import run_blocking
@@ -24,17 +24,24 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError, UnreachableError, check_version
+from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
-from corral.mysql.sinks.topic_clients import CLIENT_ID, check_topics, client_properties, notices_topic, topic_name
+from corral.mysql.sinks.topic_clients import (
+    CLIENT_ID,
+    check_topics,
+    client_properties,
+    notices_topic,
+    table_of_topic,
+    topic_name,
+)
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.mysql.findings import Finding
-    from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record, RecordEncoder
@@ -52,6 +59,8 @@ _PARTITIONER, _UNVERSIONED_PARTITIONER = JAVA_PARTITIONER, "consistent_random"
 _TIMEOUTS_MS: Final = (900_000, 60_000)
 """For transactions: the most that brokers allow by default, and the clients' default for brokers that allow less."""
 _DELIVERY_MS: Final = 60_000
+_TRUNCATED: Final = "__corral.truncated.partition"
+"""The header of a truncate record of which each partition has a copy. Its value is the number of the partition."""
 _QUEUED_BYTES: Final = 8 * 1024 * 1024
 """About this much waits for the brokers at most. A limit of librdkafka would also refuse a single larger record."""
 
@@ -308,6 +317,34 @@ class TopicSink(RecordSink):
             self._topic_names[table] = topic
         self._produce(topic, records)
 
+    def write_truncate(self, table: TableName, records: list[Record], gtid: str | None) -> None:
+        """Each partition gets the record, because only there is it in order with the rows that it removes."""
+        topic = topic_name(self._prefix, table)
+        with self._explained():
+            # Records that wait may be the first ones, which create the topic.
+            self._producer.flush()
+            client = KafkaClient(self._properties, CLIENT_ID)
+            partitions = run_blocking(client, lambda client: _list_partitions(client, topic))
+            if len(partitions) <= 1:
+                self.write(table, records, gtid)
+                return
+            self.write(table, [], gtid)  # begins the transaction
+            for _, number in partitions:
+                for _, value, _ in records:
+                    self._producer.produce(topic, value, partition=number, headers=[(_TRUNCATED, str(number))])
+
+    def note_dropped_database(self, database: str, cause: str) -> None:
+        with self._explained():
+            self._producer.flush()
+            topics = run_blocking(KafkaClient(self._properties, CLIENT_ID), describe_cluster).topics
+        selection = self._selection
+        start = topic_name(self._prefix, TableName(selection.target_database(database), ""))
+        names = [table_of_topic(self._prefix, topic) for topic in topics if topic.startswith(start)]
+        renamed = [key.split(".") for key in selection.renamed if key.count(".") == 1]
+        names += [selection.target(TableName(schema, table)) for schema, table in renamed if schema == database]
+        for name in filter(None, names):
+            self.note_unlogged(name, cause, unless_empty=True)
+
     def note_unlogged(self, table: TableName, cause: str, *, unless_empty: bool = False) -> None:
         """The notice has a topic of its own, because consumers of the table's topic expect only Debezium's records."""
         topic, notices = topic_name(self._prefix, table), notices_topic(self._prefix)
@@ -413,10 +450,15 @@ async def _create_compacted(client: KafkaClient, name: str) -> None:
         await wait_for_leaders(client, {name: 1})
 
 
+async def _list_partitions(client: KafkaClient, name: str) -> list[TopicPartition]:
+    """Empty if the topic does not exist."""
+    topics, _ = (await describe_topics(client, [name])).split()
+    return [partition for topic in topics.values() for partition in topic.topic_partitions]
+
+
 async def _has_records(client: KafkaClient, name: str) -> bool:
     """Whether a topic has ever had a record."""
-    topics, _ = (await describe_topics(client, [name])).split()
-    partitions = [partition for topic in topics.values() for partition in topic.topic_partitions]
+    partitions = await _list_partitions(client, name)
     return any((await list_offsets(client, partitions, LATEST)).complete().values())
 
 

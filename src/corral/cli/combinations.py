@@ -30,7 +30,7 @@ RULES: Final = {
     "broker": (Rule("--zookeeper-port", excludes="--zookeeper"),),
     "cluster init": (
         Rule(f"--at {_SSH}", needs="--on"),
-        Rule("--address --secure", excludes="--on"),
+        Rule("--address", excludes="--on"),
         Rule("--secure", needs="--kraft"),
     ),
     "cluster status": (Rule("--bootstrap-server", excludes="TARGET"), Rule(_SSH, needs="TARGET")),

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal
 from corral.ops.cluster.cluster_files import cluster_configurations
 from corral.ops.cluster.control import ask_all
 from corral.ops.cluster.ensemble_files import member_configurations
-from corral.ops.cluster.members import Remote, RemoteMember, destination, members_of
+from corral.ops.cluster.members import Remote, RemoteMember, host_name, members_of
 from corral.ops.errors import OpsError
 from corral.ops.processes.file_kinds import is_broker_file, is_server_file
 from corral.ops.processes.programs import program_of
@@ -65,8 +65,7 @@ def _ask_hosts(target: Path, service: Service) -> list[str]:
         if health.status is None:
             errors.append(f"{member.name}: {health.error}")
         elif health.status.kind == service and isinstance(member, RemoteMember):
-            host = destination(member.host)[-1].rpartition("@")[2]
-            addresses.append(str(Address(host, parse_address(health.status.address).port)))
+            addresses.append(str(Address(host_name(member.host), parse_address(health.status.address).port)))
     if errors and not addresses:
         raise OpsError(errors[0])
     return addresses

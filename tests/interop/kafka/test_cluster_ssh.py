@@ -74,3 +74,23 @@ def test_hosts_of_a_file(tmp_path: Path) -> None:
         result = control("status")
         assert result.exit_code == 2
         assert "FAILING: no broker answers" in result.output
+
+
+def test_secured_nodes(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with SshServer(tmp_path) as ssh:
+        remote = ("--ssh-command", ssh.client, "--remote-command", REMOTE_COMMAND)
+        given = ("--on", LOOPBACK, "--at", tmp_path / "it's", "--base-port", first_of_free_ports(2), *remote)
+        result = run("init", "hosts", "--kraft", "--secure", *given)
+        assert result.exit_code == 0, result.output
+        secrets = [tmp_path / "hosts-admin.properties", *tmp_path.glob("it's/*/*.*")]
+        assert [path.stat().st_mode & 0o777 for path in secrets] == [0o600] * 4
+        assert "exists already" in run("init", "other", "--kraft", "--secure", *given).output
+        assert not list(tmp_path.glob("other*admin*"))
+        try:
+            result = run("start", "hosts", *remote)
+            assert result.exit_code == 0, result.output
+            result = CliRunner().invoke(corral, ["topic", "create", "t", "--command-config", "hosts-admin.properties"])
+            assert result.output == "t: created\n"
+        finally:
+            assert run("stop", "hosts", *remote).exit_code == 0

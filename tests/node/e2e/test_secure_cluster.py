@@ -15,6 +15,8 @@ from tests.support.waiting import LIMIT_S
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 PAGE = (REPOSITORY / "docs" / "operations" / "secure-cluster.md").read_text(encoding="utf-8")
+# Several machines: tests/interop/kafka/test_cluster_ssh.py.
+PAGE = PAGE.partition("## On three machines")[0]
 COMMAND = re.compile(r"^\$ (.*)\n((?:[^$`].*\n)*)", re.MULTILINE)
 
 

@@ -69,7 +69,7 @@ def cluster() -> None:
     "--secure",
     is_flag=True,
     help="With --kraft: demand TLS and SCRAM on all ports, and enforce ACLs."
-    " DIRECTORY/admin.properties has the login of a super user.",
+    " DIRECTORY/admin.properties has the login of a super user; with --on, DIRECTORY-admin.properties.",
 )
 @listen_options
 @click.option(
@@ -101,7 +101,9 @@ def init(
 ) -> None:
     """Write the configurations for a cluster: on this machine to DIRECTORY, or on several machines."""
     if hosts is not None:
-        init_remotely(directory, hosts, remote_directory, brokers, servers, base_port, remote, kraft=kraft)
+        init_remotely(
+            directory, hosts, remote_directory, brokers, servers, base_port, remote, kraft=kraft, secure=secure
+        )
         return
     brokers = brokers or DEFAULT_SIZE
     servers = _controllers(servers, brokers) if kraft else servers or DEFAULT_SIZE
@@ -111,11 +113,10 @@ def init(
         addresses = ",".join(f"{bracketed(host)}:{port}" for port in ports[:brokers])
         if secure:
             # Imported here because the other commands of this group do not need a node's code.
-            from corral.ops.cluster.security_files import ADMIN_PROPERTIES, LISTENER, secure_nodes
+            from corral.ops.cluster.security_files import secure_nodes
 
-            write_nodes(directory, host, ports[brokers:], ports[:brokers], LISTENER)
-            secure_nodes(directory, host, addresses)
-            addresses += f" with --command-config {shlex.quote(str(directory / ADMIN_PROPERTIES))}"
+            write_nodes(directory, host, ports[brokers:], ports[:brokers])
+            addresses += f" with --command-config {shlex.quote(str(secure_nodes(directory, host, addresses)))}"
         elif kraft:
             write_nodes(directory, host, ports[brokers:], ports[:brokers])
         else:
@@ -143,6 +144,7 @@ def init_remotely(
     remote: Remote,
     *,
     kraft: bool = False,
+    secure: bool = False,
 ) -> None:
     """Write the configurations to several machines, and a file with the list of them here."""
     names = [each.strip() for each in hosts.split(",")]
@@ -158,7 +160,13 @@ def init_remotely(
     if wanted > len(names):
         raise click.BadParameter("each server needs a machine of its own", param_hint="--servers")
     files = plan_files(names, directory, brokers or len(names), wanted, base_port, kraft=kraft)
-    write_remotely(files, remote)
+    admin_properties = None
+    if secure:
+        from corral.ops.cluster.security_files import secure_remote_nodes
+
+        admin_properties = secure_remote_nodes(files, target, remote)
+    else:
+        write_remotely(files, remote)
     lines = [f"{each.host} {each.path}\n" for each in files if each.is_configuration]
     try:
         target.write_text("".join(lines), "utf-8")
@@ -166,6 +174,8 @@ def init_remotely(
         raise click.ClickException(f"cannot write {target}: {error.strerror}") from error
     click.echo("".join(lines), nl=False)
     click.echo(f"Start them: corral cluster start {shlex.quote(str(target))}")
+    if admin_properties is not None:
+        click.echo(f"Connect:    --command-config {shlex.quote(str(admin_properties))}")
 
 
 @cluster.command()

@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 COORDINATION: Final = "zookeeper"
 BROKERS: Final = "brokers"
 PROPERTIES: Final = "server.properties"
-PLAINTEXT: Final = "PLAINTEXT"
 
 
 def write_cluster(directory: Path, host: str, servers: list[Ports], brokers: Sequence[int]) -> None:
@@ -32,16 +31,14 @@ def write_cluster(directory: Path, host: str, servers: list[Ports], brokers: Seq
     _write_brokers(directory, host, brokers, coordination)
 
 
-def write_nodes(
-    directory: Path, host: str, controllers: Sequence[int], brokers: Sequence[int], listener: str = PLAINTEXT
-) -> None:
+def write_nodes(directory: Path, host: str, controllers: Sequence[int], brokers: Sequence[int]) -> None:
     """Write the files of Kafka 4 nodes. The first ones are controllers too, on the ports in ``controllers``.
 
     Raises OSError, as :func:`write_cluster` does.
     """
     _check_empty(directory)
     voters = [f"{bracketed(host)}:{port}" for port in controllers]
-    _write_brokers(directory.absolute(), host, brokers, voters, listener)
+    _write_brokers(directory.absolute(), host, brokers, voters)
 
 
 def _check_empty(directory: Path) -> None:
@@ -49,14 +46,12 @@ def _check_empty(directory: Path) -> None:
         raise FileExistsError(f"{directory.absolute()} is not empty")
 
 
-def _write_brokers(
-    directory: Path, host: str, ports: Sequence[int], coordination: str | list[str], listener: str = PLAINTEXT
-) -> None:
+def _write_brokers(directory: Path, host: str, ports: Sequence[int], coordination: str | list[str]) -> None:
     for number, port in enumerate(ports, 1):
         home = directory / BROKERS / str(number)
         home.mkdir(parents=True)
         address = f"{bracketed(host)}:{port}"
-        text = broker_properties(number, address, str(home / "data"), coordination, len(ports), listener=listener)
+        text = broker_properties(number, address, str(home / "data"), coordination, len(ports))
         (home / PROPERTIES).write_text(text, "ascii")
 
 
@@ -80,8 +75,6 @@ def broker_properties(
     coordination: str | list[str],
     brokers: int,
     rack: str | None = None,
-    *,
-    listener: str = PLAINTEXT,
 ) -> str:
     """The configuration of one of some ``brokers``, with settings that lose nothing when one of three fails.
 
@@ -90,7 +83,7 @@ def broker_properties(
     replicas = min(brokers, 3)
     in_sync = 2 if replicas == 3 else 1
     lines = [
-        *_membership(number, f"{listener}://{address}", coordination),
+        *_membership(number, f"PLAINTEXT://{address}", coordination),
         f"log.dirs={escaped(logs)}",
         *([] if rack is None else ["# The copies of a partition go to different racks.", f"broker.rack={rack}"]),
         "",

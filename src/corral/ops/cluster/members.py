@@ -134,19 +134,23 @@ class RemoteMember:
         )
 
 
-def run_on_host(remote: Remote, host: str, script: str) -> Outcome:
-    """Run a script in the shell of a host."""
-    outcome = run_command([*remote.ssh, *SSH_OPTIONS, *destination(host), script])
+def run_on_host(remote: Remote, host: str, script: str, *, is_secret: bool = False) -> Outcome:
+    """Run a script in the shell of a host. A secret one goes to standard input, because ``ps`` shows arguments."""
+    if is_secret:
+        # A terminal would echo the script.
+        outcome = run_command([*remote.ssh, *SSH_OPTIONS, "-T", *destination(host), "sh -s"], script.encode())
+    else:
+        outcome = run_command([*remote.ssh, *SSH_OPTIONS, *destination(host), script])
     if UNKNOWN_KEY in outcome.lines:
         outcome.lines.append("connect to this host with ssh once, and check its key")
     return outcome
 
 
-def run_command(command: Sequence[str]) -> Outcome:
+def run_command(command: Sequence[str], stdin: bytes = b"") -> Outcome:
     try:
         done = subprocess.run(
             command,
-            stdin=subprocess.DEVNULL,
+            input=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             timeout=COMMAND_LIMIT_S,
@@ -169,6 +173,11 @@ def destination(host: str) -> list[str]:
     else:
         name, port = host, None
     return [name] if port is None else ["-p", port, name]
+
+
+def host_name(host: str) -> str:
+    """The name or address in ``[USER@]HOST[:PORT]``."""
+    return destination(host)[-1].rpartition("@")[2]
 
 
 def quoted_path(path: str) -> str:

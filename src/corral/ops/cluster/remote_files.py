@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import posixpath
 import shlex
 from concurrent.futures import ThreadPoolExecutor
@@ -9,9 +10,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.ops.cluster.cluster_files import PROPERTIES, broker_properties
 from corral.ops.cluster.ensemble_files import CONFIGURATION, Ports
-from corral.ops.cluster.members import destination, run_on_host
+from corral.ops.cluster.members import host_name, run_on_host
 from corral.ops.errors import OpsError
 from corral.system.net.address import bracketed
+from corral.system.net.urls import is_loopback
 from corral.zookeeper.server.config.rewriting import escaped
 
 if TYPE_CHECKING:
@@ -29,6 +31,7 @@ class RemoteFile(NamedTuple):
     host: str
     path: str
     content: str
+    is_secret: bool = False
 
     @property
     def is_configuration(self) -> bool:
@@ -48,7 +51,7 @@ def plan_files(
     first_port, ports = BROKER_PORT, SERVER_PORTS
     if base_port is not None:
         first_port, ports = base_port, Ports(*range(base_port + per_host, base_port + per_host + 3))
-    names = [destination(each)[-1].rpartition("@")[2] for each in hosts]
+    names = [host_name(host) for host in hosts]
     places = [bracketed(each) for each in names]
     coordinating = list(zip(hosts, places, strict=True))[:servers]
     members = [
@@ -91,24 +94,12 @@ def write_remotely(files: Sequence[RemoteFile], remote: Remote) -> None:
     by_host: dict[str, list[RemoteFile]] = {}
     for each in files:
         by_host.setdefault(each.host, []).append(each)
-    checks = {
-        host: "; ".join(
-            f"if [ -e {path} ]; then echo {path} exists already; exit 1; fi"
-            for path in (shlex.quote(each.path) for each in its if each.is_configuration)
-        )
-        for host, its in by_host.items()
-    }
-    writes = {
-        host: " && ".join(
-            f"mkdir -p {shlex.quote(posixpath.dirname(each.path))}"
-            f" && printf %s {shlex.quote(each.content)} > {shlex.quote(each.path)}"
-            for each in its
-        )
-        for host, its in by_host.items()
-    }
+    checks = {host: _check_script(host, its, is_alone=len(by_host) == 1) for host, its in by_host.items()}
+    writes = {host: " && ".join(map(_write_script, its)) for host, its in by_host.items()}
     for scripts in (checks, writes):
+        run = functools.partial(run_on_host, remote, is_secret=any(file.is_secret for file in files))
         with ThreadPoolExecutor(len(scripts)) as pool:
-            outcomes = list(pool.map(lambda pair: run_on_host(remote, *pair), scripts.items()))
+            outcomes = list(pool.map(run, scripts, scripts.values()))
         failed = [
             f"{host}: {line}"
             for host, outcome in zip(scripts, outcomes, strict=True)
@@ -117,3 +108,26 @@ def write_remotely(files: Sequence[RemoteFile], remote: Remote) -> None:
         ]
         if failed:
             raise OpsError("\n".join(failed))
+
+
+def _check_script(host: str, files: Sequence[RemoteFile], *, is_alone: bool) -> str:
+    paths = [shlex.quote(file.path) for file in files if file.is_configuration]
+    checks = [f"if [ -e {path} ]; then echo {path} exists already; exit 1; fi" for path in paths]
+    name = host_name(host)
+    # Secured nodes listen on all addresses. The others listen on their name, which Debian maps to 127.0.1.1.
+    if not (is_alone or is_loopback(name) or any(file.is_secret for file in files)):
+        problem = (
+            f"{name} is 127.0.1.1 on that machine, so the others could not connect:"
+            " correct its /etc/hosts, or name the machines by their addresses"
+        )
+        lookup = f"getent ahostsv4 {shlex.quote(name)} 2>/dev/null | head -1 | grep -q '^127.0.1.1 '"
+        checks.append(f"if {lookup}; then echo {shlex.quote(problem)}; exit 1; fi")
+    return "; ".join(checks)
+
+
+def _write_script(file: RemoteFile) -> str:
+    directory = shlex.quote(posixpath.dirname(file.path))
+    write = f"printf %s {shlex.quote(file.content)} > {shlex.quote(file.path)}"
+    if file.is_secret:
+        return f"mkdir -p {directory} && chmod 700 {directory} && (umask 077 && {write})"
+    return f"mkdir -p {directory} && {write}"

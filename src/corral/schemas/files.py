@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple
 
 from corral.schemas.framing import write_varint
@@ -16,9 +17,10 @@ from corral.schemas.kinds import (
     make_protobuf,
     make_protobuf_of_descriptors,
 )
+from corral.schemas.protobuf_imports import read_imports
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
 
 AVRO_MAGIC: Final = b"Obj\x01"
@@ -30,6 +32,8 @@ class SchemaFile(NamedTuple):
 
     schema: Schema
     text: str | None
+    imports: Mapping[str, str] = MappingProxyType({})
+    """The texts of the files that it imports by their names, each after its own imports."""
 
 
 def read_schema_file(path: Path) -> SchemaFile:
@@ -42,10 +46,13 @@ def read_schema_file(path: Path) -> SchemaFile:
         if path.suffix in (".desc", ".pb", ".binpb", ".protoset"):
             return SchemaFile(make_protobuf_of_descriptors(data, ""), None)
         text = data.decode(json.detect_encoding(data))
-        schema = make_protobuf({path.name: text}, "", path.parent) if path.suffix == ".proto" else make_avro(text)
+        if path.suffix != ".proto":
+            return SchemaFile(make_avro(text), text)
+        # Imports are often relative to the root of a tree of packages.
+        imports = read_imports(text, path.absolute().parents)
+        return SchemaFile(make_protobuf({path.name: text, **imports}, "", path.parent), text, imports)
     except (OSError, UnicodeDecodeError, SchemaError) as error:
         raise SchemaError(f"{path}: {getattr(error, 'strerror', error)}") from None
-    return SchemaFile(schema, text)
 
 
 class AvroReader:

@@ -1,9 +1,15 @@
-"""The Protobuf files that Confluent's registry has built in: a schema imports them without a reference."""
+"""The files that a Protobuf schema imports: the user's own, and those that Confluent's registry has built in."""
 
 from __future__ import annotations
 
 import importlib.util
-from typing import Final
+import json
+import re
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
 
 _META_EXTENSION: Final = 1088
 _OPTIONS: Final = {
@@ -27,6 +33,38 @@ CONFLUENT_FILES: Final = {
         "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"
     ),
 }
+_BUILT_IN: Final = ("google/protobuf/", "google/type/", *CONFLUENT_FILES)
+"""A schema imports these without a reference."""
+_IMPORT: Final = re.compile(
+    r"""\bimport\s*(?:public\s*|weak\s*)?["']([^"']+)["']|//.*|/\*[\s\S]*?\*/|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'"""
+)
+"""Comments and strings match too, so that nothing inside them is taken for an import."""
+
+
+def own_imports(text: str) -> list[str]:
+    """The names that a file imports, without the built-in ones."""
+    return [name for name in _IMPORT.findall(text) if name and not name.startswith(_BUILT_IN)]
+
+
+def read_imports(text: str, folders: Sequence[Path]) -> dict[str, str]:
+    """The texts of all direct and indirect imports, each after its own. Raises OSError and UnicodeDecodeError.
+
+    The compiler reports what is missing, and cycles.
+    """
+    texts: dict[str, str] = {}
+    visited: set[str] = set()
+
+    def visit(importer: str) -> None:
+        for name in own_imports(importer):
+            path = next((folder / name for folder in folders if (folder / name).is_file()), None)
+            if path is not None and name not in visited:
+                visited.add(name)
+                data = path.read_bytes()
+                visit(source := data.decode(json.detect_encoding(data)))
+                texts[name] = source
+
+    visit(text)
+    return texts
 
 
 def google_type_folders() -> list[str]:

@@ -6,7 +6,7 @@ import json
 import urllib.parse
 import uuid
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from corral.schemas.kinds import (
     RegistryUnreachableError,
@@ -18,13 +18,18 @@ from corral.schemas.kinds import (
     make_json,
     make_protobuf,
 )
+from corral.schemas.protobuf_imports import own_imports
 from corral.schemas.protobuf_values import View
 from corral.system.http.client import fetch
 from corral.system.net.urls import parse_url
 from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from corral.schemas.framing import SchemaId
+
+T = TypeVar("T")
 
 _ANSWER_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 4 << 20
@@ -40,18 +45,64 @@ class Registered(NamedTuple):
 
 def find_latest(registry: str, subject: str) -> Registered:
     """The latest version of a subject. Raises SchemaUnavailableError: UnknownSchemaError if there is none."""
-    path = f"subjects/{urllib.parse.quote(subject, safe='')}/versions/latest"
-    return _registered(_ask_registry(registry, path, UnknownSchemaError))
+    return _registered(_ask_registry(registry, f"{_subject_path(subject)}/versions/latest", UnknownSchemaError))
 
 
-def register(registry: str, subject: str, kind: str, text: str) -> Registered:
-    """Find a schema in a subject, which needs no permission to write, or else add it. Raises SchemaError."""
-    path = f"subjects/{urllib.parse.quote(subject, safe='')}"
-    body = {"schema": text} if kind == "Avro" else {"schema": text, "schemaType": kind.upper()}
+def register(registry: str, subject: str, kind: str, text: str, imports: Mapping[str, str] | None = None) -> Registered:
+    """Find a schema in a subject, which needs no permission to write, or else add it. Raises SchemaError.
+
+    ``imports`` are as :func:`read_imports` returns them. Each goes to the subject with its name, as in Confluent's
+    DefaultReferenceSubjectNameStrategy.
+    """
+    references: dict[str, dict[str, Any]] = {}
+
+    def body_of(source: str) -> dict[str, Any]:
+        body: dict[str, Any] = {"schema": source} if kind == "Avro" else {"schema": source, "schemaType": kind.upper()}
+        used = [references[name] for name in own_imports(source) if name in references]
+        return body | {"references": used} if used else body
+
+    for name, source in (imports or {}).items():
+        response = _find_or_add(registry, name, body_of(source))
+        if "version" not in response:
+            # Older registries respond to a registration with only the id.
+            response = _ask_registry(registry, _subject_path(name), SchemaUnavailableError, body_of(source))
+        references[name] = {"name": name, "subject": name, "version": response.get("version")}
+    return _registered(_find_or_add(registry, subject, body_of(text)))
+
+
+def _find_or_add(registry: str, subject: str, body: dict[str, Any]) -> dict[str, Any]:
     try:
-        return _registered(_ask_registry(registry, path, UnknownSchemaError, body))
+        return _ask_registry(registry, _subject_path(subject), UnknownSchemaError, body)
     except UnknownSchemaError:
-        return _registered(_ask_registry(registry, f"{path}/versions", SchemaUnavailableError, body))
+        return _ask_registry(registry, f"{_subject_path(subject)}/versions", SchemaUnavailableError, body)
+
+
+def _subject_path(subject: str) -> str:
+    return f"subjects/{urllib.parse.quote(subject, safe='')}"
+
+
+def list_subjects(registry: str) -> list[str]:
+    """Raises SchemaUnavailableError."""
+    return sorted(map(str, _request(registry, "subjects", SchemaUnavailableError, None, list)))
+
+
+def list_versions(registry: str, subject: str) -> list[Any]:
+    """The version numbers of a subject. Raises SchemaUnavailableError."""
+    return _request(registry, f"{_subject_path(subject)}/versions", UnknownSchemaError, None, list)
+
+
+def read_version(registry: str, subject: str, version: int) -> dict[str, Any]:
+    """A version with its ``id``, ``schema``, ``schemaType`` and ``references``. Raises SchemaUnavailableError."""
+    return _ask_registry(registry, f"{_subject_path(subject)}/versions/{version}", UnknownSchemaError)
+
+
+def read_compatibility(registry: str, subject: str) -> str | None:
+    """The compatibility level that applies to a subject; None if the registry does not tell it."""
+    path = f"config/{urllib.parse.quote(subject, safe='')}?defaultToGlobal=true"
+    try:
+        return _ask_registry(registry, path, UnknownSchemaError).get("compatibilityLevel")
+    except SchemaUnavailableError:
+        return None
 
 
 def find_guid(registry: str, number: int) -> uuid.UUID | None:
@@ -100,9 +151,8 @@ def _load_references(registry: str, schema: dict[str, Any], texts: dict[str, str
         visited.add(name)
         if len(visited) > _REFERENCES_MAX:
             raise SchemaError(f"it has more than {_REFERENCES_MAX} references")
-        subject = urllib.parse.quote(str(reference["subject"]), safe="")
         # A soft-deleted version still belongs to the schemas that refer to it.
-        path = f"subjects/{subject}/versions/{int(reference['version'])}"
+        path = f"{_subject_path(str(reference['subject']))}/versions/{int(reference['version'])}"
         try:
             response = _ask_registry(registry, path, UnknownSchemaError)
         except UnknownSchemaError:
@@ -129,8 +179,12 @@ def _escape_user_info(address: str) -> str:
 
 
 def _ask_registry(
-    registry: str, path: str, not_found: type[SchemaError], body: dict[str, str] | None = None
+    registry: str, path: str, not_found: type[SchemaError], body: dict[str, Any] | None = None
 ) -> dict[str, Any]:
+    return _request(registry, path, not_found, body, dict)
+
+
+def _request(registry: str, path: str, not_found: type[SchemaError], body: dict[str, Any] | None, kind: type[T]) -> T:
     """Raises ``not_found`` for status 404, SchemaError if it refuses the body, else RegistryUnreachableError."""
     name = f"the schema registry at {redact_url(registry)}"
     try:
@@ -152,6 +206,6 @@ def _ask_registry(
         raise SchemaError(f"{name} refuses the schema: {response.body[:500].decode(errors='replace')}")
     if not response.is_success:
         raise RegistryUnreachableError(f"{name} has an error ({response.status})")
-    if not isinstance(found, dict):
+    if not isinstance(found, kind):
         raise RegistryUnreachableError(f"{name} has sent something other than a schema")
     return found

@@ -95,9 +95,12 @@ def test_every_record_comes_through_json_unchanged(broker, seed):
     ]
 
 
-def test_a_header_name_with_byte_0_is_written_whole(topic):
+def test_a_header_name_with_byte_0_stays_whole(topic):
     topic.produce(r'{"value": "v", "headers": {"a\u0000b": "c"}}', "--json")
     assert topic.records()[0][4] == (("a\0b", b"c"),)
+    assert json.loads(topic.consume("--json"))["headers"] == {"a\0b": "c"}
+    assert topic.consume("--format %h") == b"a\0b=c"
+    assert rb"a\u0000b" in topic.consume("--csv")
 
 
 def test_json_keeps_digits_and_keys_choose_as_in_java(broker):
@@ -265,6 +268,26 @@ def test_a_registry(topic, broker, tmp_path, placement):
         assert stream == b"\2\x08\1"
         copy.produce(stream, f"--input-format protobuf {registry} --schema 2 --message B {placement}")
         assert copy.values()[-1] == value
+
+
+def test_imports_of_a_proto_file_become_references(topic, tmp_path):
+    files = {
+        "order": 'import "shop/price.proto"; import public "shop/unit.proto"; message Order { Price price = 1; }',
+        "price": """/* import "shop/order.proto"; */ import 'shop/unit.proto'; import "google/protobuf/any.proto";
+            message Price { Unit unit = 1; google.protobuf.Any note = 2; }""",
+        "unit": "message Unit { string name = 1; }",
+    }
+    (tmp_path / "shop").mkdir()
+    for name, text in files.items():
+        (tmp_path / f"shop/{name}.proto").write_text(f'syntax = "proto3"; {text}')
+    value = b'{"price": {"unit": {"name": "EUR"}}}\n'
+    with schema_registry() as url:
+        for _ in range(2):
+            topic.produce(value, f"--schema shop/order.proto --schema-registry {url}")
+        assert {data[:5] for data in topic.values()} == {b"\0\0\0\0\3"}
+        assert topic.consume(f"--schema-registry {url}") == value * 2
+    (tmp_path / "shop/unit.proto").unlink()
+    assert "shop/unit.proto: File not found" in topic.produce(value, "--schema shop/order.proto", status=1)
 
 
 def test_consume_says_that_the_brokers_are_gone():

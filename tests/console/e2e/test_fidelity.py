@@ -4,6 +4,8 @@ import io
 import json
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import fastavro
@@ -12,6 +14,12 @@ from confluent_kafka import Producer
 
 from corral import sync
 from corral.console.clusters import Place
+from corral.kafka.admin.single_records import fetch_records, produce_record
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.properties import ClientProperties
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.records.batch import Record
 from corral.schemas.registry import register
 from corral.testing import Broker, Server
 from tests.support.console.browser import browser_page, running_console
@@ -65,6 +73,13 @@ def produce(broker, topic, *records):
     assert producer.flush(60) == 0
 
 
+def request(broker, operation, *arguments):
+    """The browser's event loop occupies this thread."""
+    client = KafkaClient(ClientProperties(bootstrap_servers=broker.address))
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(run_blocking, client, lambda client: operation(client, *arguments)).result()
+
+
 def send_again(page, url, topic):
     page.goto(f"{url}/topics/{topic}%2Fmessages?order=oldest")
     page.locator(".grid-row").first.click()
@@ -95,14 +110,16 @@ def test_an_export_is_in_log_order_whatever_the_page_and_the_timestamps_say(brok
 
 def test_send_again_changes_only_what_was_edited(broker, url, page):
     value = b'{"price":19.90,\r\n"big":12345678901234567.89,\n"name":"Ada"}\r\n'
-    headers = [("raw", b"\xff\0"), ("lines", b"a\nb"), ("none", None), ("trace", b"1")]
-    produce(broker, "json", {"key": b"a\r\nb", "value": value, "headers": headers})
+    headers = [("raw\0\udcff", b"\xff\0"), ("lines", b"a\nb"), ("none", None), ("trace", b"1")]
+    broker.create_topic("json")
+    record = Record(0, time.time_ns() // 1_000_000, b"a\r\nb", value, headers)
+    request(broker, produce_record, TopicPartition("json", 0), record)
     dialog = send_again(page, url, "json")
     replace_in(dialog.get_by_label("Value"), "Ada", "Bo")
     replace_in(dialog.get_by_label("Headers"), "trace=1", "trace=2")
     dialog.get_by_role("button", name="Write").click()
     page.get_by_text("Written to partition 0 at offset 1").wait_for()
-    again = broker.records("json")[1]
+    _, again = request(broker, fetch_records, TopicPartition("json", 0), 0)
     assert (again.key, again.value) == (b"a\r\nb", value.replace(b"Ada", b"Bo"))
     assert list(again.headers) == [*headers[:3], ("trace", b"2")]
 

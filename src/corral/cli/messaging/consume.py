@@ -144,6 +144,8 @@ def consume(
     if form in _BINARY and sys.stdout.isatty():
         raise click.UsageError(f"{form} is binary: redirect the output to a file")
     decoders = Decoders(schemas, name) if schemas.is_used else None
+    # A schema id may be in a header.
+    with_headers = decoders is not None or form in ("json", "csv") or "%h" in (form or "")
     formatter: Formatter
     if form == "json":
         formatter = json_formatter(name, decoders)
@@ -167,7 +169,7 @@ def consume(
 
     partitions = cluster.partitions_of(name, chosen)
     with explain_errors(cluster):
-        reading = Reading(cluster, partitions, group, follow=follow)
+        reading = Reading(cluster, partitions, group, follow=follow, with_headers=with_headers)
     try:
         with explain_errors(cluster), progress("records", count, is_hidden=quiet) as advance:
             reading.start(position)

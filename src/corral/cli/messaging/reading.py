@@ -6,13 +6,13 @@ import asyncio
 import operator
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from corral.cli.messaging.positions import Position, find_offsets
 from corral.kafka.admin.offsets import list_offsets
-from corral.kafka.admin.single_records import fetch_batch
+from corral.kafka.admin.single_records import fetch_records
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
@@ -36,12 +36,15 @@ _PROBE_S: Final = 5.0
 class Reading:
     """Reads partitions of one topic, alone or in a group. Raises click.ClickException and KafkaException."""
 
-    def __init__(self, cluster: Cluster, partitions: list[TopicPartition], group: str | None, *, follow: bool) -> None:
+    def __init__(
+        self, cluster: Cluster, partitions: list[TopicPartition], group: str | None, *, follow: bool, with_headers: bool
+    ) -> None:
         self._cluster = cluster
         self._partitions = partitions
         self._topic = partitions[0].topic
         self._group = group
         self._follows = follow
+        self._with_headers = with_headers
         required = {
             "group.id": group or "corral-topic-consume",
             "auto.offset.reset": "earliest",
@@ -53,7 +56,7 @@ class Reading:
         self._consumer = make_consumer(cluster.properties, defaults, required)
         self._finished: set[int] = set()
         self._uncommitted: dict[int, int] = {}
-        self._exact_batch: dict[tuple[int, int], Record] = {}
+        self._exact_records: dict[tuple[int, int], Record] = {}
         self._heard_s = self._probed_s = time.monotonic()
         self._problem: str | None = None
         self.count = 0
@@ -129,20 +132,27 @@ class Reading:
 
     def _record_of(self, partition: int, message: Message) -> Record:
         offset = message.offset() or 0
-        try:
-            # The library returns a result although it has set an error. A direct call would not notice that.
-            headers = cast("Any", operator.call(message.headers) or ())
-        except (UnicodeDecodeError, SystemError):
-            # A header name is not UTF-8.
-            if (partition, offset) not in self._exact_batch:
-                batch = self._cluster.run(fetch_batch, TopicPartition(self._topic, partition), offset)
-                self._exact_batch = {(partition, record.offset): record for record in batch}
-            if (partition, offset) not in self._exact_batch:
-                raise click.ClickException(
-                    f"offset {offset} of partition {partition} was deleted while it was read"
-                ) from None
-            return self._exact_batch[partition, offset]
+        headers: Any = ()
+        if self._with_headers:
+            if (exact := self._exact_records.get((partition, offset))) is not None:
+                return exact
+            try:
+                # The library returns a result although it has set an error. A direct call would not notice that.
+                headers = operator.call(message.headers) or ()
+            except (UnicodeDecodeError, SystemError):
+                headers = None
+            # The library ends a name at byte 0, and nothing shows that. So records with headers are fetched again.
+            if headers != () and (exact := self._fetch_exactly(partition, offset)) is not None:
+                return exact
+            if headers is None:
+                raise click.ClickException(f"offset {offset} of partition {partition} was deleted while it was read")
         return Record(offset, message.timestamp()[1], message.key(), message.value(), headers)
+
+    def _fetch_exactly(self, partition: int, offset: int) -> Record | None:
+        """None if the record has been deleted since the library fetched it."""
+        records = self._cluster.run(fetch_records, TopicPartition(self._topic, partition), offset)
+        self._exact_records = {(partition, record.offset): record for record in records}
+        return self._exact_records.get((partition, offset))
 
     def checkpoint(self) -> None:
         """Flush the output, and let a group commit what it has."""

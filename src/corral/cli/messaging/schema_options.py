@@ -129,7 +129,7 @@ class Encoders:
             return Encoder(file.schema, path)
         if file.text is None:
             raise SchemaError("a descriptor set cannot be registered: name the .proto file, or a schema id")
-        schema_id = register(registry, f"{self._topic}-{part}", file.schema.kind, file.text).id
+        schema_id = register(registry, f"{self._topic}-{part}", file.schema.kind, file.text, file.imports).id
         return self._place_id(part, Encoder(file.schema, path, write_frame(schema_id, file.schema.kind, path)))
 
     def _place_id(self, part: str, encoder: Encoder) -> Encoder:

@@ -139,9 +139,10 @@ class Message:
         for name, value in record.headers:
             contents = Contents(value)
             encoded = None if value is None else base64.b64encode(value).decode()
-            whole["headers"].append(
-                {"name": name, "text": contents.text, "format": contents.format, "value_base64": encoded}
-            )
+            header = {"name": name, "text": contents.text, "format": contents.format, "value_base64": encoded}
+            if not name.isprintable():
+                header["name_base64"] = base64.b64encode(name.encode(errors="surrogateescape")).decode()
+            whole["headers"].append(header)
         return whole
 
     def as_line(self) -> bytes:

@@ -174,7 +174,10 @@ async def _produce(call: Call) -> object:
     if partition is not None and not isinstance(partition, int):
         raise ConsoleError("partition must be a whole number")
     topic, schemas = call.parameter("topic"), call.cluster.schemas
-    named = [(str(each.get("name", "")), plain_bytes(each, "value")) for each in headers]
+    named = [
+        ((plain_bytes(each, "name") or b"").decode(errors="surrogateescape"), plain_bytes(each, "value"))
+        for each in headers
+    ]
     key = await asyncio.to_thread(encode_part, given, "key", schemas, topic, named)
     value = await asyncio.to_thread(encode_part, given, "value", schemas, topic, named)
     named += [header for header in (*key.headers, *value.headers) if header not in named]

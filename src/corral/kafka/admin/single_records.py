@@ -1,4 +1,4 @@
-"""Write or read one record exactly.
+"""Write or read records exactly.
 
 librdkafka replaces the timestamp 0 with the present time, and takes header names for UTF-8 without byte 0.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError, check
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
     FetchRequest,
@@ -19,7 +20,7 @@ from corral.kafka.protocol.messages.data import (
     TopicProduceData,
 )
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import Record, build_batch, read_records
+from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, Record, build_batch, read_records
 from corral.kafka.records.compression import Codec
 
 if TYPE_CHECKING:
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 _TIMEOUT_MS: Final = 20_000
 _ALL_IN_SYNC: Final = -1
+_FETCH_BYTES: Final = 1 << 20
+"""As much as librdkafka fetches of a partition."""
 
 
 async def _leader(client: KafkaClient, partition: TopicPartition) -> BrokerConnection:
@@ -54,10 +57,13 @@ async def produce_record(
     return result.base_offset
 
 
-async def fetch_batch(client: KafkaClient, partition: TopicPartition, offset: int) -> list[Record]:
-    """The records of the batch that has an offset. Header names keep their bytes. Raises ClientError."""
+async def fetch_records(client: KafkaClient, partition: TopicPartition, offset: int) -> list[Record]:
+    """The records of the batch that has an offset, and of some later ones. Raises ClientError.
+
+    Header names keep their bytes. The offset is missing if retention or compaction has deleted its record.
+    """
     # A broker sends its first batch whole (KIP-74).
-    wanted = FetchPartition(partition=partition.partition, fetch_offset=offset, partition_max_bytes=1)
+    wanted = FetchPartition(partition=partition.partition, fetch_offset=offset, partition_max_bytes=_FETCH_BYTES)
     request = FetchRequest(topics=[FetchTopic(topic=partition.topic, partitions=[wanted])])
 
     def decode(frame: memoryview, version: int, position: int) -> FetchResponse:
@@ -68,10 +74,17 @@ async def fetch_batch(client: KafkaClient, partition: TopicPartition, offset: in
         response = await (await _leader(client, partition)).request_decoded(request, decode)
         check(response.error_code)
         (result,) = response.responses[0].partitions
-        check(result.error_code)
+        if result.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
+            check(result.error_code)
         return bytes(result.records or b"")
 
+    rest = memoryview(await client.retry(attempt))
+    records: list[Record] = []
     try:
-        return list(read_records(await client.retry(attempt), errors="surrogateescape"))
+        # The last batch may be truncated.
+        while len(rest) >= HEADER_BYTES and (header := BatchHeader.at(rest)).size <= len(rest):
+            records += read_records(rest[: header.size], header, errors="surrogateescape")
+            rest = rest[header.size :]
     except ProtocolError as error:
-        raise ClientError(f"{partition} has a damaged batch at offset {offset}: {error}") from None
+        raise ClientError(f"{partition} has a damaged batch at or after offset {offset}: {error}") from None
+    return records

@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { withLineEnds } from "../line_ends.js";
 import { attempt, dialog, field, say, select } from "../widgets.js";
 
-/** @typedef {{name: string, text: string, format: string, value_base64: string | null}} Header */
+/** @typedef {{name: string, name_base64?: string, text: string, format: string, value_base64: string | null}} Header */
 
 const NEW_ENCODINGS = [
   ["auto", "with the topic's schema, if it has one"],
@@ -78,7 +78,7 @@ function headerEditor(before) {
       const index = unused.findIndex((entry) => entry.line === line);
       if (index >= 0) {
         const [{ header }] = unused.splice(index, 1);
-        return { name: header.name, value_base64: header.value_base64 };
+        return { name: header.name, name_base64: header.name_base64, value_base64: header.value_base64 };
       }
       const [name, ...rest] = line.split("=");
       if (rest[0]?.startsWith("‹"))

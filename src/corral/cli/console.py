@@ -12,6 +12,7 @@ import click
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.system import program
 from corral.system.http.users import Role, make_user
+from corral.system.net.urls import parse_url
 from corral.system.settings.console import DEFAULT_PORT, ConsoleSettings
 from corral.system.settings.errors import ConfigError
 from corral.timeline import DEFAULT_FOLDER
@@ -45,6 +46,13 @@ if TYPE_CHECKING:
 )
 @click.option("--schema-registry", "registry", metavar="URL", help="Where the schemas of messages are.")
 @click.option(
+    "--kafka-connect",
+    "connect_urls",
+    multiple=True,
+    metavar="[NAME=]URL",
+    help="The REST API of a Kafka Connect worker; with NAME, for that cluster.",
+)
+@click.option(
     "--schemas",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     help="A directory with schemas of messages: TOPIC.avsc, TOPIC-key.avsc, TOPIC.proto.",
@@ -73,6 +81,7 @@ def console(
     client_configurations: tuple[str, ...],
     properties: tuple[str, ...],
     registry: str | None,
+    connect_urls: tuple[str, ...],
     schemas: Path | None,
     timeline: str | None,
     certificate: Path | None,
@@ -117,6 +126,7 @@ def console(
         raise click.ClickException(str(error)) from error
     except SchemaError as error:
         raise click.BadParameter(str(error), param_hint="--schema-registry") from None
+    workers = _urls(connect_urls, addresses, "--kafka-connect")
     places = [
         Place(
             name,
@@ -127,6 +137,7 @@ def console(
             security=of_brokers.get(name, of_brokers.get(None, ClientProperties())),
             registry=registry,
             schemas=schemas,
+            kafka_connect=workers.get(name, workers.get(None)),
         )
         for name, found in addresses.items()
     ]
@@ -154,16 +165,31 @@ def console(
     sys.exit(status)
 
 
-def _files(texts: Iterable[str], clusters: Container[str], option: str) -> dict[str | None, Path]:
-    """The files of an option that may be given for single clusters; under None, the one for all others."""
-    found: dict[str | None, Path] = {}
+def _by_cluster(texts: Iterable[str], clusters: Container[str]) -> dict[str | None, str]:
+    """The values of an option that may be given for single clusters; under None, the one for all others."""
+    values: dict[str | None, str] = {}
     for text in texts:
-        name, is_named, file = text.partition("=")
-        place, path = (name, Path(file)) if is_named and name in clusters else (None, Path(text))
+        name, is_named, value = text.partition("=")
+        values |= {name: value} if is_named and name in clusters else {None: text}
+    return values
+
+
+def _files(texts: Iterable[str], clusters: Container[str], option: str) -> dict[str | None, Path]:
+    paths = {name: Path(text) for name, text in _by_cluster(texts, clusters).items()}
+    for path in paths.values():
         if not path.is_file():
             raise click.BadParameter(f"there is no file {path}", param_hint=option)
-        found[place] = path
-    return found
+    return paths
+
+
+def _urls(texts: Iterable[str], clusters: Container[str], option: str) -> dict[str | None, str]:
+    urls = _by_cluster(texts, clusters)
+    try:
+        for url in urls.values():
+            parse_url(url)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint=option) from None
+    return urls
 
 
 def _print_user(name: str, role: Role) -> None:

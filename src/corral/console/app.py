@@ -86,6 +86,8 @@ async def _describe(cluster: Cluster, settings: ConsoleSettings) -> dict[str, An
         "name": cluster.name,
         "coordination": coordination,
         "brokers": has_brokers,
+        "registry": cluster.place.registry is not None,
+        "connect": cluster.place.kafka_connect is not None,
         "timeline": has_timeline(settings.timeline),
     }
 

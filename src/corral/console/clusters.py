@@ -17,6 +17,7 @@ from corral.console.messaging.addresses import find_registered, parse_addresses
 from corral.console.messaging.brokers import Brokers
 from corral.kafka.client.properties import ClientProperties
 from corral.schemas.collection import Schemas
+from corral.system.net.urls import parse_url
 from corral.system.tls.contexts import client_context
 
 if TYPE_CHECKING:
@@ -60,11 +61,15 @@ class Place:
     """A folder with schemas of messages: ``TOPIC.avsc``, ``TOPIC-key.avsc``, ``TOPIC.proto``."""
     admin_uses_https: bool = False
     """The admin port is asked over TLS, with the certificates of ``client_settings``."""
+    kafka_connect: str | None = None
+    """The URL of the REST API of a Kafka Connect worker."""
 
     @property
     def has_credentials(self) -> bool:
         """Whether the console logs in, or shows a certificate, at one of the services. Raises ConfigError."""
         logins: list[object] = [self.security.authenticator]
+        if self.kafka_connect is not None:
+            logins.append(parse_url(self.kafka_connect).credentials)
         contexts: list[Contexts | None] = [self.security.tls]
         if self.client_settings is not None:
             coordination = read_security(self.client_settings)

@@ -1,4 +1,4 @@
-"""The screens of SCRAM users, ACLs, quotas and broker configs."""
+"""The screens of SCRAM users, ACLs, quotas, broker configs, the schema registry and Kafka Connect."""
 
 import logging
 
@@ -6,10 +6,13 @@ import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 
 from corral.console.clusters import Place
+from corral.schemas.registry import register
 from corral.system.http.users import Role, make_user
 from corral.testing import Broker
 from tests.support.console.browser import browser_page, running_console
 from tests.support.console.visitor import Visitor
+from tests.support.schema_registry import json_server, schema_registry
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -151,3 +154,69 @@ def test_only_a_logged_in_admin_with_the_token_changes_something(broker, tmp_pat
         assert page.get_by_role("button", name="New user").count() == 0
     assert "admin adds the ACL 'Allow User:eve from * to Read Group g'" in caplog.text
     assert "open sesame" not in caplog.text
+
+
+def test_subjects_and_their_versions(broker, page):
+    with schema_registry() as registry:
+        places = [
+            Place("shop", brokers=broker.address, registry=registry),
+            Place("login", brokers=broker.address, registry=registry.replace("//", "//ada:secret@")),
+        ]
+        with running_console(*places) as url:
+            page.goto(f"{url}#/shop/schemas")
+            page.get_by_text("There are no subjects.").wait_for()
+            for field in ("old", NAME):
+                text = f'import "a/b.proto";\n// {field}'
+                register(registry, NAME, "Protobuf", text, {"a/b.proto": "message B {}"})
+            page.reload()
+            page.get_by_role("link", name=NAME).click()
+            page.locator(".difference .added").filter(has_text=NAME).wait_for()
+            assert page.locator("img[src=x]").count() == 0
+            page.get_by_label("Version").select_option("1")
+            page.locator(".code").get_by_text("// old").wait_for()
+            page.get_by_role("link", name="a/b.proto").click()
+            page.get_by_text("message B {}").wait_for()
+            visitor = Visitor(url)
+            paths = ("shop/subject?name=absent", "login/subjects")
+            assert [visitor.ask("GET", path)[0] for path in paths] == [404, 403]
+
+
+def test_connectors(broker, page, tmp_path):
+    """The responses have the form of Kafka 3.9's."""
+    task = {"id": 0, "state": "FAILED", "worker_id": "w:8083", "trace": f"DataException: {NAME}"}
+    status = {"name": NAME, "connector": {"state": "RUNNING", "worker_id": "w:8083"}, "tasks": [task], "type": "sink"}
+    responses = {
+        "connectors?expand=status": {NAME: {"status": status}},
+        "status": status,
+        "config": {"connection.password": "hunter2", "connection.url": "jdbc:mysql://db/shop?password=hunter2"},
+    }
+    changes = []
+
+    def respond(method, parts, _):
+        if method != "GET":
+            changes.append((method, *parts[1:]))
+        return responses.get(parts[-1], {})
+
+    users = tmp_path / "users"
+    users.write_text(f"{make_user('eve', Role.VIEWER, 'correct').line}\n")
+    with json_server(respond) as worker:
+        place = Place("shop", brokers=broker.address, kafka_connect=worker)
+        with running_console(place, users=users, hides_contents=True) as url:
+            viewer = Visitor(url)
+            viewer.log_in("eve", "correct")
+            shown = viewer.ask("GET", "shop/connector?name=a")[1]
+            assert (shown["tasks"][0]["trace"], "config" in shown) == ("", False)
+            assert viewer.ask("POST", "shop/connector", {"name": "a", "action": "pause"})[0] == 403
+        with running_console(place) as url:
+            page.goto(f"{url}#/shop/connect")
+            page.get_by_role("row").filter(has_text="1 failed").get_by_role("link", name=NAME).click()
+            page.get_by_text(task["trace"]).wait_for()
+            page.get_by_text("connection.password").wait_for()
+            assert ("hunter2" in page.content(), page.locator("img[src=x]").count()) == (False, 0)
+            page.get_by_role("button", name="Restart what has failed").click()
+            page.get_by_role("button", name="Pause").click()
+            expected = {("POST", NAME, "restart?includeTasks=true&onlyFailed=true"), ("PUT", NAME, "pause")}
+            wait_until(lambda: set(changes) == expected)
+            responses["connectors?expand=status"] = {"version": "another service"}
+            assert Visitor(url).ask("GET", "shop/connectors")[0] == 502
+    assert Place("shop", kafka_connect="http://ada:secret@worker").has_credentials

@@ -61,8 +61,9 @@ def fetch(
     max_bytes: int,
     context: ssl.SSLContext | None = None,
     uses_proxy: bool = True,
+    method: str = "POST",
 ) -> Response:
-    """Send a GET, or a POST if there is a body. Only a GET follows redirects. Blocks; raises OSError.
+    """Send a GET, or ``method`` if there is a body. Only a GET follows redirects. Blocks; raises OSError.
 
     See :class:`HttpClient` for the arguments. A response of more than ``max_bytes`` is an error.
     """
@@ -72,7 +73,7 @@ def fetch(
         raise HttpError(str(error)) from None
     for _ in range(_REDIRECTS_MAX + 1):
         with closing(HttpClient(location, timeout_s=timeout_s, context=context, uses_proxy=uses_proxy)) as client:
-            response = client.send(body, headers or {}, max_bytes=max_bytes)
+            response = client.send(body, headers or {}, max_bytes=max_bytes, method=method)
         if body is not None or response.status not in _REDIRECTS or "location" not in response.headers:
             if response.is_truncated:
                 raise HttpError(f"the response is larger than {max_bytes} bytes")
@@ -156,8 +157,8 @@ class HttpClient:
                 raise HttpError(_explain(error)) from error
         self._socket = self._connection.sock
 
-    def send(self, body: bytes | None, headers: Mapping[str, str], *, max_bytes: int) -> Response:
-        """Send a GET, or a POST if there is a body. The response is truncated to ``max_bytes``. Raises OSError."""
+    def send(self, body: bytes | None, headers: Mapping[str, str], *, max_bytes: int, method: str = "POST") -> Response:
+        """Send a GET, or ``method`` if there is a body. The response is truncated to ``max_bytes``. Raises OSError."""
         import http.client
 
         self.connect()
@@ -172,7 +173,7 @@ class HttpClient:
         deadline.daemon = True
         deadline.start()
         try:
-            response = self._exchange(body, headers, max_bytes)
+            response = self._exchange("GET" if body is None else method, body, headers, max_bytes)
             if expired.is_set():
                 raise TimeoutError
         except (OSError, http.client.HTTPException, ValueError) as error:
@@ -182,10 +183,10 @@ class HttpClient:
             deadline.cancel()
         return response
 
-    def _exchange(self, body: bytes | None, headers: Mapping[str, str], max_bytes: int) -> Response:
+    def _exchange(self, method: str, body: bytes | None, headers: Mapping[str, str], max_bytes: int) -> Response:
         given = {name.lower() for name in headers}
         defaults = {name: value for name, value in self._headers.items() if name.lower() not in given}
-        self._connection.request("GET" if body is None else "POST", self._target, body, {**defaults, **headers})
+        self._connection.request(method, self._target, body, {**defaults, **headers})
         with self._connection.getresponse() as response:
             content = response.read(max_bytes + 1)
             is_truncated = len(content) > max_bytes

@@ -1,5 +1,5 @@
 // @ts-check
-// What the screens of users, ACLs and quotas share: a table with a filter, and a dialog with a form.
+// What screens with a plain list share: a table with a filter, and a dialog with a form.
 import { fill, h } from "../dom.js";
 import { number } from "../format.js";
 import { refresh } from "../refresh.js";
@@ -17,11 +17,11 @@ const ROWS_MAX = 500;
  * @param {() => Promise<Row[]>} options.load
  * @param {(row: Row) => string} options.text what the filter looks into
  * @param {{title: string, cell: (row: Row) => unknown}[]} options.columns
- * @param {{title: string, run: () => Promise<unknown>}} options.create only for an admin, like `actions`
- * @param {{title: string, run: (row: Row) => Promise<unknown>}[]} options.actions
+ * @param {{title: string, run: () => Promise<unknown>}} [options.create] only for an admin, like `actions`
+ * @param {{title: string, run: (row: Row) => Promise<unknown>}[]} [options.actions]
  * @param {string} options.hint
  */
-export async function listing(context, { what, load, text, columns, create, actions, hint }) {
+export async function listing(context, { what, load, text, columns, create, actions = [], hint }) {
   let rows = await load();
   const label = `Search ${what}`;
   const search = context.inUrl("search", h("input", { type: "search", placeholder: label, "aria-label": label }));
@@ -43,7 +43,7 @@ export async function listing(context, { what, load, text, columns, create, acti
         h(`button.quiet${title === "Delete" ? ".warn" : ""}`, { onclick: () => change(() => run(row)) }, title),
       ),
     );
-  const mayChange = context.may("admin");
+  const mayChange = create && context.may("admin");
   const draw = () => {
     const words = /** @type {string[]} */ (search.value.toLowerCase().split(/\s+/));
     const matching = rows.filter((row) => words.every((word) => text(row).toLowerCase().includes(word)));

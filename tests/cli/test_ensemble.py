@@ -89,7 +89,7 @@ def test_too_few_ports(tmp_path: Path) -> None:
 def test_host_may_stand_in_brackets_and_must_be_known(tmp_path: Path) -> None:
     assert run("init", tmp_path / "six", "--host", "[::1]", "--base-port", "21000").exit_code == 0
     assert "clientPortAddress=::1\n" in (tmp_path / "six" / "1" / "zoo.cfg").read_text()
-    assert "Error: --host: 'a..b' is not a host" in run("init", tmp_path / "none", "--host", "a..b").output
+    assert "Error: --address: 'a..b' is not a host" in run("init", tmp_path / "none", "--host", "a..b").output
 
 
 def test_target_without_servers(tmp_path: Path) -> None:

@@ -168,7 +168,7 @@ def test_start_up_line_names_the_shell_as_it_can_be_called_here(
     commands.mkdir(parents=True)
     monkeypatch.setattr(sys, "executable", str(commands / "python"))
     monkeypatch.setenv("PATH", "/nowhere")
-    ending = "shell --server 127.0.0.1:3181   or: "
+    ending = "shell --zookeeper 127.0.0.1:3181   or: "
     assert f" Try: {commands}/python -m corral {ending}" in run("--port", "3181").stdout
     (commands / "corral").touch()
     assert f" Try: venv/bin/corral {ending}" in run("--port", "3181").stdout
@@ -219,6 +219,6 @@ class TestConfigurationFile:
 
     def test_request_survives_a_round_trip_through_arguments(self) -> None:
         assert ServerArguments(("-x.cfg",), 0, "d", "::1").as_arguments() == [
-            *("--port", "0", "--data-dir", "d", "--host", "::1"),
+            *("--port", "0", "--data-dir", "d", "--address", "::1"),
             *("--", "-x.cfg"),
         ]

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from corral.cli.combinations import RULES, find_parameter
 from corral.cli.main import corral
 from corral.cli.vocabulary import TERMS, ClusterName
+from tests.support.paths import REPOSITORY
 
 SYNONYMS = {
     "--bootstrap-server": "--bootstrap --broker-address --kafka-address",
@@ -56,6 +57,17 @@ def test_a_term_has_all_its_spellings_and_shows_the_usual_ones():
             assert spellings <= set(term.shown), name
             assert all(find_parameter(commands[name], spelling) for spelling in (*term.shown, *term.aliases)), name
             assert term.type is None or option.type is term.type, f"{name} {term.shown[-1]} needs no type of its own"
+
+
+def test_messages_and_docs_use_no_alias():
+    aliases = "|".join(alias for term in TERMS for alias in term.aliases if alias.startswith("--"))
+    # An alias that is a whole string declares an option.
+    mention = re.compile(rf'(?:{aliases})(?![\w"-])|corral shell -server')
+    about_aliases = (REPOSITORY / "docs/reference/options.md", REPOSITORY / "src/corral/cli/vocabulary.py")
+    generated = REPOSITORY / "docs/reference/commands.md"
+    for pattern in ("README.md", "docs/**/*.md", "src/**/*.py", "src/**/*.js"):
+        for path in set(REPOSITORY.glob(pattern)) - {generated, *about_aliases}:
+            assert mention.findall(path.read_text("utf-8")) == [], path
 
 
 def test_no_command_invents_a_synonym():

@@ -41,7 +41,7 @@ def certs() -> None:
 def init(directory: Path, hosts: tuple[str, ...], users: tuple[str, ...], password: str) -> None:
     """Make a test authority in DIR, with certificates for servers and clients.
 
-    The servers' certificate is valid for localhost, for the name of this machine and for each --host.
+    The servers' certificate is valid for localhost, for the name of this machine and for each --hostname.
     """
     if len(password) < 6:
         raise click.BadParameter("Java accepts only passwords of 6 or more characters", param_hint="--password")

@@ -39,7 +39,7 @@ class Console:
         self._recorders = {cluster.name: make_recorders(cluster) for cluster in clusters}
         self._recording: list[asyncio.Task[None]] = []
         app = make_app(settings, clusters, _find_users(settings, clusters), self._recorders, stopping=self._stopping)
-        policy = HostPolicy(settings.hosts, "--host or console.hosts", probe_paths=frozenset())
+        policy = HostPolicy(settings.hosts, "--hostname or console.hosts", probe_paths=frozenset())
         self._server = WebServer(app, settings.certificate, settings.key, policy)
 
     @property

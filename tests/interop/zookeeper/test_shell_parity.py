@@ -385,7 +385,7 @@ VARYING: Final = (
     (re.compile(r"^((?:Node does not exist|KeeperErrorCode|There is no command).*) \(.*\)$", re.MULTILINE), r"\1"),
     (re.compile(r"^Command not found: (\S+) \(.*\)$", re.MULTILINE), r"USAGE\nCommand not found: Command not found \1"),
     # The list of all commands is longer where there are more.
-    (re.compile(r"^(?:ZooKeeper -server|corral shell --server) .*\n(?:\t.*\n)+", re.MULTILINE), "USAGE\n"),
+    (re.compile(r"^(?:ZooKeeper -server|corral shell --zookeeper) .*\n(?:\t.*\n)+", re.MULTILINE), "USAGE\n"),
 )
 GREETING: Final = re.compile(
     r"Connecting to .*\n(?:\nWATCHER::\n\nWatchedEvent state:SyncConnected type:None path:null zxid: -1\n)?"

@@ -105,13 +105,13 @@ def backup(
 ) -> None:
     """Save the znodes of a coordination service, and the topics and groups of brokers, while clients go on working.
 
-    Name the services with --coordination, with --bootstrap-server, or with both. Everything that was written is read
+    Name the services with --zookeeper, with --bootstrap-server, or with both. Everything that was written is read
     again and checked. If a backup is interrupted, the same command goes on with it. The exit status is 3 if the backup
     can be restored but lacks something, which is then named.
     """
     has_topics = _wants_topics()
     if not has_topics and coordination is None:
-        raise click.UsageError("name what to save: --coordination HOST:PORT, --bootstrap-server HOST:PORT, or both")
+        raise click.UsageError("name what to save: --zookeeper HOST:PORT, --bootstrap-server HOST:PORT, or both")
     service = None if coordination is None else Service(coordination, client_properties)
     with _explained(cluster):
         job = Backup(destination, _endpoint(cluster) if has_topics else None, service, topics, wait)
@@ -177,7 +177,7 @@ def restore(
 ) -> None:
     """Write a backup into an empty or another cluster, after showing what that changes.
 
-    Name the services with --coordination, with --bootstrap-server, or with both. Topics must not exist yet. Records get
+    Name the services with --zookeeper, with --bootstrap-server, or with both. Topics must not exist yet. Records get
     new offsets if the first ones were deleted; the committed offsets of groups are changed accordingly. The exit
     status is 3 if the backup is incomplete or a group is refused.
     """
@@ -190,7 +190,7 @@ def restore(
         chosen = [topic for topic in plan.topics if not topics or topic.name in topics] if _wants_topics() else []
         znodes = SavedZnodes(archive.get(ZNODES)) if coordination is not None and plan.has_znodes else None
         if not chosen and znodes is None:
-            raise click.UsageError("nothing to restore: name the services with --coordination and --bootstrap-server")
+            raise click.UsageError("nothing to restore: name the services with --zookeeper and --bootstrap-server")
         click.echo(f"Backup of {plan.made}")
         total = sum(end - first for topic in chosen for first, end in topic.partitions)
         job = None

@@ -51,7 +51,7 @@ def announce(services: Services) -> None:
         place = f"127.0.0.1:{services.coordination.port}"
         # Scripts wait for this line, which `corral server` prints too.
         click.echo(f"Corral {__version__} is ready for ZooKeeper clients on {place}. Try:")
-        click.echo(f"    {own_command()} shell --server {place}")
+        click.echo(f"    {own_command()} shell --zookeeper {place}")
 
 
 def started(services: Services) -> None:

@@ -43,7 +43,7 @@ def announce(config: ServerConfig, port: int) -> None:
         return
     click.echo(
         f"Corral {__version__} is ready for ZooKeeper clients on {place}."
-        f" Try: {own_command()} shell --server {place}   or: zkCli.sh -server {place}"
+        f" Try: {own_command()} shell --zookeeper {place}   or: zkCli.sh -server {place}"
     )
 
 
@@ -60,7 +60,9 @@ def explain(error: OSError, reading: Reading) -> str | None:
         case errno.EADDRINUSE:
             return f"{place} is in use by another process; choose another port with --port or clientPort"
         case errno.EADDRNOTAVAIL:
-            return f"cannot listen on {place}: this machine does not have the address; see --host and clientPortAddress"
+            return (
+                f"cannot listen on {place}: this machine does not have the address; see --address and clientPortAddress"
+            )
         case errno.EACCES if error.filename is None:
             return f"no permission to listen on {place}"
         case _:

@@ -243,7 +243,7 @@ class Shell:
         """All commands, or the explanation of one. Raises CommandError if there is no such command."""
         if not name:
             lines = [f"\t{self.commands[each].usage_line}" for each in sorted(self.commands)]
-            return ["corral shell --server host:port [command]", *lines]
+            return ["corral shell --zookeeper host:port [command]", *lines]
         if name not in self.commands:
             raise CommandError(f"There is no command {name}.", hint=self._suggestion(name))
         command = self.commands[name]

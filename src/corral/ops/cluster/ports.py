@@ -46,8 +46,8 @@ def explain_listen_errors(host: str) -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise OpsError(f"--host: {error}") from error
+        raise OpsError(f"--address: {error}") from error
     except socket.gaierror as error:
-        raise OpsError(f"--host: {host!r} is not a known host: {error.strerror}") from error
+        raise OpsError(f"--address: {host!r} is not a known host: {error.strerror}") from error
     except OSError as error:
         raise OpsError(str(error)) from error

@@ -82,7 +82,7 @@ class BrokerArguments(NamedTuple):
         """The command line for ``corral broker``."""
         options = (
             ("--port", self.port),
-            ("--host", self.host),
+            ("--address", self.host),
             ("--data-dir", self.data_dir),
             ("--zookeeper", self.zookeeper),
             ("--zookeeper-port", self.zookeeper_port),
@@ -139,7 +139,7 @@ class BrokerArguments(NamedTuple):
         return reading._replace(warnings=(*reading.warnings, *visible))
 
     def _check_listeners(self) -> None:
-        """``--host`` and ``--port`` replace ``listeners``. Raise ConfigError if that would drop TLS or SASL."""
+        """``--address`` and ``--port`` replace ``listeners``. Raise ConfigError if that would drop TLS or SASL."""
         if self.properties is None or (self.host is None and self.port is None):
             return
         texts = {entry.name: entry.text for entry in entries_of_file(self.properties)}
@@ -148,8 +148,8 @@ class BrokerArguments(NamedTuple):
             name = item.partition(":")[0].strip().upper()
             if protocols.get(name, name) in ("SSL", "SASL_PLAINTEXT", "SASL_SSL"):
                 raise ConfigError(
-                    f"--host and --port would replace the secured listener {name} of {self.properties} by a PLAINTEXT"
-                    " one; use --override listeners=… instead"
+                    f"--address and --port would replace the secured listener {name} of {self.properties} by a"
+                    " PLAINTEXT one; use --override listeners=… instead"
                 )
 
 

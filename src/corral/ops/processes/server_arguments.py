@@ -37,7 +37,7 @@ class ServerArguments(NamedTuple):
 
     def as_arguments(self) -> list[str]:
         """The command line for ``corral server``."""
-        options = (("--port", self.port), ("--data-dir", self.data_dir), ("--host", self.host))
+        options = (("--port", self.port), ("--data-dir", self.data_dir), ("--address", self.host))
         given = [word for name, value in options if value is not None for word in (name, str(value))]
         return [*given, "--", *self.arguments]
 
@@ -51,7 +51,7 @@ class ServerArguments(NamedTuple):
         options = (
             ("clientPort", "--port", self.port),
             ("dataDir", "--data-dir", self.data_dir),
-            ("clientPortAddress", "--host", self.host),
+            ("clientPortAddress", "--address", self.host),
         )
         found = [Entry(key, str(value), place, Layer.ARGUMENT) for key, place, value in options if value is not None]
         if self.is_positional:

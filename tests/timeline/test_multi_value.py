@@ -101,6 +101,7 @@ BY_TAG = [(None, 1), ("a", 2), ("b", 1), ("c", 1)]
         ),
         ("SELECT ANY_VALUE(more), STRING_AGG(id, ''), ARRAY_AGG(n - id) FROM clicks", [(None, "0123", [1, 0, -1, -2])]),
         ("SELECT id FROM clicks LIMIT 2 OFFSET 1", [("1",), ("2",)]),
+        ("SELECT x FROM clicks, UNNEST(ARRAY[3, 1, 4, 2]) AS t(x) LIMIT 3", [(3,), (1,), (4,)]),
         ("SELECT id FROM (SELECT * FROM clicks ORDER BY id DESC) LIMIT 1", [("3",)]),
         ("SET skipEmptyBuckets = true; SELECT COUNT(*) FROM clicks WHERE id = 'x'", []),
         ("SET skipEmptyBuckets = true; SELECT COUNT(*) FROM clicks HAVING SUM(n) > 1", [(4,)]),

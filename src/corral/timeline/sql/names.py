@@ -49,6 +49,8 @@ class Relation:
     """Columns that USING made one with those of an earlier relation."""
     row_time: str | None = None
     """SQL for the time of a datasource. A subquery has none, because it may have an order of its own."""
+    position: str | None = None
+    """For UNNEST: SQL for the position of the element in its array."""
 
 
 def data_set_relation(reading: Reading, alias: str) -> Relation:

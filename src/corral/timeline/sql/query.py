@@ -188,6 +188,7 @@ class Queries:
             keys.insert(0, self._order(expressions, node.args["order"], list(items)))
         elif limits and not (distinct or group or expressions.is_aggregated) and (time := names.row_time()):
             keys.append(f"{time} NULLS FIRST")  # Druid's scan gives the earliest rows
+            keys += [relation.position for relation in names.relations if relation.position is not None]
         if keys:
             parts.append(f" ORDER BY {', '.join(keys)}")
         parts += limits
@@ -366,7 +367,9 @@ def _unnested(
         raise PlanError("UNNEST needs an array; MV_TO_ARRAY makes one from a text")
     table, name = quote(alias or "_"), columns[0] if columns else "EXPR$0"
     value = Value(f"{table}.{quote(name)}", ARRAYS[array.type])
-    return f"unnest({array.sql}) AS {table}({quote(name)})", Relation(alias, {name: value})
+    position = quote(f"{name} position")
+    relation = Relation(alias, {name: value}, position=f"{table}.{position}")
+    return f"unnest({array.sql}) WITH ORDINALITY AS {table}({quote(name)}, {position})", relation
 
 
 def _sort_keys(node: exp.Select, groups: Sequence[str]) -> list[str]:

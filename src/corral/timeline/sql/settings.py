@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
 from corral.timeline.errors import SpecificationError
-from corral.timeline.expressions.periods import parse_zone
+from corral.timeline.expressions.periods import parse_instant, parse_zone
 from corral.timeline.sql.errors import PlanError
 
 if TYPE_CHECKING:
@@ -33,8 +33,12 @@ class Settings:
         """Raises PlanError."""
         try:
             zone = parse_zone(context.get("sqlTimeZone"), "sqlTimeZone")
+            if context.get("sqlCurrentTimestamp") is not None:
+                now_ms = parse_instant(context["sqlCurrentTimestamp"], "sqlCurrentTimestamp")
         except SpecificationError as error:
             raise PlanError(str(error)) from None
+        if str(context.get("maxNumericInFilters")) == "0":
+            raise PlanError("maxNumericInFilters must be greater than 0")
         limit = _whole(context, "sqlOuterLimit")
         timeout_ms = _whole(context, "timeout")
         given_id = context.get("sqlQueryId") or context.get("queryId")

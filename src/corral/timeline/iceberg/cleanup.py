@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from corral.timeline.iceberg.state import State
     from corral.timeline.iceberg.table import IcebergTable, Version
 
-_METADATA: Final = re.compile(r"/metadata/(\d+)-[^/]*\.metadata\.json$")
+_METADATA: Final = re.compile(r"/metadata/\.?(\d+)-[^/]*\.metadata\.json(\.crc)?$")
+"""A REST catalog that writes to a disk through Hadoop puts a checksum file beside each metadata file."""
 
 
 def can_commit(written_in: int, state: State) -> bool:

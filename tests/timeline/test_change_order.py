@@ -46,6 +46,22 @@ def test_a_truncation_retracts_all_rows(tmp_path, has_key):
     check(tmp_path, table, messages)
 
 
+def test_a_truncate_record_in_each_partition_retracts_the_rows_of_that_partition(tmp_path):
+    chance, table, partitions = random.Random(3), {}, [[], [], []]
+    for count in (40, 3, 25, 20):
+        table.clear()
+        for partition, messages in enumerate(partitions):
+            header = ("__corral.truncated.partition", str(partition).encode())
+            messages.append(Sent(b'{"op": "t"}', more=[header], topic_partition=partition))
+        for number in chance.choices(range(20), k=count):
+            partitions[number % 3].append(change(chance, table, number)._replace(topic_partition=number % 3))
+    # The first partition is read faster than the others.
+    read = []
+    while unread := [messages for messages in [partitions[0], *partitions] if messages]:
+        read.append(chance.choice(unread).pop(0))
+    check(tmp_path, table, read)
+
+
 def test_the_newest_change_counts_after_partitions_were_added(tmp_path):
     chance, table, messages = random.Random(2), {}, []
     for time_ms in range(120):

@@ -38,7 +38,16 @@ class Image(NamedTuple):
 
 
 TRUNCATION: Final = Image({}, 0, "*")
-"""All rows of the table are gone. No row has this key."""
+"""All rows of the table are gone. No row has this key, or one that begins with it."""
+_TRUNCATED: Final = "__corral.truncated.partition"
+"""The header of a truncate record that the replicator has written to each partition. It has the partition's number."""
+
+
+def limit_truncation(topic: str, partition: int | None, headers: Any) -> Image:
+    """The image of a truncate record. If it covers only its topic partition, its key ends as the topic's keys begin."""
+    if dict(headers or ()).get(_TRUNCATED) != str(partition).encode():
+        return TRUNCATION
+    return TRUNCATION._replace(key=f"{TRUNCATION.key}[{json.dumps(topic)},")
 
 
 def is_change(record: Record) -> bool:

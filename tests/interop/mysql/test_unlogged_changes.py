@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
@@ -31,34 +32,36 @@ class Flow:
         self.source, self.broker = servers
         self.home, self.name = home, name
         self.source.run(
+            f"CREATE DATABASE {name}_marks",
+            f"CREATE TABLE {name}_marks.marks (id INT AUTO_INCREMENT PRIMARY KEY)",
             f"CREATE DATABASE {name}",
             f"USE {name}",
             "CREATE TABLE customers (id INT PRIMARY KEY)",
             "CREATE TABLE orders (id INT PRIMARY KEY, customer INT, amount INT, at DATETIME DEFAULT NOW(), "
             "FOREIGN KEY (customer) REFERENCES customers (id) ON DELETE CASCADE)",
-            "CREATE TABLE marks (id INT AUTO_INCREMENT PRIMARY KEY)",
             "INSERT INTO customers VALUES (1), (2)",
         )
         self.task = task = Task(self.source, self.source, name)
-        topics = Topics(self.broker.address, f"crm.{name}")
-        task.settings = TaskSettings(
-            name, task.settings.source, task.settings.target, Selection((name,)), topics=topics, **settings
-        )
-        self.topic = f"crm.{name}.{name}.orders"
+        selection = Selection((name, f"{name}_marks"))
+        task.settings = TaskSettings(name, task.settings.source, task.settings.target, selection, **settings)
+        self.use_prefix(f"crm.{name}")
+
+    def use_prefix(self, prefix):
+        self.task.settings = replace(self.task.settings, name=prefix, topics=Topics(self.broker.address, prefix))
+        self.topic, self._marks = f"{prefix}.{self.name}.orders", f"{prefix}.{self.name}_marks.marks"
         self._next_mark = 0
-        self.broker.create_topic(self.topic.replace(".orders", ".marks"), partitions=1)
+        self.broker.create_topic(self._marks, partitions=1)
 
     def change(self, *statements):
         wait_until(lambda: self.task.status is not None and not self.task.status.tables_left)
-        self.source.run(f"USE {self.name}", *statements, "INSERT INTO marks VALUES ()")
+        self.source.run(f"USE {self.name}", *statements, f"INSERT INTO {self.name}_marks.marks VALUES ()")
         wait_until(self._has_next_mark)
 
     def _has_next_mark(self):
         assert self.task.error is None, self.task.error
-        topic = self.topic.replace(".orders", ".marks")
         settings = {"bootstrap.servers": self.broker.address, "group.id": "marks", "enable.auto.commit": False}
         with closing(Consumer(settings)) as consumer:
-            consumer.assign([TopicPartition(topic, 0, self._next_mark)])
+            consumer.assign([TopicPartition(self._marks, 0, self._next_mark)])
             message = consumer.poll(2)
         if message is None or message.error():
             return False
@@ -84,7 +87,9 @@ class Flow:
     ("name", "statement", "cause"),
     [
         ("emptied", "TRUNCATE orders", "truncates = true"),
-        ("cascaded", "DELETE FROM customers WHERE id = 1", "a foreign key may have changed cascaded.orders"),
+        ("renamed", "RENAME TABLE orders TO earlier", "truncates = true"),
+        ("replaced", "CREATE OR REPLACE TABLE orders (id INT PRIMARY KEY)", "truncates = true"),
+        ("dropped", "DROP DATABASE dropped", "the database dropped was dropped"),
     ],
 )
 def test_by_default_the_task_stops_with_the_cause(servers, tmp_path, name, statement, cause):
@@ -112,10 +117,32 @@ def test_a_truncation_is_retracted(servers, tmp_path, options):
         assert "cannot become longer" in flow.total(retention="30d")
 
 
-def test_a_truncation_among_several_partitions_stops_the_task(servers, tmp_path):
-    flow = Flow(servers, tmp_path, "divided", truncates=True)
-    flow.broker.create_topic(flow.topic, partitions=2)
+def test_the_advice_after_a_cascade_gives_the_sum_of_the_table(servers, tmp_path):
+    flow = Flow(servers, tmp_path, "cascaded")
     with flow.task:
-        flow.order(1, 10)
-        flow.change("TRUNCATE orders")
-        assert "among 2 topic partitions" in flow.total()
+        flow.change("INSERT INTO orders (id, customer, amount) VALUES (1, 1, 10), (2, 2, 5)")
+        assert flow.total() == "15"
+        flow.change("DELETE FROM customers WHERE id = 1")
+        assert "a foreign key may have changed cascaded.orders" in flow.total()
+    flow.use_prefix("again")
+    with flow.task:
+        flow.change()
+        assert "run `corral timeline delete orders` first" in flow.total()
+        CliRunner().invoke(timeline, ["delete", "orders", "--yes", "--data-dir", str(tmp_path)])
+        wait_until(lambda: flow.total() == "5")
+
+
+def test_truncations_and_renames_are_retracted_among_several_partitions(servers, tmp_path):
+    flow = Flow(servers, tmp_path, "divided", truncates=True)
+    flow.broker.create_topic(flow.topic, partitions=3)
+    insert = "INSERT INTO {} (id, amount) SELECT seq, {} FROM seq_1_to_{}".format
+    with flow.task:
+        flow.change(insert("orders", 1, 20))
+        assert flow.total() == "20"
+        flow.change("TRUNCATE orders", insert("orders", 100, 9))
+        assert flow.total() == "900"
+        flow.change("CREATE TABLE other LIKE orders", insert("other", 7, 5))
+        flow.change("RENAME TABLE orders TO earlier, other TO orders")
+        wait_until(lambda: flow.total() == "35")
+        flow.change("ALTER TABLE orders DROP PRIMARY KEY", insert("orders", 1, 1), "TRUNCATE orders")
+        assert "among 3 topic partitions" in flow.total()

@@ -65,7 +65,7 @@ class TimelineServer:
             supervisors=supervisors,
             is_private=is_loopback(address),
         )
-        self._server = WebServer(app, certificate, key, HostPolicy(frozenset(hosts), "--host", OPEN_PATHS))
+        self._server = WebServer(app, certificate, key, HostPolicy(frozenset(hosts), "--hostname", OPEN_PATHS))
         self._thread = threading.Thread(target=self._run, name="timeline-server", daemon=True)
         self._listening = threading.Event()
         self._failure: Exception | None = None

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
-from corral.timeline.changes import read_images
+from corral.timeline.changes import TRUNCATION, limit_truncation, read_images
 from corral.timeline.decoding import UnreadableError, as_json, decode_json
 from corral.timeline.errors import TimelineError
 
@@ -125,7 +125,10 @@ class Loader:
             message = messages[position]
             try:
                 if self._reads_changes:
-                    changed = read_images(self._decoder, message.topic() or "", message.key(), message.value())
+                    topic = message.topic() or ""
+                    changed = read_images(self._decoder, topic, message.key(), message.value())
+                    if changed == [TRUNCATION]:
+                        changed = [limit_truncation(topic, message.partition(), message.headers())]
                     images += changed
                     records = [image.row for image in changed]
                 else:

@@ -6,7 +6,7 @@ import enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.timeline.changes import TRUNCATION
-from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, Merge, quote, stored_types
+from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, Merge, quote, stored_types, text
 from corral.timeline.decoding import make_decoder
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.manifest import FieldReport
@@ -226,12 +226,9 @@ class Roller:
     def _add_changes(self, state: row_state.RowState, dimensions: Sequence[str], is_used: str, now_ms: int) -> None:
         """Add the newest image of each key, and retract what the key had added. Images without a key have a sign."""
         execute = self._connection.execute
-        [(truncation,)] = execute("SELECT max(record) FROM records WHERE row_key = ?", [TRUNCATION.key]).fetchall()
-        is_current = "true"
-        if truncation is not None:
-            self.clear()
-            state.clear()
-            self.is_truncated, is_current = True, f"records.record > {truncation}"
+        is_current = self._apply_truncations(state, now_ms)
+        if execute(f"SELECT 1 FROM records WHERE row_key = '' AND weight <> 0 AND {is_current} LIMIT 1").fetchall():
+            state.mark_incomplete()
         time = f"CASE WHEN {is_used} AND weight <> 0 THEN {TIME} END AS {TIME}"
         measures = [
             f"weight * coalesce({quote(input_of(index))}, 0) AS {quote(measure.name)}"
@@ -248,18 +245,44 @@ class Roller:
             f"chosen.topic_partition AS {row_state.PARTITION}, chosen.sent_ms AS {row_state.SENT}, {selected} "
             f"FROM records JOIN ({newest}) AS chosen ON records.record = chosen.record WHERE {is_current}"
         )
+        self._retract(state.replace("newest"), now_ms)
+        self._insert(f"SELECT * EXCLUDE ({row_state.KEY}, {row_state.PARTITION}, {row_state.SENT}) FROM newest", now_ms)
+        self._insert(f"SELECT {selected} FROM records WHERE records.row_key = '' AND {is_current}", now_ms)
+
+    def _apply_truncations(self, state: row_state.RowState, now_ms: int) -> str:
+        """Retract the rows before each truncate record. Returns a condition for the records that are left."""
+        execute = self._connection.execute
+        truncations = execute(
+            "SELECT row_key[2:], topic_partition, max(record) AS last FROM messages "
+            f"WHERE starts_with(row_key, '{TRUNCATION.key}') GROUP BY ALL ORDER BY last"
+        ).fetchall()
+        if not truncations:
+            return "true"
+        has_keyless = execute("SELECT 1 FROM messages WHERE row_key = '' AND weight <> 0 LIMIT 1").fetchall()
+        if has_keyless or state.is_incomplete or not all(key_prefix for key_prefix, _, _ in truncations):
+            self.clear()
+            state.clear()
+            self.is_truncated = True
+            return f"records.record > {truncations[-1][-1]}"
+        for key_prefix, partition, last in truncations:
+            self._retract(state.truncate(key_prefix, partition), now_ms)
+            execute(
+                f"DELETE FROM messages WHERE starts_with(ltrim(row_key, '{TRUNCATION.key}'), {text(key_prefix)}) "
+                f"AND topic_partition = {partition} AND record <= {last}"
+            )
+        return "true"
+
+    def _retract(self, table: str, now_ms: int) -> None:
         negated = ", ".join(
             f"{'' if column.merge is None else '-'}{quote(column.name)} AS {quote(column.name)}"
             for column in self.columns
         )
-        for rows in (
-            f"SELECT {negated} FROM {state.replace('newest')}",
-            f"SELECT * EXCLUDE ({row_state.KEY}, {row_state.PARTITION}, {row_state.SENT}) FROM newest",
-            f"SELECT {selected} FROM records WHERE records.row_key = '' AND {is_current}",
-        ):
-            execute(
-                f"INSERT INTO pending BY NAME FROM ({rows}) WHERE {TIME} IS NOT NULL AND {self._is_retained(now_ms)}"
-            )
+        self._insert(f"SELECT {negated} FROM {table}", now_ms)
+
+    def _insert(self, rows: str, now_ms: int) -> None:
+        self._connection.execute(
+            f"INSERT INTO pending BY NAME FROM ({rows}) WHERE {TIME} IS NOT NULL AND {self._is_retained(now_ms)}"
+        )
 
     def _select_rows(self, source: str, keys: Sequence[str]) -> str:
         """The rows that records become."""

@@ -78,6 +78,23 @@ class RowState:
         execute(f"INSERT INTO {TABLE} BY NAME SELECT *, {self._version} AS {_VERSION} FROM {source}")
         return "replaced"
 
+    def truncate(self, key_prefix: str, partition: int) -> str:
+        """Delete the rows that came from one topic partition. Returns a table with them."""
+        self._connection.execute(
+            f"CREATE OR REPLACE TEMP TABLE truncated AS SELECT {KEY}, {PARTITION}, {SENT} FROM {TABLE} "
+            f"WHERE starts_with({KEY}, {text(key_prefix)}) AND {PARTITION} = {partition} AND {TIME} IS NOT NULL"
+        )
+        return self.replace("truncated")
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the datasource also has rows without a key. A row with an empty key says so."""
+        return bool(self._connection.execute(f"SELECT 1 FROM {TABLE} WHERE {KEY} = ''").fetchall())
+
+    def mark_incomplete(self) -> None:
+        if not self.is_incomplete:
+            self._connection.execute(f"INSERT INTO {TABLE} ({KEY}, {_VERSION}) VALUES ('', {self._version})")
+
     def clear(self) -> None:
         """Forget all rows. The next checkpoint names none of the earlier files."""
         self._connection.execute(f"CREATE OR REPLACE TABLE {TABLE} AS FROM {TABLE} LIMIT 0")
@@ -98,7 +115,7 @@ class RowState:
             absorbed = self._files.pop()
             first, rows = absorbed.first_version, rows + absorbed.rows
         if not self._files and is_caught_up:
-            execute(f"DELETE FROM {TABLE} WHERE {TIME} IS NULL")
+            execute(f"DELETE FROM {TABLE} WHERE {TIME} IS NULL AND {KEY} <> ''")
         try:
             [(rows,)] = execute(
                 f"COPY (FROM {TABLE} WHERE {_VERSION} >= {first}) "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -180,6 +181,9 @@ class Specification:
     def columns(self) -> tuple[Column, ...]:
         """The columns of the data set, except for dimensions that are not known yet."""
         return (Column(TIME, ColumnType.TIME), *self.dimensions, *(measure.column for measure in self.measures))
+
+    def has_topic(self, name: str) -> bool:
+        return name in self.topics if self.pattern is None else re.fullmatch(self.pattern, name) is not None
 
     def retained_from(self, now_ms: int) -> int | None:
         """Files that end after this time are kept. A row has the time at which its step begins, not its records'."""

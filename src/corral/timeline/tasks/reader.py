@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import enum
 import logging
-import re
 import time
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
@@ -18,7 +17,7 @@ from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.errors import ErrorCode
 from corral.timeline.errors import TimelineError
 from corral.timeline.tasks.sharing import EVERYTHING, Share
-from corral.timeline.tasks.unlogged_changes import Notices
+from corral.timeline.tasks.unlogged_changes import Notices, describe_refill
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
@@ -143,8 +142,8 @@ class Reader:
         causes = self._notices.read(self._request(lambda client: self._notices.find_partitions(client, topics)))
         for topic in sorted(causes.keys() & topics):
             raise TimelineError(
-                f"{topic} lacks changes of its table, so the figures can be wrong: {causes[topic]}. Fill a new "
-                "datasource from a new replicator task with another prefix. To go on anyway, set allow_gaps = true"
+                f"{topic} lacks changes of its table, so the figures can be wrong: {causes[topic]}. "
+                f"{describe_refill(self._given.name)}. To go on anyway, set allow_gaps = true"
             )
 
     def _bind(self, places: Collection[PartitionKey]) -> None:
@@ -224,9 +223,8 @@ class Reader:
                 if name in errors or not topics[name].partitions:
                     raise TimelineError(f"{self._address} has no topic {name}")
         else:
-            pattern = re.compile(given.pattern)
             described = self._request(describe_cluster).topics
-            topics = {name: topic for name, topic in described.items() if pattern.fullmatch(name)}
+            topics = {name: topic for name, topic in described.items() if given.has_topic(name)}
         return [partition for _, topic in sorted(topics.items()) for partition in topic.topic_partitions]
 
     def _request(self, work: Callable[[KafkaClient], Awaitable[T]]) -> T:

@@ -30,6 +30,7 @@ from corral.timeline.storage import checked_name
 from corral.timeline.tasks.progress import Progress
 from corral.timeline.tasks.reader import Reader, Rebind
 from corral.timeline.tasks.sharing import EVERYTHING, NOTHING, Share, joining
+from corral.timeline.tasks.unlogged_changes import describe_refill
 from corral.timeline.tasks.upkeep import Upkeep
 
 if TYPE_CHECKING:
@@ -253,6 +254,12 @@ class Task:
             raise TimelineError(
                 f"{stored.name} cannot mix events and change records: delete the data set, or give the new one a name"
             )
+        if self.specification.reads_changes and stored.segments:
+            for topic in sorted(topic for topic in stored.offsets if not self.specification.has_topic(topic)):
+                raise TimelineError(
+                    f"{stored.name} has the rows of {topic}, which the specification no longer names, so they would "
+                    f"stay beside those of a new topic: run `corral timeline delete {stored.name}` first"
+                )
         former = stored_retention(stored.specification) if self.specification.reads_changes else None
         if former is not None and stored.state_files:
             now_ms, wanted = self._clock.wall_ms(), self.specification.retention
@@ -331,8 +338,8 @@ class Task:
         if len(partitions) > 1:
             raise TimelineError(
                 f"a table of {self.name} was truncated, and among {len(partitions)} topic partitions it is not known "
-                "which changes came before that. Fill a new datasource from a new snapshot, in a topic with one "
-                "partition: there a truncation is retracted"
+                f"which changes came before that. {describe_refill(self.name)}. Truncations are retracted in a topic "
+                "with one partition, and with Corral's replicator for any table with a primary key"
             )
 
     @staticmethod

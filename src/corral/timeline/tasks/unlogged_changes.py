@@ -23,6 +23,14 @@ log = logging.getLogger("corral.timeline")
 _TIMEOUT_S: Final = 30.0
 
 
+def describe_refill(name: str) -> str:
+    """How to get right sums again. A new snapshot in the same topic would not remove the rows that are gone."""
+    return (
+        "Let a new replicator task or connector copy the table under another prefix, run "
+        f"`corral timeline delete {name}`, and name the new topic in the specification"
+    )
+
+
 class Notices:
     """Reads ``PREFIX.unlogged`` for topics ``PREFIX.DATABASE.TABLE``. A key there is a topic, and a value the cause."""
 

@@ -78,6 +78,10 @@ def test_the_schema_gives_cells_and_tagged_unions_their_type():
     encoder = Encoder(make_schema("avro", avro(["null", "int", "string"])))
     assert [encoder.encode_value({"f": Cell(text)}) for text in ("", "7", "007")] == [b"\0", b"\2\x0e", b"\4\x06007"]
     assert encoder.encode('{"f": {"string": "7"}}') == b"\4\x027"
+    dates = Encoder(make_schema("avro", avro({"type": "int", "logicalType": "date"})))
+    assert {dates.encode_value({"f": Cell(text)}) for text in (" 1970-01-02", "19700102")} == {b"\2"}
+    with pytest.raises(SchemaError, match="must be a date such as"):
+        dates.encode_value({"f": Cell("46053")})
 
 
 def test_an_edited_record_is_framed_like_its_original():

@@ -76,11 +76,14 @@ def _read_cell(cell: Cell, kind: str, logical: str) -> Any:
     if kind == "null":
         return cell or None
     if kind == "boolean":
-        return {"true": True, "false": False}.get(cell.lower(), cell)
-    if kind not in ("string", "enum", "bytes", "fixed") and logical != "decimal":
+        return {"true": True, "false": False}.get(cell.strip().lower(), cell)
+    if kind in ("string", "enum", "bytes", "fixed"):
+        return str(cell)
+    # A number in a column of dates is a spreadsheet's serial number or 20260131, not days since 1970.
+    if logical != "date":
         with contextlib.suppress(ValueError):
             return parse_json(cell)
-    return str(cell)
+    return cell.strip()
 
 
 def _to_logical(value: Any, logical: str, schema: dict[str, Any]) -> Any:
@@ -154,6 +157,8 @@ def _describe(schema: Any) -> str:
     logical = schema.get("logicalType", "")
     if logical == "decimal":
         return f"a decimal of {schema['precision']} digits, {schema.get('scale', 0)} of them after the point"
+    if logical == "date":
+        return "a date such as 2026-01-31"
     if logical.startswith("timestamp"):
         return f"{logical}: a number, or a time with its offset such as 2026-01-31T12:00:00Z"
     if schema["type"] == "enum":

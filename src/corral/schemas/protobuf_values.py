@@ -82,8 +82,8 @@ def _read_cell(cell: Cell, field: Any, message: Any) -> Any:
     is_repeated = hasattr(getattr(message, field.name), "append")
     if field.type == field.TYPE_STRING and not is_repeated:
         return str(cell)
-    if field.type == field.TYPE_BOOL and cell.lower() in ("true", "false"):
-        return cell.lower() == "true"
+    if field.type == field.TYPE_BOOL and cell.strip().lower() in ("true", "false"):
+        return cell.strip().lower() == "true"
     return parse_json(cell) if cell.startswith(("{", "[")) else str(cell) or None
 
 

@@ -130,6 +130,8 @@ def test_json_keeps_digits_and_keys_choose_as_in_java(broker):
         (b"\xef\xbb\xbfa\r\n\0", "--input-format file", ["\ufeffa\r\n\0"]),
         (b'\xef\xbb\xbfa;b\r\n007;"1,5\r\nx"\r\n;\r\n', "--csv", ['{"a": "007", "b": "1,5\\r\\nx"}']),
         (b"sep=|\ra,b|c\r1|\r", "--csv --null ''", ['{"a,b": "1", "c": null}']),
+        (b'a, b\n1, "x, y"\n', "--csv", ['{"a": "1", "b": "x, y"}']),
+        (b"a,b\n1, x\n", "--csv", ['{"a": "1", "b": " x"}']),
         (b"1\t2\n", "--csv --columns a,b", ['{"a": "1", "b": "2"}']),
     ],
 )
@@ -145,6 +147,9 @@ def test_input_formats(topic, given, options, values):
         ("a\nb\n".encode("utf-16-le"), "", "UTF-16 without a byte-order mark"),
         (b"a,b\n1,2\n1,2,3\n", "--csv", "line 3: it has 3 cells, but the columns are ['a', 'b']"),
         (b'a,b\n1,2\n"1,2\n', "--csv", "line 3: it is not CSV: unexpected end of data; 1 record written"),
+        (b"# Report\n# 2026\na,b\n", "--csv", "line 1: it has one cell, and later lines have more; remove any titles"),
+        (b"Report,\na,b\n", "--csv", "line 2: 'b' is in a column without a name in the header; remove any titles"),
+        (b'{"key": "k", "offset": 1}', "--json", 'rpk leaves it out if it is null or empty: add "value": null'),
         (b"a\n\xe9\n", "--csv", "line 2: byte 0xe9 is not UTF-8"),
         (b'{}\n{\n"a": 1,\n}\n', "--input-format json", "line 4: it is not JSON"),
         (b'[{"id": 1}, {}]', "--input-format json --key-field id", "element 2 of the array in line 1: it has no field"),
@@ -222,8 +227,22 @@ def test_settings_of_librdkafka_are_obeyed_or_refused(topic, broker):
 def test_likely_mistakes_are_named(topic, broker):
     topic.produce('{"name": "a"}')
     assert "as @1797560000000" in topic.run("consume", "--from 1797560000000", None, 1).stderr
+    for verb, options, advice in (
+        ("consume", "-o @1797560000", "did you mean @1797560000000?"),
+        ("trim", "--before @1797560000123456", "did you mean @1797560000123?"),
+        ("consume", "--format '%d{go[15:04]}'", "%d{go[15:04]} is none of"),
+        ("consume", "--max-messages 1", "use --count"),
+        ("produce", "-F kcat.conf", "use --command-config"),
+    ):
+        assert advice in topic.run(verb, options, None, 2).stderr
+    assert topic.consume("""--format '%o{"value":%s}'""") == b'0{"value":{"name": "a"}}'
     assert topic.run("consume", "--csv --columns @key,name,nmae", None, 0).stderr.endswith("such a field: nmae\n")
     assert "a compacted topic needs keys" in Topic(broker, cleanup_policy="compact").produce("a", status=1)
+
+
+def test_a_change_that_fails_in_part_says_what_it_has_done(topic):
+    assert f"{topic.name}: deleted\nError: delete absent: " in topic.run("delete", "absent", None, 1).stderr
+    assert topic.run("create", "'a b'", None, 1).stderr.startswith(f"{topic.name}: created\nError: create a b: ")
 
 
 def test_avro_with_files(topic, broker, tmp_path):

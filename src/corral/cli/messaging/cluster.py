@@ -168,9 +168,15 @@ def report(errors: Mapping[K, ClientError], verb: str, level: str = "Error") -> 
         click.echo(f"{level}: {verb} {key}: {_reason(error)}", err=True)
 
 
-def require(results: Results[K, T], verb: str) -> dict[K, T]:
-    """All values. If parts have failed, print them and exit with status 1."""
+def require(results: Results[K, T], verb: str, done: str = "") -> dict[K, T]:
+    """All values. If parts have failed, print them and exit with status 1.
+
+    A change must give ``done``, such as "deleted": its other parts have taken effect all the same.
+    """
     values, errors = results.split()
+    if errors and done:
+        for key in values:
+            click.echo(f"{key}: {done}", err=True)
     report(errors, verb)
     if errors:
         raise click.exceptions.Exit(1)

@@ -11,7 +11,8 @@ import click
 from corral.cli.combinations import Rule, enforce
 from corral.cli.csv_output import spreadsheet_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
-from corral.cli.messaging.output import counted, printable, progress, split_names, topic_hint_option
+from corral.cli.messaging.habits import TopicCommand
+from corral.cli.messaging.output import counted, printable, progress, split_names
 from corral.cli.messaging.output_formats import (
     BinaryFormatter,
     CsvFormatter,
@@ -38,7 +39,7 @@ _RULES: Final = (
 )
 
 
-@click.command(context_settings={"allow_extra_args": True})
+@click.command(cls=TopicCommand, context_settings={"allow_extra_args": True})
 @click.argument("name", metavar="TOPIC")
 @click.option(
     "--from",
@@ -98,7 +99,6 @@ _RULES: Final = (
     help=f"Fail if the brokers cannot be read for this long.  [default: {WAIT_S:g}; with --follow, never]",
 )
 @click.option("-q", "--quiet", is_flag=True, help="Show no progress.")
-@topic_hint_option
 @cluster_options
 def consume(
     cluster: Cluster,

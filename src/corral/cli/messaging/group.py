@@ -139,7 +139,7 @@ def seek(
         for error in results.split()[1].values():
             if error.code in HAS_MEMBERS:
                 raise click.ClickException(f"{name} was not moved: {error}; stop its members first")
-        require(results, f"move {name} in")
+        require(results, f"move {name} in", "moved")
     rows = [(*partition, committed.get(partition), offset) for partition, offset in sorted(offsets.items())]
     print_rows(("TOPIC", "PARTITION", "COMMITTED", "WOULD BE" if dry_run else "NOW"), rows, as_json=as_json)
 
@@ -160,6 +160,6 @@ def delete(cluster: Cluster, groups: tuple[str, ...], dry_run: bool, yes: bool) 
         click.echo("\n".join(preview()))
         return
     confirm("Delete?", preview, yes=yes)
-    require(cluster.run(admin.delete_groups, groups), "delete")
+    require(cluster.run(admin.delete_groups, groups), "delete", "deleted")
     for name in groups:
         click.echo(f"{name}: deleted")

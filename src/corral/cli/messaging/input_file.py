@@ -94,7 +94,7 @@ class InputFile:
             )
         if self._begins_with_long_json():
             return "json"
-        if self.is_named_csv and any("\n" in cell or "\r" in cell for row in self._first_rows() for cell in row):
+        if self.is_named_csv and any("\n" in cell or "\r" in cell for row in self.first_rows() for cell in row):
             raise InputError("the input is CSV with a line break in a cell: use --csv, or --input-format lines")
         return "lines"
 
@@ -102,7 +102,8 @@ class InputFile:
     def is_named_csv(self) -> bool:
         return self.name.lower().endswith((".csv", ".tsv"))
 
-    def _first_rows(self) -> list[list[str]]:
+    def first_rows(self) -> list[list[str]]:
+        """Its beginning as CSV, with any usual separator."""
         text = self._start.replace(";", ",").replace("\t", ",")
         try:
             return list(csv.reader(io.StringIO(text, newline="")))

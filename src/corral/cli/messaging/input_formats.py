@@ -36,6 +36,7 @@ T = TypeVar("T")
 
 FORMATS: Final = ("lines", "json", "csv", "avro", "protobuf", "file")
 _CSV_SEPARATORS: Final = ",;\t|"
+_NO_TITLE: Final = "remove any titles and comments above the header"
 _RECORD_BYTES_MAX: Final = (1 << 31) - 1
 _NOT_UTF8: Final = re.compile("[\udc80-\udcff]")
 
@@ -115,7 +116,11 @@ class RecordReader:
             try:
                 yield parse_record(text, encode)
             except RecordFormatError as error:
-                hint = " (if the JSON is the value itself, use --input-format json)" if '"value"' not in text else ""
+                hint = " (if the JSON is the value itself, use --input-format json)"
+                if '"offset"' in text:
+                    hint = ' (rpk leaves it out if it is null or empty: add "value": null or "value": "")'
+                if 'no "value"' not in str(error):
+                    hint = ""
                 raise InputError(f"{error}{hint}") from None
 
     def _documents(self, read_line: Callable[[str], T | None]) -> Iterator[T | str]:
@@ -180,13 +185,19 @@ class RecordReader:
                 names = [name.strip() for name in row]
                 if repeated := [name for name in names if name and names.count(name) > 1]:
                     raise InputError(f"the header has {repeated[0]!r} twice; without a header, use --columns")
+                if (
+                    len(names) == 1
+                    and not self._layout.csv_separator
+                    and any(row[1:] for row in self._source.first_rows())
+                ):
+                    raise InputError(f"it has one cell, and later lines have more; {_NO_TITLE}, or use --csv-separator")
                 continue
             if len(row) != len(names):
                 raise InputError(
                     f"it has {len(row)} cells, but the columns are {names}; see --csv-separator and --columns"
                 )
             if unnamed := [cell for name, cell in zip(names, row, strict=True) if cell and not name]:
-                raise InputError(f"{unnamed[0][:40]!r} is in a column without a name")
+                raise InputError(f"{unnamed[0][:40]!r} is in a column without a name in the header; {_NO_TITLE}")
             cells = {name: cell for name, cell in zip(names, row, strict=True) if name}
             key = self._find_key(cells) if self._layout.key_field else None
             value = {name: None if cell == self._layout.null else Cell(cell) for name, cell in cells.items()}
@@ -202,7 +213,11 @@ class RecordReader:
         if head and (declared := re.fullmatch(r'"?sep=(.)"?[\r\n]*', head[0])):
             head[0], separator = "\n", separator or declared[1]
         csv.field_size_limit(_RECORD_BYTES_MAX)
-        reader = csv.reader(itertools.chain(head, lines), delimiter=separator or _guess_separator(head), strict=True)
+        separator = separator or _guess_separator(head)
+        # In a header such as "id, name", the space belongs to the separator.
+        header = "" if self._layout.columns else next(filter(str.strip, head), "")
+        has_spaces = header.count(f"{separator} ") == header.count(separator) > 0
+        reader = csv.reader(itertools.chain(head, lines), delimiter=separator, skipinitialspace=has_spaces, strict=True)
         while True:
             self.place = f"line {reader.line_num + 1}"
             try:

@@ -22,6 +22,8 @@ _UNIT_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_
 _AGE: Final = re.compile(r"(\d+)(ms|s|m|h|d)")
 _TIME_LIKE: Final = 10**12
 """In milliseconds it is the year 2001. Taken as an offset, such a time would skip all records."""
+_SECONDS_DIGITS: Final = 10
+_MILLISECONDS_DIGITS: Final = 13
 _ENDS: Final = {"beginning": EARLIEST, "start": EARLIEST, "earliest": EARLIEST, "end": LATEST, "latest": LATEST}
 
 
@@ -53,8 +55,11 @@ class PositionType(click.ParamType[Position]):
             return Position(text, offset=_ENDS[text.lower()])
         if text.isdecimal():
             return Position(text, offset=int(text))
-        if stamp := re.fullmatch(r"s?@(\d{1,18})", text):
-            # As in kcat and rpk.
+        if stamp := re.fullmatch(r"s?@(\d{1,20})", text):
+            # As in kcat and rpk. In milliseconds, today's seconds are in 1970, and its microseconds after all records.
+            if len(stamp[1]) == _SECONDS_DIGITS or len(stamp[1]) > _MILLISECONDS_DIGITS:
+                milliseconds = stamp[1].ljust(_MILLISECONDS_DIGITS, "0")[:_MILLISECONDS_DIGITS]
+                self.fail(f"{text} does not look like milliseconds; did you mean @{milliseconds}?", param, ctx)
             return Position(text, time_ms=int(stamp[1]))
         if re.fullmatch(r"[+-]\d+", text) and text[0] in self._signs:
             return Position(text, distance=int(text))

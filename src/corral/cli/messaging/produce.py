@@ -12,9 +12,10 @@ import click
 from corral.cli.combinations import Rule, enforce, given_options
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
 from corral.cli.messaging.delivery import PARTITIONERS, Delivery, DeliveryError
+from corral.cli.messaging.habits import TopicCommand
 from corral.cli.messaging.input_file import InputError, InputFile
 from corral.cli.messaging.input_formats import FORMATS, Layout, RecordReader
-from corral.cli.messaging.output import counted, progress, split_names, topic_hint_option
+from corral.cli.messaging.output import counted, progress, split_names
 from corral.cli.messaging.positions import Position, PositionType
 from corral.cli.messaging.schema_options import Encoders, SchemaOptions, schema_options
 from corral.cli.messaging.templates import unescape
@@ -71,7 +72,7 @@ def _parse_headers(context: click.Context, option: click.Parameter, texts: tuple
     return tuple((name, os.fsencode(value)) for name, _, value in parts)
 
 
-@click.command()
+@click.command(cls=TopicCommand)
 @click.argument("name", metavar="TOPIC")
 @click.argument("file", type=click.File("rb"), default="-")
 @click.option(
@@ -134,7 +135,6 @@ def _parse_headers(context: click.Context, option: click.Parameter, texts: tuple
     " records' own partitions.  [default: murmur2]",
 )
 @click.option("-q", "--quiet", is_flag=True, help="Print only warnings and errors.")
-@topic_hint_option
 @cluster_options
 def produce(
     cluster: Cluster,

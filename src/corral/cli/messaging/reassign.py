@@ -99,7 +99,7 @@ def reassign(
         adding = [broker for broker in new_replicas[partition.topic_partition] if broker not in partition.replicas]
         moves[partition.topic_partition] = Reassignment([*adding, *partition.replicas], adding)
     with _limit(cluster, throttle, moves):
-        require(cluster.run(alter_reassignments, new_replicas), "reassign")
+        require(cluster.run(alter_reassignments, new_replicas), "reassign", "is being moved")
         if not no_wait:
             _wait(cluster, moves, has_limit=throttle is not None)
 
@@ -163,4 +163,4 @@ def _cancel(cluster: Cluster, chosen: list[PartitionState], *, as_json: bool, dr
     else:
         click.echo("No replica is being moved.", err=True)
     if not dry_run:
-        require(cluster.run(alter_reassignments, dict.fromkeys(moves)), "cancel the reassignment of")
+        require(cluster.run(alter_reassignments, dict.fromkeys(moves)), "cancel the reassignment of", "cancelled")

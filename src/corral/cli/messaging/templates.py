@@ -17,7 +17,8 @@ _Field = Callable[[int, "Record"], bytes]
 
 _ESCAPE: Final = re.compile(r"\\(x[0-9a-fA-F]{2}|[nrt0\\])")
 _ESCAPED: Final = {"n": "\n", "r": "\r", "t": "\t", "0": "\0", "\\": "\\"}
-_PLACEHOLDER: Final = re.compile(r"%([ksv]\{(?:hex|base64)\}|.?)", re.DOTALL)
+_PLACEHOLDER: Final = re.compile(r"%([a-zA-Z]\{[a-z%][^}]*\}|.?)", re.DOTALL)
+"""With rpk's modifiers, such as ``%d{go[15:04]}``, so that those which are not supported are refused."""
 _CODINGS: Final[dict[str, Callable[[bytes], bytes]]] = {
     "{hex}": lambda data: data.hex().encode(),
     "{base64}": base64.b64encode,
@@ -64,7 +65,7 @@ def compile_template(template: str, topic: str, null: bytes) -> _Field:
     for index, text in enumerate(_PLACEHOLDER.split(template)):
         if index % 2 == 0:
             parts += [_constant(os.fsencode(unescape(text)))] if text else []
-        elif text[:1] not in fields:
+        elif text[:1] not in fields or (text[1:] and not (text[0] in "ksv" and text[1:] in _CODINGS)):
             raise click.BadParameter(f"%{text} is none of: {PLACEHOLDERS}", param_hint="--format")
         else:
             parts.append(_coded(fields[text[0]], _CODINGS[text[1:]]) if text[1:] else fields[text])

@@ -65,7 +65,7 @@ def create(
     new = NewTopic(partitions or -1, replication_factor or -1, parse_settings(given))
     present = cluster.run(describe_cluster).topics if if_not_exists else {}
     wanted = {name: new for name in names if name not in present}
-    require(cluster.run(create_topics, wanted, validate_only=dry_run), "create")
+    require(cluster.run(create_topics, wanted, validate_only=dry_run), "create", "" if dry_run else "created")
     for name in names:
         done = "exists" if name in present else "could be created" if dry_run else "created"
         click.echo(f"{name}: {done}")
@@ -195,7 +195,7 @@ def delete(cluster: Cluster, names: tuple[str, ...], dry_run: bool, yes: bool) -
         click.echo("\n".join(preview()))
         return
     confirm("Delete?", preview, yes=yes)
-    require(cluster.run(delete_topics, names), "delete")
+    require(cluster.run(delete_topics, names), "delete", "deleted")
     for name in names:
         click.echo(f"{name}: deleted")
 
@@ -235,5 +235,5 @@ def trim(
     if not dry_run:
         lines = [f"{name}-{number}: {count} records before offset {first}" for number, first, count in rows if count]
         confirm("Delete these records?", lambda: lines, yes=yes or not lines)
-        require(cluster.run(delete_records, offsets), "trim")
+        require(cluster.run(delete_records, offsets), "trim", "trimmed")
     print_rows(("PARTITION", "FIRST", "WOULD BE DELETED" if dry_run else "DELETED"), rows, as_json=as_json)

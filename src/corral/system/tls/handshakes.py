@@ -39,8 +39,9 @@ _TLS_BEGINS: Final = b"\x16"
 _MAPPED: Final = "::ffff:"
 """Prefix of IPv4 addresses on a socket for both families."""
 
+_LEFT: Final = "it left"
 _REASONS: Final = {
-    "UNEXPECTED_EOF_WHILE_READING": "it left",
+    "UNEXPECTED_EOF_WHILE_READING": _LEFT,
     "PACKET_LENGTH_TOO_LONG": "what it sends is not TLS",
     "WRONG_VERSION_NUMBER": "what it sends is not TLS",
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it shows no certificate, and this port needs one",
@@ -157,6 +158,10 @@ class Acceptor:
             log.debug("%s is disconnected: it was silent for too long after it connected", host)
         except OSError as error:
             reason = explain(error)
+            if reason == _LEFT:
+                # A client that has raced several bootstrap servers drops the slower ones. Nothing was refused.
+                log.debug("%s has left during the TLS handshake", host)
+                return
             self._complain(f"{reason} {host}", "the TLS handshake with %s failed: %s", host, reason)
             if isinstance(error, ssl.SSLError):
                 self._note_refusal(host, reason)
@@ -213,5 +218,5 @@ def explain(error: OSError) -> str:
     if isinstance(error, ConnectionAbortedError):
         return "it did not go on"
     if isinstance(error, ConnectionError) or error.errno in (errno.ECONNRESET, errno.EPIPE):
-        return "it left"
+        return _LEFT
     return str(error)

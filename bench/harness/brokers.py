@@ -257,10 +257,9 @@ def running_brokers(
                 broker.wait_until_answering()
             yield brokers
         finally:
+            # The files are deleted next. A clean stop would sync them, and the last KRaft node would wait for a quorum.
             for broker in started:
-                broker.process.terminate()
-            for broker in started:
-                broker.stop()
+                broker.kill()
 
 
 _Found = TypeVar("_Found")

@@ -19,7 +19,10 @@ from bench.kafka.workloads import Case, Workload, cases_named
 
 _SETTINGS = "log.segment.delete.delay.ms=0\n"
 """So that the files of a deleted topic are not removed during a later round."""
-_LEAD_IN_MS = 1000
+_LEAD_IN_MS = 500
+"""New producers connect and get their ids."""
+_FLAT_OUT_LEAD_IN_MS = 1000
+"""The side before deletes its gigabytes, too."""
 _JVM_WARM_UPS = (
     Workload("small requests", 12, 20_000, producers=8, groups=3, linger_ms=0, commit_sync=True),
     Workload("small transactions", 12, producers=8, linger_ms=0, compression="lz4", transaction=10),
@@ -71,14 +74,15 @@ class _Runner:
             yield cluster
 
     def compare(self, case: Case, clusters: list[BrokerCluster]) -> Result:
-        """The sides take turns. Round 0 is not measured."""
+        """The sides take turns. Round 0 is not measured: it warms up the JVMs, also that of the clients."""
         bench, workload = self._bench, case.workload
         result = Result("messaging", case.name, case.title, bench.measure_s)
         with ExitStack() as stack:
             topics = [stack.enter_context(self._topic(cluster, workload)) for cluster in clusters]
             for round_number in range(bench.rounds + 1):
                 for cluster, topic in zip(clusters, topics, strict=True):
-                    seconds = bench.measure_s if round_number else bench.warm_up_s
+                    needs_warm_up = cluster.side.is_jvm or len(clusters) == 1
+                    seconds = bench.measure_s if round_number else bench.warm_up_s if needs_warm_up else 1
                     with ExitStack() as turn:
                         if not workload.rate:
                             # Gigabytes of dirty pages would be written during the next side's turn.
@@ -104,7 +108,8 @@ class _Runner:
         servers = ",".join(f"127.0.0.1:{broker.ports[protocol]}" for broker in cluster.brokers.values())
         properties.write_text(f"bootstrap.servers={servers}\n{self._security.client_properties(client, protocol)}")
         options = {"topic": topic, "name": next(self._names), "properties": properties, **asdict(workload)}
-        times = {"lead_in_ms": _LEAD_IN_MS, "measure_ms": int(seconds * 1000)}
+        lead_in_ms = _LEAD_IN_MS if workload.rate else _FLAT_OUT_LEAD_IN_MS
+        times = {"lead_in_ms": lead_in_ms, "measure_ms": int(seconds * 1000)}
         run = self._clients[client].run(options | times, cluster.cpu_seconds)
         sent = run["sent"]
         arrived = run["received"] / workload.groups if workload.groups else cluster.count_offsets(topic)

@@ -13,8 +13,9 @@ static bool takes_plain_appends(PyObject *log) {
     return !is_set(log, in_log.waits_for_disk) && !is_set(log, in_log.is_released) && latest_epoch(log) >= 0;
 }
 
-/* Notes what a written batch changes. `producer` is NULL if it has none. Returns -1 with an exception. */
+/* Notes what a written batch changes. `producer` is NULL if the log knows none. Returns -1 with an exception. */
 static int note_batch(PyObject *log, PyObject *segment, PyObject *producer, const RecordBatch *batch) {
+    if (!producer && batch->producer_id >= 0 && !(producer = add_producer(log, batch))) return -1;
     int begins_transaction = producer ? note_in_producer(SLOT(log, in_log.producers), producer, batch) : 0;
     if (begins_transaction < 0) return -1;
     if (begins_transaction) {
@@ -70,8 +71,8 @@ Outcome append_as_leader(PyObject *log, RecordBatch batch, int64_t leader_epoch,
     SegmentPlan plan;
     if (!takes_leaders_append(log, leader_epoch, &plan)) return DECLINED;
     if (batch.producer_id >= 0) {
-        if (!(producer = find_producer(log, &batch))) return PyErr_Occurred() ? RAISED : DECLINED;
-        if (!is_next_batch(producer, &batch)) return DECLINED;
+        if (!(producer = find_producer(log, &batch)) && PyErr_Occurred()) return RAISED;
+        if (!(producer ? is_next_batch(producer, &batch) : is_first_batch(&batch))) return DECLINED;
     }
     Outcome outcome = admit_batch(SLOT(log, in_log.rules), &batch, now_ms, budget);
     if (outcome == HANDLED) outcome = store(log, producer, &batch, &plan);
@@ -115,7 +116,8 @@ static Outcome check_replicated(PyObject *log, PyObject *segment, uint8_t *at, u
             return DECLINED;
         if (batch.attributes & BATCH_CONTROL && read_commit_marker(&batch) < 0) return DECLINED;
         if (batch.leader_epoch > latest_epoch(log) || !plan_batch(log, segment, &batch, &plan)) return DECLINED;
-        if (batch.producer_id >= 0 && !find_producer(log, &batch)) return PyErr_Occurred() ? RAISED : DECLINED;
+        if (batch.producer_id >= 0 && !is_first_batch(&batch) && !find_producer(log, &batch))
+            return PyErr_Occurred() ? RAISED : DECLINED;
         if (!has_right_checksum(&batch) || (trusts_headers && !has_right_timestamp(&batch))) return DECLINED;
         next_offset = last_offset_of(&batch) + 1;
     }

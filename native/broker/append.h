@@ -1,8 +1,8 @@
 /* Appends to the log of a partition; see `leader_append.py` and `follower_append.py` in `corral/kafka/log/`.
  *
  * It takes batches that change nothing but the end of the active segment. Python takes batches to refuse, duplicates,
- * the first batch of a segment, an epoch or a producer, abort markers, logs with `flush.messages`, and disks that
- * fail.
+ * the first batch of a segment, an epoch or a transactional producer, abort markers, logs with `flush.messages`, and
+ * disks that fail.
  */
 #ifndef CORRAL_APPEND_H
 #define CORRAL_APPEND_H

@@ -1,16 +1,18 @@
 #include "broker/batch_validation.h"
 
+#include "broker/codec_libraries.h"
 #include "records/decompression.h"
 #include "records/records.h"
 
 enum {
     RECORDS_MAX = 1000000,
     BATCH_BYTES_MAX = 2 << 20, /* Python checks a larger batch within its budget, or in a thread. */
-    SMALL_BATCH_BYTES = 32 << 10,
     SMALL_RECORDS_BYTES = 256 << 10,
     TURN_NS = 20000000,
     DECOMPRESSED_BYTE_NS = 7, /* to produce and to parse it */
 };
+
+static const int64_t INPUT_BYTE_NS[] = {0, 128, 2, 2, 32}; /* `_INPUT_NS` in `compression.py` */
 
 static Outcome summarize_records(const RecordBatch *batch, const uint8_t *records, Py_ssize_t size, Summary *summary) {
     return summarize(records, records + size, batch->record_count, batch->base_timestamp, summary) ? HANDLED : DECLINED;
@@ -26,7 +28,7 @@ static int spend(PyObject *budget, int64_t cost_ns) {
     return status;
 }
 
-static Outcome summarize_with_library(const RecordBatch *batch, int codec, PyObject *budget, Summary *summary) {
+static Outcome summarize_through_python(const RecordBatch *batch, int codec, PyObject *budget, Summary *summary) {
     char *compressed = (char *)batch->data + BATCH_HEADER_BYTES;
     PyObject *body = PyMemoryView_FromMemory(compressed, batch->size - BATCH_HEADER_BYTES, PyBUF_READ);
     PyObject *records = body ? PyObject_CallFunction(broker.decompress, "iOO", codec, body, budget) : NULL;
@@ -41,21 +43,36 @@ static Outcome summarize_with_library(const RecordBatch *batch, int codec, PyObj
     return outcome;
 }
 
-static Outcome summarize_batch(const RecordBatch *batch, PyObject *budget, Summary *summary) {
-    static uint8_t records[SMALL_RECORDS_BYTES]; /* guarded by the GIL */
+/* `*size` is that of the records, or -1 if they were not decompressed. */
+static Outcome summarize_small(const RecordBatch *batch, int codec, int64_t room, Summary *summary, Py_ssize_t *size) {
+    static uint8_t buffer[SMALL_RECORDS_BYTES]; /* guarded by the GIL, which the libraries release */
     const uint8_t *body = batch->data + BATCH_HEADER_BYTES;
+    Py_ssize_t body_bytes = batch->size - BATCH_HEADER_BYTES;
+    if (codec == CODEC_LZ4 || codec == CODEC_SNAPPY) {
+        *size = (codec == CODEC_LZ4 ? decompress_lz4 : decompress_snappy)(body, body_bytes, buffer, room);
+        return *size < 0 ? DECLINED : summarize_records(batch, buffer, *size, summary);
+    }
+    PyObject *records = (codec == CODEC_GZIP ? decompress_gzip : decompress_zstd)(body, body_bytes, room);
+    if (!records) return PyErr_Occurred() ? RAISED : DECLINED;
+    const char *data = PyBytes_Check(records) ? PyBytes_AS_STRING(records) : PyByteArray_AS_STRING(records);
+    Outcome outcome = summarize_records(batch, (const uint8_t *)data, *size = Py_SIZE(records), summary);
+    Py_DECREF(records);
+    return outcome;
+}
+
+static Outcome summarize_batch(const RecordBatch *batch, PyObject *budget, Summary *summary) {
     Py_ssize_t body_bytes = batch->size - BATCH_HEADER_BYTES, size = -1;
     int codec = batch->attributes & BATCH_CODEC_MASK;
-    if (codec == CODEC_NONE) return summarize_records(batch, body, body_bytes, summary);
-    if (batch->size <= SMALL_BATCH_BYTES) {
-        int64_t room = Py_MIN(SMALL_RECORDS_BYTES, int_in(budget, in_budget.left_ns) / DECOMPRESSED_BYTE_NS);
-        if (codec == CODEC_LZ4) size = decompress_lz4(body, body_bytes, records, room);
-        if (codec == CODEC_SNAPPY) size = decompress_snappy(body, body_bytes, records, room);
-    }
-    if (size < 0) return summarize_with_library(batch, codec, budget, summary);
-    Outcome outcome = summarize_records(batch, records, size, summary);
+    if (codec == CODEC_NONE) return summarize_records(batch, batch->data + BATCH_HEADER_BYTES, body_bytes, summary);
+    if (codec > CODEC_ZSTD) return DECLINED;
+    int64_t input_ns = body_bytes * INPUT_BYTE_NS[codec];
+    int64_t room = Py_MIN(SMALL_RECORDS_BYTES, (int_in(budget, in_budget.left_ns) - input_ns) / DECOMPRESSED_BYTE_NS);
+    bool is_small = batch->size <= SMALL_BATCH_BYTES && room > 0;
+    Outcome outcome = is_small ? summarize_small(batch, codec, room, summary, &size) : DECLINED;
+    if (outcome == RAISED) return RAISED;
+    if (size < 0) return summarize_through_python(batch, codec, budget, summary);
     if (add_to(budget, in_budget.decompressed_bytes, size) < 0) return RAISED;
-    return spend(budget, size * DECOMPRESSED_BYTE_NS) < 0 ? RAISED : outcome;
+    return spend(budget, input_ns + size * DECOMPRESSED_BYTE_NS) < 0 ? RAISED : outcome;
 }
 
 static bool has_valid_header(PyObject *rules, const RecordBatch *batch) {

@@ -5,6 +5,8 @@
 #include "broker/broker_objects.h"
 #include "records/record_batch.h"
 
+enum { SMALL_BATCH_BYTES = 32 << 10 }; /* see `BatchRules.is_heavy` */
+
 static inline bool is_copied_topic(PyObject *rules) { return PyUnicode_GET_LENGTH(SLOT(rules, in_rules.copied_by)); }
 
 /* `BatchRules.admit`, for a valid batch whose records are stored as they are. It sets the attributes and the largest

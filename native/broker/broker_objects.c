@@ -39,9 +39,11 @@ FetchSessionSlots in_fetch_session = {{"due"},           {"epoch"},   {"is_follo
                                       {"replica_epoch"}, {"request"}, {"session_id"},  {"used_ms"},  {"woken"}};
 FetchSlots in_fetch = {{"_answer"},  {"_context"},  {"_head"}, {"_reader"},  {"_request"},
                        {"_session"}, {"_timeouts"}, {"_turn"}, {"_version"}, {"_wait_ms"}};
-ConnectionSlots in_kafka_connection = {{"_is_handling"}, {"_outgoing"},     {"_output"},           {"_own"},
-                                       {"_pending"},     {"client_host"},   {"client_id"},         {"is_closed"},
-                                       {"principal"},    {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
+ConnectionSlots in_kafka_connection = {
+    {"_is_handling"}, {"_is_muted"}, {"_outgoing"},     {"_output"},           {"_own"},
+    {"_pending"},     {"_service"},  {"client_host"},   {"client_id"},         {"gate"},
+    {"is_closed"},    {"principal"}, {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
+SocketOutputSlots in_socket_output = {{"_queue"}, {"_socket"}};
 PendingResponseSlots in_response = {{"begun_ns"}, {"connection"}, {"handled_ns"},  {"is_produce"},
                                     {"on_lost"},  {"parts"},      {"throttle_ms"}, {"times"}};
 RequestTimesSlots in_times = {{"local"}, {"remote"}, {"total"}, {"versions"}};
@@ -72,7 +74,7 @@ static const struct {
     {"CLUSTER_NAME", &broker.cluster_name},
     {"CONSUMER", &broker.consumer},
     {"Clock", &broker.clock},
-    {"Connection", NULL, SLOTS(in_kafka_connection)},
+    {"Connection", &broker.connection, SLOTS(in_kafka_connection)},
     {"DelayedResponse", &broker.delayed_response, SLOTS(in_delayed)},
     {"Durations", NULL, SLOTS(in_durations)},
     {"EndedTransaction", &broker.ended_transaction},
@@ -106,13 +108,14 @@ static const struct {
     {"PartitionWait", &broker.partition_wait, SLOTS(in_wait)},
     {"PendingResponse", &broker.pending_response, SLOTS(in_response)},
     {"Position", &broker.position, SLOTS(in_position)},
-    {"Producer", NULL, SLOTS(in_producer)},
+    {"Producer", &broker.producer, SLOTS(in_producer)},
     {"Producers", NULL, SLOTS(in_producers)},
     {"Rate", &broker.rate, SLOTS(in_rate)},
     {"RequestTimes", NULL, SLOTS(in_times)},
     {"Segment", NULL, SLOTS(in_segment)},
     {"Segments", NULL, SLOTS(in_segments)},
     {"Slice", &broker.slice},
+    {"SocketOutput", &broker.socket_output, SLOTS(in_socket_output)},
     {"Timeouts", NULL, SLOTS(in_timeouts)},
     {"TopicTraffic", NULL, SLOTS(in_traffic)},
     {"Unacknowledged", &broker.unacknowledged},
@@ -124,6 +127,7 @@ static const struct {
     {"finish_produce", &broker.finish_produce},
     {"keepable_descriptors", &broker.keepable_descriptors},
     {"look_again", &broker.look_again},
+    {"new_inflater", &broker.new_inflater},
     {"open_session", &broker.open_session},
     {"perf_counter_ns", &broker.perf_counter_ns},
 };
@@ -254,10 +258,14 @@ int add_broker_objects(PyObject *module) {
                                         "budget",
                                         "call_soon",
                                         "clock",
+                                        "decompress",
+                                        "eof",
                                         "fetch_max_bytes",
                                         "fetch_sessions",
                                         "followers_ms",
+                                        "handle",
                                         "is_active",
+                                        "is_blocked",
                                         "is_limited",
                                         "leader",
                                         "logs_everything",
@@ -266,6 +274,7 @@ int add_broker_objects(PyObject *module) {
                                         "move_to_end",
                                         "partition_changed",
                                         "popleft",
+                                        "produce_run",
                                         "pwrite",
                                         "read_partition",
                                         "replicas",
@@ -278,6 +287,8 @@ int add_broker_objects(PyObject *module) {
                                         "timeouts",
                                         "topics",
                                         "traffic",
+                                        "try_fetch",
+                                        "unused_data",
                                         "wake",
                                         "wall_ms"};
     _Static_assert(sizeof texts / sizeof *texts == sizeof names / sizeof(PyObject *), "each name needs a text");

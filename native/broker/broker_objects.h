@@ -121,10 +121,15 @@ typedef struct {
 extern FetchSlots in_fetch;
 
 typedef struct {
-    Slot is_handling, outgoing, output, own, pending, client_host, client_id, is_closed, principal, raw_client_id,
-        request_bytes_max, was_active;
+    Slot is_handling, is_muted, outgoing, output, own, pending, service, client_host, client_id, gate, is_closed,
+        principal, raw_client_id, request_bytes_max, was_active;
 } ConnectionSlots;
 extern ConnectionSlots in_kafka_connection;
+
+typedef struct {
+    Slot queue, socket;
+} SocketOutputSlots;
+extern SocketOutputSlots in_socket_output;
 
 typedef struct {
     Slot begun_ns, connection, handled_ns, is_produce, on_lost, parts, throttle_ms, times;
@@ -170,22 +175,24 @@ extern FetchReaderSlots in_fetch_reader;
 enum { SLICE_FILE, SLICE_POSITION, SLICE_SIZE };
 
 typedef struct {
-    PyTypeObject *appended, *clock, *delayed_response, *ended_transaction, *fetch, *fetch_data, *fetch_reader,
-        *fetched_partition, *fetched_records, *file_system, *largest_timestamp, *partition_wait, *pending_response,
-        *position, *rate, *slice, *unacknowledged, *unfinished, *wanted, *written_batch;
+    PyTypeObject *appended, *clock, *connection, *delayed_response, *ended_transaction, *fetch, *fetch_data,
+        *fetch_reader, *fetched_partition, *fetched_records, *file_system, *largest_timestamp, *partition_wait,
+        *pending_response, *position, *producer, *rate, *slice, *socket_output, *unacknowledged, *unfinished, *wanted,
+        *written_batch;
     PyObject *cluster_name, *consumer, *fetched_bytes, *follower, *handling_time, *produce, *internal_topics, *nothing,
         *no_error, *no_uuid, *produced_bytes, *append_in_python, *decompress, *finish_produce, *keepable_descriptors,
-        *look_again, *open_session, *perf_counter_ns;
+        *look_again, *new_inflater, *open_session, *perf_counter_ns;
 } BrokerObjects;
 extern BrokerObjects broker;
 
 /* Names of attributes and methods, interned. */
 typedef struct {
     PyObject *decisions, *kinds, *lose, *topic_names, *rates, *sessions, *counted_topics, *acknowledged_end, *append,
-        *authorizer, *batch_work, *budget, *call_soon, *clock, *fetch_max_bytes, *fetch_sessions, *followers_ms,
-        *is_active, *is_limited, *leader, *logs_everything, *loop, *monotonic_ms, *move_to_end, *partition_changed,
-        *popleft, *pwrite, *read_partition, *replicas, *replication_quotas, *request_times, *send, *spend, *throttling,
-        *time, *timeouts, *topics, *traffic, *wake, *wall_ms;
+        *authorizer, *batch_work, *budget, *call_soon, *clock, *decompress, *eof, *fetch_max_bytes, *fetch_sessions,
+        *followers_ms, *handle, *is_active, *is_blocked, *is_limited, *leader, *logs_everything, *loop, *monotonic_ms,
+        *move_to_end, *partition_changed, *popleft, *produce_run, *pwrite, *read_partition, *replicas,
+        *replication_quotas, *request_times, *send, *spend, *throttling, *time, *timeouts, *topics, *traffic,
+        *try_fetch, *unused_data, *wake, *wall_ms;
 } BrokerNames;
 extern BrokerNames names;
 
@@ -218,6 +225,12 @@ PyObject *take_named_tuple(PyTypeObject *type, PyObject **items, Py_ssize_t coun
     take_named_tuple(type, (PyObject *[]){__VA_ARGS__}, sizeof((PyObject *[]){__VA_ARGS__}) / sizeof(PyObject *))
 #define TUPLE(...) NAMED_TUPLE(&PyTuple_Type, __VA_ARGS__)
 #define INT PyLong_FromLongLong
+
+/* Hides an object that cannot be part of a cycle from the garbage collector, whose pauses grow with what it sees. */
+static inline PyObject *untracked(PyObject *object) {
+    if (object) PyObject_GC_UnTrack(object);
+    return object;
+}
 
 /* The value for a key, whose reference is taken. Borrowed; NULL if there is none, or with an exception. */
 PyObject *look_up(PyObject *dict, PyObject *key);

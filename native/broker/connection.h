@@ -39,6 +39,12 @@ PyObject *expect_response(PyObject *connection, bool is_produce, PyObject *times
 /* Notes that the handler has returned, unless it has sent the response. */
 int note_handled(PyObject *response);
 
+/* `Output.is_blocked` */
+int is_output_blocked(PyObject *connection);
+
+/* `Connection._flush`, if there is something to send. */
+int flush_responses(PyObject *connection);
+
 /* `PendingResponse.send` */
 int send_response(PyObject *response, PyObject *parts, int64_t throttle_ms);
 

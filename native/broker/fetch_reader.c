@@ -4,6 +4,7 @@
 #include "broker/authorization.h"
 #include "broker/fetch_codec.h"
 #include "broker/partition.h"
+#include "broker/prefetch.h"
 #include "broker/producer_state.h"
 #include "broker/segment.h"
 
@@ -225,8 +226,12 @@ int read_positions(PyObject *reader, PyObject *positions) {
         .keepable_descriptors = -1,
     };
     int status = 0;
-    for (Py_ssize_t i = 0; !status && i < PyList_GET_SIZE(positions); i++)
+    for (Py_ssize_t i = 0; !status && i < PyList_GET_SIZE(positions); i++) {
+        if (i % PREFETCHED_MAX == 0)
+            prefetch_for_read(&PyList_GET_ITEM(positions, i),
+                              (int)Py_MIN(PREFETCHED_MAX, PyList_GET_SIZE(positions) - i));
         status = read_position(&reading, PyList_GET_ITEM(positions, i));
+    }
     Py_XDECREF(reading.authorized);
     Py_XDECREF(reading.now_ms);
     return status;

@@ -23,9 +23,7 @@ static PyObject *read_wanted(WireReader *reader, int version, PyObject *name, Py
     skip_tags(reader);
     PyObject *wanted = NAMED_TUPLE(broker.wanted, Py_NewRef(name), Py_NewRef(id), INT(index), INT(offset),
                                    INT(bytes_max), INT(leader_epoch), INT(last_epoch), INT(start_offset));
-    /* A session keeps it, and it cannot be part of a cycle. */
-    if (wanted) PyObject_GC_UnTrack(wanted);
-    return wanted;
+    return untracked(wanted);
 }
 
 static PyObject *read_forgotten(WireReader *reader, int version, PyObject *name, PyObject *id) {

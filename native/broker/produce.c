@@ -7,6 +7,7 @@
 #include "broker/authorization.h"
 #include "broker/batch_validation.h"
 #include "broker/partition.h"
+#include "broker/prefetch.h"
 #include "broker/produce_codec.h"
 #include "broker/producer_state.h"
 #include "broker/quotas.h"
@@ -195,7 +196,9 @@ static Outcome append_to_partition(Run *run, PyObject *partition, ProduceRequest
     Outcome outcome = check_partition(partition, request, &batch);
     if (outcome != HANDLED) return outcome;
     int64_t leader_epoch = int_in(partition, in_partition.leader_epoch);
-    outcome = append_as_leader(log, batch, leader_epoch, run->now_ms, run->budget, &entry->appended);
+    bool may_need_thread = batch.attributes & BATCH_CODEC_MASK && batch.size > SMALL_BATCH_BYTES;
+    outcome = may_need_thread ? DECLINED
+                              : append_as_leader(log, batch, leader_epoch, run->now_ms, run->budget, &entry->appended);
     if (outcome == HANDLED && note_appended(partition) < 0) return RAISED;
     if (outcome == DECLINED) outcome = append_in_python(run, partition, request, entry);
     if (outcome != HANDLED) return outcome;
@@ -203,9 +206,22 @@ static Outcome append_to_partition(Run *run, PyObject *partition, ProduceRequest
     return wait_for_safety(run, partition, request->acks, index) < 0 ? RAISED : HANDLED;
 }
 
+/* Prepares for the partitions of a request from one on. Returns -1 with an exception. */
+static int prefetch(Run *run, const ProduceRequest *request, int first) {
+    PyObject *partitions[PREFETCHED_MAX];
+    int count = 0, wanted = Py_MIN(PREFETCHED_MAX, request->partition_count - first);
+    while (count < wanted && find_replica(run, request, first + count, &partitions[count]) == HANDLED) count++;
+    Span records = request->partitions[first].records;
+    RecordBatch batch;
+    if (!PyErr_Occurred() && read_batch(records.data, records.size, &batch))
+        prefetch_for_append(partitions, count, batch.producer_id);
+    return PyErr_Occurred() ? -1 : 0;
+}
+
 /* Appends batches up to the first that Python has to handle. Returns their number; -1 with an exception. */
 static int append_batches(Run *run, ProduceRequest *request) {
     for (int i = 0; i < request->partition_count; i++) {
+        if (i % PREFETCHED_MAX == 0 && prefetch(run, request, i) < 0) return -1;
         PyObject *partition;
         Outcome outcome = find_replica(run, request, i, &partition);
         if (outcome == HANDLED) {

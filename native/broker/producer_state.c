@@ -119,3 +119,23 @@ PyObject *last_stable_offset(PyObject *log) {
     }
     return stable;
 }
+
+bool is_first_batch(const RecordBatch *batch) {
+    return batch->producer_epoch >= 0 && !batch->base_sequence &&
+           !(batch->attributes & (BATCH_TRANSACTIONAL | BATCH_CONTROL));
+}
+
+PyObject *add_producer(PyObject *log, const RecordBatch *batch) {
+    PyObject *producer = untracked(broker.producer->tp_alloc(broker.producer, 0));
+    if (!producer) return NULL;
+    set_number(producer, in_producer.epoch, -1);
+    set_number(producer, in_producer.last_timestamp, -1);
+    set_number(producer, in_producer.coordinator_epoch, -1);
+    set_slot(producer, in_producer.transaction_start, Py_NewRef(Py_None));
+    PyObject *id = INT(batch->producer_id), *by_id = SLOT(SLOT(log, in_log.producers), in_producers.by_id);
+    bool has_failed = !id || set_slot(producer, in_producer.batches, untracked(PyList_New(0))) < 0 ||
+                      PyDict_SetItem(by_id, id, producer) < 0;
+    Py_XDECREF(id);
+    Py_DECREF(producer);
+    return has_failed ? NULL : producer;
+}

@@ -40,4 +40,10 @@ int note_in_producer(PyObject *producers, PyObject *producer, const RecordBatch 
 /* `PartitionLog.last_stable_offset`, borrowed. */
 PyObject *last_stable_offset(PyObject *log);
 
+/* Whether a batch begins the sequence of an idempotent producer that the log does not know. */
+bool is_first_batch(const RecordBatch *batch);
+
+/* The state for the producer of a batch, which the log does not know yet. Borrowed; NULL with an exception. */
+PyObject *add_producer(PyObject *log, const RecordBatch *batch);
+
 #endif

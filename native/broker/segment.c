@@ -118,7 +118,7 @@ static int append_entry(PyObject *index, Py_ssize_t entry_bytes, int64_t first, 
         put32(entry, (uint32_t)first);
     put32(entry + entry_bytes - 4, (uint32_t)second);
     if (add_to(index, in_index.count, 1) < 0) return -1;
-    return set_slot(index, in_index.last, TUPLE(INT(first), INT(second)));
+    return set_slot(index, in_index.last, untracked(TUPLE(INT(first), INT(second))));
 }
 
 /* `Segment.add_index_entries` */
@@ -137,7 +137,7 @@ int note_in_segment(PyObject *log, PyObject *segment, const RecordBatch *batch) 
     if (set_number(segment, in_segment.next_offset, last_offset + 1) < 0) return -1;
     if (batch->max_timestamp > int_field(SLOT(segment, in_segment.largest), TIMESTAMP)) {
         PyObject *largest = NAMED_TUPLE(broker.largest_timestamp, INT(batch->max_timestamp), INT(last_offset));
-        if (set_slot(segment, in_segment.largest, largest) < 0) return -1;
+        if (set_slot(segment, in_segment.largest, untracked(largest)) < 0) return -1;
     }
     int64_t unindexed_bytes = int_in(segment, in_segment.unindexed_bytes);
     if (unindexed_bytes > int_in(SLOT(log, in_log.config), in_config.index_interval_bytes)) {

@@ -105,7 +105,14 @@ static PyObject *find_since(PyObject *module, PyObject *args) {
     return count ? Py_NewRef(Py_None) : Py_NewRef(Py_False);
 }
 
+static PyObject *uninitialized(PyObject *module, PyObject *size) {
+    (void)module;
+    Py_ssize_t bytes = PyLong_AsSsize_t(size);
+    return PyErr_Occurred() ? NULL : PyByteArray_FromStringAndSize(NULL, bytes);
+}
+
 static PyMethodDef methods[] = {
+    {"uninitialized", uninitialized, METH_O, "uninitialized(size): a bytearray that is not cleared."},
     {"summarize_records", summarize_records, METH_VARARGS,
      "The summary of uncompressed records, given their number and base timestamp. None if they are not well-formed."},
     {"find_since", find_since, METH_VARARGS,

@@ -14,7 +14,7 @@ typedef struct {
 bool read_record(const uint8_t *p, const uint8_t *end, Record *record);
 
 /* Releases the GIL for a parse of many bytes. For fewer, getting it back would take longer than the parse. */
-static inline PyThreadState *begin_parse(Py_ssize_t size) { return size >= 1 << 20 ? PyEval_SaveThread() : NULL; }
+static inline PyThreadState *begin_parse(Py_ssize_t size) { return size >= 256 << 10 ? PyEval_SaveThread() : NULL; }
 
 static inline void end_parse(PyThreadState *thread) {
     if (thread) PyEval_RestoreThread(thread);

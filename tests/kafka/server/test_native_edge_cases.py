@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -13,6 +14,7 @@ from corral.kafka.protocol.messages import data as messages
 from corral.kafka.protocol.messages.brokers import StopReplicaPartitionState
 from corral.kafka.quotas.throttling import PRODUCED_BYTES
 from corral.kafka.records.budget import TURN_NS, Budget
+from corral.kafka.server.network.output import SocketOutput
 from tests.support.kafka.batch_requests import outcomes, request_of
 from tests.support.kafka.data_path import Client, Server, frame_of, in_python
 from tests.support.kafka.record_batches import batch
@@ -172,12 +174,37 @@ def test_appends_in_python_are_charged_to_the_turn(server: Server) -> None:
     postponed = []
     server.broker.batch_work = SimpleNamespace(budget=Budget(TURN_NS), start=postponed.append)
     client = Client(server)
-    # The first batch of a producer is left to Python, like a new segment.
-    batches = [batch(b"", producer_id=number, producer_epoch=0, base_sequence=0) for number in range(400)]
+    # An unknown producer that continues a sequence is left to Python, like a new segment.
+    batches = [batch(b"", producer_id=number, producer_epoch=0, base_sequence=1) for number in range(400)]
     client.write(b"".join(frame_of(request_of(each), 9) for each in batches))
     (work,) = postponed
     work.close()
     assert 100 < len(client.responses()) <= 200
+
+
+def test_a_response_continues_where_the_socket_was_full(server: Server) -> None:
+    append(server, 0, SEGMENT_BATCHES - 1)
+    fake, real = Client(server), Client(server)
+    fake.write(fetch_frame(0))
+    (expected,) = fake.responses()
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.setblocking(False)
+        # The smallest buffer takes a part of the response.
+        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
+        writers = []
+        loop = SimpleNamespace(add_writer=lambda _, write: writers.append(write), remove_writer=lambda _: None)
+        real.connection._output = output = SocketOutput(loop, ours.fileno(), real.connection.resume, pytest.fail)
+        for _ in range(4):
+            real.write(fetch_frame(0))
+        assert output.is_blocked
+        received = b""
+        while len(received) < 4 * (4 + len(expected)):
+            received += theirs.recv(1 << 16)
+            writers[0]()
+            real.write()
+        output.close()
+    assert received == (len(expected).to_bytes(4) + expected) * 4
 
 
 def test_sequence_numbers_wrap_around(server: Server) -> None:

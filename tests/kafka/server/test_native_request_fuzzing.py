@@ -209,7 +209,7 @@ def test_c_and_python_agree_on_damaged_responses(tmp_path: Path) -> None:
             assert follow(tmp_path / f"python{seed}", seed) == compiled, seed
 
 
-@pytest.mark.parametrize("codec", [Codec.LZ4, Codec.SNAPPY])
+@pytest.mark.parametrize("codec", list(Codec)[1:])
 def test_the_decoders_in_c_accept_only_what_the_libraries_accept(tmp_path: Path, codec: Codec) -> None:
     for seed in seeds(1, 1500):
         rng = random.Random(seed)

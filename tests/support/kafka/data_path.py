@@ -22,6 +22,7 @@ from corral.kafka.security.authorizer import Authorizer, AuthorizerSettings
 from corral.kafka.server.fetch import codec, handler, reader, sessions
 from corral.kafka.server.handlers.table import VERSIONS
 from corral.kafka.server.metrics import traffic
+from corral.kafka.server.network import connection
 from corral.kafka.server.network.connection import Connection
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
 from corral.kafka.server.produce import handler as produce_handler
@@ -41,6 +42,7 @@ def use_python(patch: pytest.MonkeyPatch) -> None:
     """Let the data path of all brokers in this process run without the C extension."""
     for module in (
         codec,
+        connection,
         fetch_messages,
         fetcher,
         handler,

@@ -15,6 +15,7 @@ from corral.kafka.log.segments import Segments
 from corral.kafka.log.validation import BatchRules, decompress_records
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.budget import Budget, OverBudgetError
+from corral.kafka.records.compression import new_inflater
 from corral.kafka.records.summary import PARSE_NS
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import Data, FileSystem
@@ -51,6 +52,7 @@ def bind_log(log_class: type) -> Callable[..., Appended | None] | None:
         WrittenBatch=WrittenBatch,
         decompress=_decompress,
         keepable_descriptors=keepable_descriptors,
+        new_inflater=new_inflater,
     )
     return cast("Callable[..., Appended | None]", NATIVE.append)
 

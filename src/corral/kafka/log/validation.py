@@ -53,6 +53,16 @@ _RECORD_NS: Final = 4000
 _LARGEST_OFFSET: Final = 2**62
 """A copied batch leaves room for all later offsets."""
 
+_SMALL_BYTES: Final = 32 << 10
+"""No batch up to this size is heavy. ``native/broker/batch_validation.h`` has the same number."""
+_HEAVY_BYTES: Final[dict[int, int]] = {
+    Codec.GZIP: _SMALL_BYTES,
+    Codec.ZSTD: 64 << 10,
+    Codec.SNAPPY: 256 << 10,
+    Codec.LZ4: 256 << 10,
+}
+"""Decompressing a larger batch takes longer than passing it to a thread."""
+
 _LZ4: Final = int(Codec.LZ4)
 _CLIENT: Final = Origin.CLIENT
 """Python 3.11 takes long to find a member of an enum."""
@@ -101,6 +111,14 @@ class BatchRules:
         self._codec = _CODECS.get(config.compression_type)
         """None: batches keep the codec of their producer."""
         self._level = _level(self._codec, config)
+
+    def is_heavy(self, batch: Data) -> bool:
+        """Whether a batch has so much to decompress or to compress that :meth:`admit` belongs in a thread."""
+        if len(batch) <= _SMALL_BYTES:
+            return False
+        codec = make_header(HEADER.unpack_from(batch)).codec
+        is_recompressed = self._codec not in (None, Codec.NONE, codec)
+        return is_recompressed or len(batch) > _HEAVY_BYTES.get(codec, len(batch))
 
     def admit(self, batch: Data, origin: Origin, now_ms: int, budget: Budget) -> Admitted:
         """Check a batch, and make it what the topic stores. Raises AppendError if it is refused, OverBudgetError."""

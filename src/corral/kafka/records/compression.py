@@ -7,11 +7,12 @@ import functools
 import mmap
 import struct
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.budget import Budget, OverBudgetError
 from corral.system.disk.filesystem import Data
+from corral.system.native import NATIVE
 
 try:
     from zlib_ng import zlib_ng as zlib
@@ -34,13 +35,17 @@ _LZ4_DICTIONARY: Final = 0x01
 
 _SNAPPY_BLOCKS: Final = b"\x82SNAPPY\x00"
 """Begins the format of Java's client: blocks of raw snappy, each with its size. Other clients send one raw block."""
+_SNAPPY_HEADER: Final = _SNAPPY_BLOCKS + struct.pack(">ii", 1, 1)
 _SNAPPY_BLOCK_BYTES: Final = 32 * 1024
 
-_GZIP_WINDOW_BITS: Final = 31
-"""Tells zlib to expect the header and the trailer of gzip."""
+new_inflater: Final = functools.partial(zlib.decompressobj, 31)
+"""These window bits tell zlib to expect the header and the trailer of gzip."""
 _GZIP_INPUT_BYTES: Final = 64 * 1024
 _CHUNK_BYTES: Final = 1 << 20
 """At most this much memory is copied or cleared in one call, because such a call holds the GIL."""
+_HEAP_BYTES: Final = _CHUNK_BYTES if NATIVE is None else 8 << 20
+"""Larger buffers are mapped. The page faults of new memory take four times as long as decompressing LZ4 into it."""
+_allocate: Final[Callable[[int], bytearray]] = bytearray if NATIVE is None else NATIVE.uninitialized
 
 
 @functools.cache
@@ -89,30 +94,44 @@ def compress(codec: Codec, data: Data, level: int | None = None) -> bytes:
         case Codec.GZIP:
             return bytes(_cramjam().gzip.compress(data, level))
         case Codec.SNAPPY:
-            out = bytearray(_SNAPPY_BLOCKS + struct.pack(">ii", 1, 1))
-            for start in range(0, len(data), _SNAPPY_BLOCK_BYTES):
-                block = bytes(_cramjam().snappy.compress_raw(data[start : start + _SNAPPY_BLOCK_BYTES]))
-                out += struct.pack(">i", len(block)) + block
-            return bytes(out)
+            return _compress_snappy(memoryview(data))
         case Codec.LZ4:
-            return _compress_lz4(data, level)
+            return _compress_lz4(memoryview(data), level)
         case Codec.ZSTD:
             return bytes(_cramjam().zstd.compress(data, level))
         case Codec.NONE:
             return bytes(data)
 
 
-def _compress_lz4(data: Data, level: int | None) -> bytes:
-    out = bytearray(_LZ4_HEADER)
-    for start in range(0, len(data), _LZ4_BLOCK_BYTES):
+def _compress_snappy(data: memoryview) -> bytes:
+    snappy, starts = _cramjam().snappy, range(0, len(data), _SNAPPY_BLOCK_BYTES)
+    end = len(_SNAPPY_HEADER)
+    out = _buffer(end + len(starts) * (4 + snappy.compress_raw_max_len(data[:_SNAPPY_BLOCK_BYTES])))
+    out[:end] = _SNAPPY_HEADER
+    for start in starts:
+        size = snappy.compress_raw_into(data[start : start + _SNAPPY_BLOCK_BYTES], out[end + 4 :])
+        struct.pack_into(">i", out, end, size)
+        end += 4 + size
+    return bytes(out[:end])
+
+
+def _compress_lz4(data: memoryview, level: int | None) -> bytes:
+    lz4, starts = _cramjam().lz4, range(0, len(data), _LZ4_BLOCK_BYTES)
+    mode = "default" if level is None else "high_compression"
+    end = len(_LZ4_HEADER)
+    out = _buffer(end + len(starts) * (4 + lz4.compress_block_bound(data[:_LZ4_BLOCK_BYTES])) + 4)
+    out[:end] = _LZ4_HEADER
+    for start in starts:
         plain = data[start : start + _LZ4_BLOCK_BYTES]
-        mode: Literal["default", "high_compression"] = "default" if level is None else "high_compression"
-        block = bytes(_cramjam().lz4.compress_block(plain, mode=mode, compression=level, store_size=False))
-        if len(block) < len(plain):
-            out += struct.pack("<I", len(block)) + block
-        else:
-            out += struct.pack("<I", len(plain) | _LZ4_NOT_COMPRESSED) + plain
-    return bytes(out + bytes(4))
+        size = lz4.compress_block_into(plain, out[end + 4 :], mode=mode, compression=level, store_size=False)
+        flag = 0
+        if size >= len(plain):
+            size, flag = len(plain), _LZ4_NOT_COMPRESSED
+            out[end + 4 : end + 4 + size] = plain
+        struct.pack_into("<I", out, end, size | flag)
+        end += 4 + size
+    struct.pack_into("<I", out, end, 0)
+    return bytes(out[: end + 4])
 
 
 def check_lz4_frame(data: Data, budget: Budget) -> None:
@@ -166,12 +185,16 @@ def decompress_view(codec: int, data: Data, budget: Budget, limit: int = LARGEST
     return plain
 
 
+def _buffer(size: int) -> memoryview:
+    """Memory with any content. Mapped memory costs nothing until it is written to."""
+    return memoryview(_allocate(size) if size <= _HEAP_BYTES else mmap.mmap(-1, size, mmap.MAP_PRIVATE))
+
+
 def _expand(decompress_into: Callable[[Data, memoryview], int], data: Data, limit: int) -> Data:
     """Decompress into a buffer that grows, because the data need not say how much it holds."""
     room = min(limit, 8 * len(data) + 1024)
     while True:
-        # Mapped memory costs nothing until it is written to.
-        buffer = memoryview(bytearray(room) if room <= _CHUNK_BYTES else mmap.mmap(-1, room, mmap.MAP_PRIVATE))
+        buffer = _buffer(room)
         try:
             return buffer[: decompress_into(data, buffer)]
         except _cramjam().DecompressionError as error:
@@ -183,9 +206,18 @@ def _expand(decompress_into: Callable[[Data, memoryview], int], data: Data, limi
         room = min(limit, 8 * room)
 
 
-def _join(chunks: Iterator[Data], limit: int) -> Data:
+def _decompress_gzip(data: Data, limit: int, budget: Budget) -> Data:
+    # Not cramjam: its inflater takes 10 µs for each block, and a block can have less than 4 bytes.
+    inflater = new_inflater()
+    whole = inflater.decompress(data, min(limit + 1, _HEAP_BYTES))
+    if len(whole) > limit:
+        raise TooLargeError
+    if inflater.eof and not inflater.unused_data:
+        return whole
+    # Several members, or very large records. Joining their chunks holds the GIL.
+    budget.spend(len(data) * _INPUT_NS[Codec.GZIP])
     out = bytearray()
-    for chunk in chunks:
+    for chunk in _gzip_chunks(data, limit, budget):
         if len(out) + len(chunk) > limit:
             raise TooLargeError
         out += chunk
@@ -193,14 +225,13 @@ def _join(chunks: Iterator[Data], limit: int) -> Data:
 
 
 def _gzip_chunks(data: Data, limit: int, budget: Budget) -> Iterator[Data]:
-    # Not cramjam: its inflater takes 10 µs for each block, and a block can have less than 4 bytes.
-    inflater = zlib.decompressobj(_GZIP_WINDOW_BITS)
+    inflater = new_inflater()
     for start in range(0, len(data), _GZIP_INPUT_BYTES):
         rest = data[start : start + _GZIP_INPUT_BYTES]
         while rest:
             if inflater.eof:
                 budget.spend(_BLOCK_NS)
-                inflater = zlib.decompressobj(_GZIP_WINDOW_BITS)
+                inflater = new_inflater()
             yield inflater.decompress(rest, min(limit + 1, _CHUNK_BYTES))
             rest = inflater.unused_data if inflater.eof else inflater.unconsumed_tail
     if not inflater.eof:
@@ -208,34 +239,35 @@ def _gzip_chunks(data: Data, limit: int, budget: Budget) -> Iterator[Data]:
 
 
 def _decompress_snappy(data: Data, limit: int, budget: Budget) -> Data:
-    if data[: len(_SNAPPY_BLOCKS)] != _SNAPPY_BLOCKS:
-        return _decompress_snappy_block(data, limit)
-    return _join(_snappy_chunks(data, limit, budget), limit)
-
-
-def _snappy_chunks(data: Data, limit: int, budget: Budget) -> Iterator[Data]:
-    position = len(_SNAPPY_BLOCKS) + 8
-    while position < len(data):
+    snappy = _cramjam().snappy
+    size = 0
+    for block in _snappy_blocks(data):
         budget.spend(_BLOCK_NS)
-        size = int.from_bytes(data[position : position + 4])
-        position += 4
-        if position + size > len(data):
+        size += snappy.decompress_raw_len(block)
+        if size > limit:
+            raise TooLargeError
+    buffer, end = _buffer(size), 0
+    for block in _snappy_blocks(data):
+        end += snappy.decompress_raw_into(block, buffer[end:])
+    return buffer[:end]
+
+
+def _snappy_blocks(data: Data) -> Iterator[memoryview]:
+    view = memoryview(data)
+    if view[: len(_SNAPPY_BLOCKS)] != _SNAPPY_BLOCKS:
+        yield view
+        return
+    position = len(_SNAPPY_HEADER)
+    while position < len(view):
+        start = position + 4
+        position = start + int.from_bytes(view[position:start])
+        if position > len(view):
             raise ProtocolError("a block of snappy is larger than the data")
-        block = _decompress_snappy_block(data[position : position + size], limit)
-        limit -= len(block)
-        for start in range(0, len(block), _CHUNK_BYTES):
-            yield block[start : start + _CHUNK_BYTES]
-        position += size
-
-
-def _decompress_snappy_block(block: Data, limit: int) -> memoryview:
-    if _cramjam().snappy.decompress_raw_len(block) > limit:
-        raise TooLargeError
-    return memoryview(_cramjam().snappy.decompress_raw(block))
+        yield view[start:position]
 
 
 _DECOMPRESSORS: Final[dict[int, Callable[[Data, int, Budget], Data]]] = {
-    Codec.GZIP: lambda data, limit, budget: _join(_gzip_chunks(data, limit, budget), limit),
+    Codec.GZIP: _decompress_gzip,
     Codec.SNAPPY: _decompress_snappy,
     Codec.LZ4: lambda data, limit, _: _expand(_cramjam().lz4.decompress_into, data, limit),
     Codec.ZSTD: lambda data, limit, _: _expand(_cramjam().zstd.decompress_into, data, limit),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import threading
 import time
 from typing import TYPE_CHECKING, Any
@@ -87,6 +88,29 @@ def test_others_are_served_during_recompression_and_the_order_is_kept(tmp_path: 
             assert values == [b"small", b"small", b"other", bytes(100_000), b"small"]
 
     run(test())
+
+
+def test_only_heavy_batches_are_checked_in_a_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    in_thread, real = [], checks.summarize
+
+    def summarize(records: bytes, *arguments: Any) -> Any:
+        if threading.current_thread() is not threading.main_thread():
+            in_thread.append(len(records) // 100_000)
+        return real(records, *arguments)
+
+    monkeypatch.setattr(checks, "summarize", summarize)
+    noise = random.Random(1).randbytes(300_000)
+
+    async def test() -> None:
+        async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t", len(Codec), retention_ms=-1)
+            for offset, size in enumerate((10, 20_000, 100_000, 300_000)):
+                batches = [packed(record(0, value=noise[:size]), codec=codec) for codec in Codec]
+                assert outcomes(await client.ask(request_of(*batches), 9)) == [(0, offset)] * len(Codec)
+
+    run(test())
+    # First gzip and zstd, then all that are compressed.
+    assert in_thread == [1, 1, 3, 3, 3, 3]
 
 
 def test_a_batch_does_not_reach_a_new_topic_of_the_same_name(tmp_path: Path, gate: Gate) -> None:

@@ -13,7 +13,7 @@ import struct
 from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias, cast
 
-from corral.kafka.server.network.output import Part, make_output
+from corral.kafka.server.network.output import Part, SocketOutput, make_output
 from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers, is_worth_keeping
 from corral.kafka.server.requests.request import ANONYMOUS
 from corral.system.disk.open_files import admit_client
@@ -73,6 +73,8 @@ class PendingResponse:
 
         The connection is not read from for ``throttle_ms`` afterwards.
         """
+        if _native is not None and not throttle_ms and _native.send_only_response(self, parts):
+            return
         self.parts = parts
         self.throttle_ms = throttle_ms
         if self.times is not None:
@@ -226,7 +228,10 @@ class Connection(asyncio.BufferedProtocol):
         """See asyncio.BufferedProtocol."""
         self.was_active = True
         if self._own is None:
-            self._handle_frames(self._buffers.shared, 0, nbytes)
+            data = self._buffers.shared
+            position = 0 if _native is None else _native.handle_frames(self, data, 0, nbytes)
+            if position < nbytes:
+                self._handle_frames(data, position, nbytes)
         else:
             self._end += nbytes
             if self._end >= self._frame_end:
@@ -430,6 +435,7 @@ class Connection(asyncio.BufferedProtocol):
         self._output.send(parts)
 
 
-if NATIVE is not None:
-    # See ``native/broker/connection.c``.
-    NATIVE.use_broker_objects(Connection=Connection, PendingResponse=PendingResponse)
+_native: Final = NATIVE
+"""See ``native/broker/connection.c`` and ``frames.c``."""
+if _native is not None:
+    _native.use_broker_objects(Connection=Connection, PendingResponse=PendingResponse, SocketOutput=SocketOutput)

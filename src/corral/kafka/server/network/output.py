@@ -182,6 +182,8 @@ class TransportOutput:
 class SocketOutput:
     """Sends through the descriptor of a socket. See :func:`make_output` for the arguments."""
 
+    __slots__ = ("_drained", "_duplicate", "_failed", "_is_reading", "_loop", "_poll", "_queue", "_socket")
+
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,

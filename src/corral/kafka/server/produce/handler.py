@@ -122,7 +122,7 @@ class Produce:
         self._decompressed_bytes = 0
         self._is_held = False
         self._postponed = -1
-        """The index of the last batch that had to wait for a full budget."""
+        """The index of the last batch that is heavy, or had to wait for a full budget."""
         self._checked: tuple[Partition, Admitted | AppendError] | None = None
         """What a thread has made of the next batch, and for which replica."""
 
@@ -214,7 +214,7 @@ class Produce:
             self._answer.let_others_pass()
 
     async def _continue(self, partition: Partition | None) -> None:
-        """Try the next batch again with a full budget. If it has had one, check it in a thread."""
+        """Try the next batch again with a full budget. If it has had one, or is heavy, check it in a thread."""
         work, index = self._context.batch_work, len(self._results)
         with self._closing_on_error():
             if index == self._postponed and partition is not None:
@@ -294,6 +294,9 @@ class Produce:
                 appended = partition.append_admitted(outcome, now_ms, version, is_copy=is_copy)
             elif self._decompressed_bytes >= REQUEST_DECOMPRESSED_BYTES_MAX and is_compressed(batch):
                 return refuse(data, ErrorCode.INVALID_RECORD, _TOO_MUCH)
+            elif partition.log.rules.is_heavy(batch):
+                self._postponed = len(self._results)
+                raise OverBudgetError
             elif is_copy:
                 admitted = partition.log.rules.admit_copy(batch, budget)
                 appended = partition.append_admitted(admitted, now_ms, version, is_copy=True)

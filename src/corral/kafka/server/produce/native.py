@@ -45,7 +45,9 @@ def _finish(
 def _append_in_python(
     partition: Partition, batch: memoryview, now_ms: int, version: int, is_transactional: bool, budget: Budget
 ) -> Appended | AppendError | StorageError | None:
-    """For C: append a batch that needs more than it does. None if the batch has to wait for another turn."""
+    """For C: append a batch that needs more than it does. None if it needs another turn, or a thread."""
+    if partition.log.rules.is_heavy(batch):
+        return None
     protocol = transaction_version(version, is_transactional=is_transactional)
     try:
         budget.spend(PARTITION_NS)

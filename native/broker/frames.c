@@ -1,0 +1,93 @@
+/* Passes the requests of one read on; see `Connection._handle_frames` in `corral/kafka/server/network/connection.py`.
+ *
+ * It takes Produce requests, or a single request of another kind. Python continues at the first request that is
+ * incomplete or has to wait.
+ */
+#include "broker/connection.h"
+
+/* Whether a request need not wait for earlier ones. -1 with an exception. */
+static int is_next_in_order(PyObject *connection, bool is_produce) {
+    PyObject *pending = SLOT(connection, in_kafka_connection.pending);
+    if (!is_produce && PyList_GET_SIZE(SLOT(connection, in_kafka_connection.outgoing))) return 0;
+    if (!PyObject_Size(pending)) return 1;
+    if (!is_produce) return 0;
+    PyObject *last = PySequence_GetItem(pending, -1);
+    bool follows_produce = last && is_set(last, in_response.is_produce);
+    return drop_result(last) < 0 ? -1 : follows_produce;
+}
+
+/* -1 with an exception. */
+static int may_handle(PyObject *connection, bool is_produce) {
+    if (is_set(connection, in_kafka_connection.is_closed) || is_set(connection, in_kafka_connection.is_muted) ||
+        SLOT(connection, in_kafka_connection.gate) != Py_None)
+        return 0;
+    int is_blocked = is_output_blocked(connection);
+    return is_blocked ? Py_MIN(is_blocked, 0) : is_next_in_order(connection, is_produce);
+}
+
+/* `service.method(first, data, start, end)` as a number. -1 with an exception. */
+static Py_ssize_t call_service(PyObject *connection, PyObject *method, PyObject *first, PyObject *data,
+                               Py_ssize_t start, Py_ssize_t end) {
+    PyObject *args[] = {SLOT(connection, in_kafka_connection.service), first, data, INT(start), INT(end)};
+    PyObject *result = args[3] && args[4] ? PyObject_VectorcallMethod(method, args, 5, NULL) : NULL;
+    Py_XDECREF(args[3]);
+    Py_XDECREF(args[4]);
+    Py_ssize_t number = result && result != Py_None ? PyLong_AsSsize_t(result) : 0;
+    return drop_result(result) < 0 ? -1 : number;
+}
+
+/* Handles the request at `position`, and perhaps more. Returns the position after them; -1 with an exception. */
+static Py_ssize_t handle_next(PyObject *connection, PyObject *data, bool is_produce, Py_ssize_t position,
+                              Py_ssize_t frame_end, Py_ssize_t end) {
+    Py_ssize_t start = position + FRAME_SIZE_BYTES;
+    if (is_produce) {
+        Py_ssize_t after = call_service(connection, names.produce_run, connection, data, position, end);
+        if (after != position) return after;
+    } else {
+        Py_ssize_t is_taken = call_service(connection, names.try_fetch, connection, data, start, frame_end);
+        if (is_taken) return is_taken < 0 ? -1 : frame_end;
+    }
+    PyObject *zero = INT(0), *response = expect_response(connection, is_produce, Py_None, zero);
+    bool has_failed = !response || call_service(connection, names.handle, response, data, start, frame_end) < 0;
+    Py_XDECREF(response);
+    Py_DECREF(zero);
+    return has_failed ? -1 : frame_end;
+}
+
+/* Returns the position of the first request that is left; -1 with an exception. */
+static Py_ssize_t handle_all(PyObject *connection, PyObject *data, const uint8_t *bytes, Py_ssize_t position,
+                             Py_ssize_t end) {
+    while (position >= 0 && end - position >= FRAME_SIZE_BYTES) {
+        int64_t size = get32(bytes + position), left = end - position - FRAME_SIZE_BYTES;
+        if (size > left || size > int_in(connection, in_kafka_connection.request_bytes_max)) break;
+        bool is_produce = size > 1 && !get16(bytes + position + FRAME_SIZE_BYTES);
+        int is_due = is_produce || size == left ? may_handle(connection, is_produce) : 0;
+        if (is_due <= 0) return is_due < 0 ? -1 : position;
+        position = handle_next(connection, data, is_produce, position, position + FRAME_SIZE_BYTES + size, end);
+    }
+    return position;
+}
+
+static PyObject *handle_frames(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    (void)module;
+    Py_ssize_t position, end;
+    Py_buffer data;
+    if (!has_arguments("handle_frames", count, 4) || get_received(args + 1, PyBUF_SIMPLE, &data, &position, &end) < 0)
+        return NULL;
+    PyObject *connection = args[0];
+    set_flag(connection, in_kafka_connection.is_handling, true);
+    position = handle_all(connection, args[1], data.buf, position, end);
+    set_flag(connection, in_kafka_connection.is_handling, false);
+    PyBuffer_Release(&data);
+    if (position == end && !is_set(connection, in_kafka_connection.is_closed) && flush_responses(connection) < 0)
+        return NULL;
+    return position < 0 ? NULL : INT(position);
+}
+
+static PyMethodDef methods[] = {
+    {"handle_frames", FASTCALL(handle_frames),
+     "handle_frames(connection, data, position, end): the position from which Python has to handle them."},
+    {NULL},
+};
+
+int add_frames(PyObject *module) { return PyModule_AddFunctions(module, methods); }

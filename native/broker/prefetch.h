@@ -1,0 +1,19 @@
+/* Loads the objects of partitions into the processor's cache before they are used. It changes nothing.
+ *
+ * An append or a read follows about fifty pointers, and with many partitions most of them miss the cache. One miss
+ * after the other takes longer than the work itself. Here the misses of each level, for several partitions, overlap.
+ */
+#ifndef CORRAL_PREFETCH_H
+#define CORRAL_PREFETCH_H
+
+#include "broker/broker_objects.h"
+
+enum { PREFETCHED_MAX = 32 }; /* partitions in one call */
+
+/* For appends. `producer_id` may be negative. */
+void prefetch_for_append(PyObject **partitions, int count, int64_t producer_id);
+
+/* For reads at the `Position` objects of a fetch session. */
+void prefetch_for_read(PyObject **positions, int count);
+
+#endif

@@ -40,9 +40,9 @@ FetchSessionSlots in_fetch_session = {{"due"},           {"epoch"},   {"is_follo
 FetchSlots in_fetch = {{"_answer"},  {"_context"},  {"_head"}, {"_reader"},  {"_request"},
                        {"_session"}, {"_timeouts"}, {"_turn"}, {"_version"}, {"_wait_ms"}};
 ConnectionSlots in_kafka_connection = {
-    {"_is_handling"}, {"_is_muted"}, {"_outgoing"},     {"_output"},           {"_own"},
-    {"_pending"},     {"_service"},  {"client_host"},   {"client_id"},         {"gate"},
-    {"is_closed"},    {"principal"}, {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
+    {"_buffers"},  {"_is_handling"},  {"_is_muted"},         {"_outgoing"}, {"_output"}, {"_own"},
+    {"_pending"},  {"_service"},      {"client_host"},       {"client_id"}, {"gate"},    {"is_closed"},
+    {"principal"}, {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
 SocketOutputSlots in_socket_output = {{"_queue"}, {"_socket"}};
 PendingResponseSlots in_response = {{"begun_ns"}, {"connection"}, {"handled_ns"},  {"is_produce"},
                                     {"on_lost"},  {"parts"},      {"throttle_ms"}, {"times"}};
@@ -256,6 +256,7 @@ int add_broker_objects(PyObject *module) {
                                         "authorizer",
                                         "batch_work",
                                         "budget",
+                                        "buffer_updated",
                                         "call_soon",
                                         "clock",
                                         "decompress",
@@ -263,6 +264,7 @@ int add_broker_objects(PyObject *module) {
                                         "fetch_max_bytes",
                                         "fetch_sessions",
                                         "followers_ms",
+                                        "get_buffer",
                                         "handle",
                                         "is_active",
                                         "is_blocked",
@@ -281,6 +283,7 @@ int add_broker_objects(PyObject *module) {
                                         "replication_quotas",
                                         "request_times",
                                         "send",
+                                        "shared",
                                         "spend",
                                         "throttling",
                                         "time",

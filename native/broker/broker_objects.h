@@ -121,8 +121,8 @@ typedef struct {
 extern FetchSlots in_fetch;
 
 typedef struct {
-    Slot is_handling, is_muted, outgoing, output, own, pending, service, client_host, client_id, gate, is_closed,
-        principal, raw_client_id, request_bytes_max, was_active;
+    Slot buffers, is_handling, is_muted, outgoing, output, own, pending, service, client_host, client_id, gate,
+        is_closed, principal, raw_client_id, request_bytes_max, was_active;
 } ConnectionSlots;
 extern ConnectionSlots in_kafka_connection;
 
@@ -188,11 +188,11 @@ extern BrokerObjects broker;
 /* Names of attributes and methods, interned. */
 typedef struct {
     PyObject *decisions, *kinds, *lose, *topic_names, *rates, *sessions, *counted_topics, *acknowledged_end, *append,
-        *authorizer, *batch_work, *budget, *call_soon, *clock, *decompress, *eof, *fetch_max_bytes, *fetch_sessions,
-        *followers_ms, *handle, *is_active, *is_blocked, *is_limited, *leader, *logs_everything, *loop, *monotonic_ms,
-        *move_to_end, *partition_changed, *popleft, *produce_run, *pwrite, *read_partition, *replicas,
-        *replication_quotas, *request_times, *send, *spend, *throttling, *time, *timeouts, *topics, *traffic,
-        *try_fetch, *unused_data, *wake, *wall_ms;
+        *authorizer, *batch_work, *budget, *buffer_updated, *call_soon, *clock, *decompress, *eof, *fetch_max_bytes,
+        *fetch_sessions, *followers_ms, *get_buffer, *handle, *is_active, *is_blocked, *is_limited, *leader,
+        *logs_everything, *loop, *monotonic_ms, *move_to_end, *partition_changed, *popleft, *produce_run, *pwrite,
+        *read_partition, *replicas, *replication_quotas, *request_times, *send, *shared, *spend, *throttling, *time,
+        *timeouts, *topics, *traffic, *try_fetch, *unused_data, *wake, *wall_ms;
 } BrokerNames;
 extern BrokerNames names;
 

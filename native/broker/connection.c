@@ -100,7 +100,7 @@ static bool waits_only_for(PyObject *connection, PyObject *response) {
 
 static Outcome send_if_only(PyObject *response, PyObject *parts) {
     PyObject *connection = SLOT(response, in_response.connection);
-    if (!Py_IS_TYPE(connection, broker.connection) || !waits_only_for(connection, response)) return DECLINED;
+    if (!PyObject_TypeCheck(connection, broker.connection) || !waits_only_for(connection, response)) return DECLINED;
     set_slot(response, in_response.parts, Py_NewRef(parts));
     if (note_answered(response) < 0) return RAISED;
     if (drop_result(PyObject_CallMethodNoArgs(SLOT(connection, in_kafka_connection.pending), names.popleft)) < 0)

@@ -10,6 +10,9 @@ enum { FETCH_FLEXIBLE_SINCE = 12, FETCH_TOPIC_IDS_SINCE = 13, FETCH_ELEMENTS_MAX
 /* A follower's id and broker epoch, in a tagged field (KIP-903). */
 enum { FETCH_REPLICA_STATE_SINCE = 15, FETCH_REPLICA_STATE_TAG = 1, FETCH_REPLICA_STATE_BYTES = 12 };
 
+/* A response gets copies of small slices, up to a limit. */
+enum { SMALL_SLICE_BYTES = 32 << 10, COPIED_BYTES_MAX = 1 << 20 };
+
 /* `FetchData` */
 enum {
     REQUEST_MAX_WAIT_MS,

@@ -15,28 +15,60 @@ typedef struct {
     PyObject *reader, *context, *request; /* borrowed */
     int version;
     bool is_follower;
-    PyObject *authorized;         /* the resource that the client was last allowed to read */
+    PyObject *authorized;   /* the resource that the client was last allowed to read */
+    PyObject *topic_wanted; /* the `Wanted` whose topic was looked up last */
+    TopicReplicas topic;
     PyObject *now_ms;             /* NULL until it is needed */
     int64_t keepable_descriptors; /* -1 until it is needed */
 } Reading;
 
-/* `find_partition`, for a position that has no replica yet. */
-static Outcome find_partition(Reading *reading, PyObject *position) {
-    PyObject *wanted = SLOT(position, in_position.wanted), *name = FIELD(wanted, WANTED_TOPIC);
-    PyObject *id = FIELD(wanted, WANTED_TOPIC_ID), *replicas = PyObject_GetAttr(reading->context, names.replicas);
-    bool is_by_id = !PyUnicode_GET_LENGTH(name);
-    TopicReplicas topic;
-    Outcome outcome = replicas ? find_topic(replicas, is_by_id ? NULL : name, id, &topic) : RAISED;
+/* Makes the topic of a `Wanted` the current one. Those of one topic in a request share its name and its id. */
+static Outcome enter_topic(Reading *reading, PyObject *wanted) {
+    PyObject *name = FIELD(wanted, WANTED_TOPIC), *id = FIELD(wanted, WANTED_TOPIC_ID), *last = reading->topic_wanted;
+    if (reading->topic.name && name == FIELD(last, WANTED_TOPIC) && id == FIELD(last, WANTED_TOPIC_ID)) return HANDLED;
+    release_topic(&reading->topic);
+    Py_XSETREF(reading->topic_wanted, Py_NewRef(wanted));
+    PyObject *replicas = PyObject_GetAttr(reading->context, names.replicas);
+    Outcome outcome =
+        replicas ? find_topic(replicas, PyUnicode_GET_LENGTH(name) ? name : NULL, id, &reading->topic) : RAISED;
     Py_XDECREF(replicas);
-    if (outcome != HANDLED) return outcome;
-    PyObject *partition = PyDict_GetItemWithError(topic.partitions, FIELD(wanted, WANTED_PARTITION));
-    if (partition &&
-        (!is_by_id || spans_equal(span_of_bytes(id), span_of_bytes(SLOT(partition, in_partition.topic_id)))))
-        set_slot(position, in_position.partition, Py_NewRef(partition));
-    else
-        outcome = PyErr_Occurred() ? RAISED : DECLINED;
-    release_topic(&topic);
     return outcome;
+}
+
+/* `find_partition`, for a position that has no replica yet. `*partition` is borrowed. */
+static Outcome find_partition(Reading *reading, PyObject *position, PyObject **partition) {
+    PyObject *wanted = SLOT(position, in_position.wanted);
+    Outcome outcome = enter_topic(reading, wanted);
+    if (outcome != HANDLED) return outcome;
+    *partition = PyDict_GetItemWithError(reading->topic.partitions, FIELD(wanted, WANTED_PARTITION));
+    return *partition ? HANDLED : PyErr_Occurred() ? RAISED : DECLINED;
+}
+
+static Outcome attach_partition(Reading *reading, PyObject *position) {
+    PyObject *wanted = SLOT(position, in_position.wanted), *partition;
+    Outcome outcome = find_partition(reading, position, &partition);
+    if (outcome != HANDLED) return outcome;
+    if (!PyUnicode_GET_LENGTH(FIELD(wanted, WANTED_TOPIC)) &&
+        !spans_equal(span_of_bytes(FIELD(wanted, WANTED_TOPIC_ID)),
+                     span_of_bytes(SLOT(partition, in_partition.topic_id))))
+        return DECLINED;
+    set_slot(position, in_position.partition, Py_NewRef(partition));
+    return HANDLED;
+}
+
+/* Prepares for the positions of a list from one on. Returns -1 with an exception. */
+static int prefetch(Reading *reading, PyObject *positions, Py_ssize_t first) {
+    PyObject *partitions[PREFETCHED_MAX], **next = &PyList_GET_ITEM(positions, first);
+    int count = (int)Py_MIN(PREFETCHED_MAX, PyList_GET_SIZE(positions) - first), known = 0;
+    prefetch_positions(next, count);
+    for (int i = 0; i < count; i++) {
+        partitions[known] = SLOT(next[i], in_position.partition);
+        Outcome outcome = partitions[known] == Py_None ? find_partition(reading, next[i], &partitions[known]) : HANDLED;
+        if (outcome == RAISED) return -1;
+        known += outcome == HANDLED;
+    }
+    prefetch_logs(partitions, known);
+    return 0;
 }
 
 static Outcome check_authorized(Reading *reading, PyObject *partition) {
@@ -154,6 +186,8 @@ static int count_records(Reading *reading, PyObject *records) {
     PyObject *reader = reading->reader;
     int64_t size = int_field(records, SLICE_SIZE);
     if (add_to(reader, in_fetch_reader.size, size) < 0 || add_to(reader, in_fetch_reader.left, -size) < 0) return -1;
+    /* Such records are copied into the response, from a file that is open anyway. */
+    if (size <= SMALL_SLICE_BYTES && int_in(reader, in_fetch_reader.size) <= COPIED_BYTES_MAX) return 0;
     if (reading->keepable_descriptors < 0) {
         PyObject *limit = PyObject_CallNoArgs(broker.keepable_descriptors);
         if (!limit) return -1;
@@ -182,7 +216,7 @@ static Outcome read_replica(Reading *reading, PyObject *position, PyObject *part
 
 static int read_position(Reading *reading, PyObject *position) {
     bool is_new = SLOT(position, in_position.partition) == Py_None;
-    Outcome outcome = is_new ? find_partition(reading, position) : HANDLED;
+    Outcome outcome = is_new ? attach_partition(reading, position) : HANDLED;
     if (outcome == HANDLED) {
         PyObject *partition = Py_NewRef(SLOT(position, in_position.partition));
         outcome = read_replica(reading, position, partition);
@@ -191,7 +225,8 @@ static int read_position(Reading *reading, PyObject *position) {
     if (outcome != DECLINED) return outcome == RAISED ? -1 : 0;
     /* A client without an ACL must not watch the partition. */
     if (is_new) set_slot(position, in_position.partition, Py_NewRef(Py_None));
-    reading->keepable_descriptors = -1; /* Python may open a file. */
+    reading->keepable_descriptors = -1; /* Python may open a file, or remove a topic. */
+    release_topic(&reading->topic);
     return drop_result(PyObject_CallMethodOneArg(reading->reader, names.read_partition, position));
 }
 
@@ -227,11 +262,11 @@ int read_positions(PyObject *reader, PyObject *positions) {
     };
     int status = 0;
     for (Py_ssize_t i = 0; !status && i < PyList_GET_SIZE(positions); i++) {
-        if (i % PREFETCHED_MAX == 0)
-            prefetch_for_read(&PyList_GET_ITEM(positions, i),
-                              (int)Py_MIN(PREFETCHED_MAX, PyList_GET_SIZE(positions) - i));
-        status = read_position(&reading, PyList_GET_ITEM(positions, i));
+        if (i % PREFETCHED_MAX == 0) status = prefetch(&reading, positions, i);
+        if (!status) status = read_position(&reading, PyList_GET_ITEM(positions, i));
     }
+    release_topic(&reading.topic);
+    Py_XDECREF(reading.topic_wanted);
     Py_XDECREF(reading.authorized);
     Py_XDECREF(reading.now_ms);
     return status;

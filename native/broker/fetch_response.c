@@ -14,8 +14,6 @@ enum {
     PREFERRED_REPLICA_SINCE = 11,
     DIVERGING_EPOCH_TAG = 0,
     DIVERGING_EPOCH_BYTES = 13,
-    SMALL_SLICE_BYTES = 32 << 10,
-    COPIED_BYTES_MAX = 1 << 20,
 };
 
 typedef struct {

@@ -68,25 +68,57 @@ static Py_ssize_t handle_all(PyObject *connection, PyObject *data, const uint8_t
     return position;
 }
 
-static PyObject *handle_frames(PyObject *module, PyObject *const *args, Py_ssize_t count) {
-    (void)module;
+static PyObject *shared_buffer(PyObject *connection) {
+    return PyObject_GetAttr(SLOT(connection, in_kafka_connection.buffers), names.shared);
+}
+
+/* Returns -1 with an exception. */
+static int handle_received(PyObject *connection, PyObject *data, PyObject *count) {
     Py_ssize_t position, end;
-    Py_buffer data;
-    if (!has_arguments("handle_frames", count, 4) || get_received(args + 1, PyBUF_SIMPLE, &data, &position, &end) < 0)
-        return NULL;
-    PyObject *connection = args[0];
+    Py_buffer bytes;
+    PyObject *zero = INT(0);
+    int status = get_received((PyObject *[]){data, zero, count}, PyBUF_SIMPLE, &bytes, &position, &end);
+    Py_DECREF(zero);
+    if (status < 0) return -1;
+    set_flag(connection, in_kafka_connection.was_active, true);
     set_flag(connection, in_kafka_connection.is_handling, true);
-    position = handle_all(connection, args[1], data.buf, position, end);
+    position = handle_all(connection, data, bytes.buf, position, end);
     set_flag(connection, in_kafka_connection.is_handling, false);
-    PyBuffer_Release(&data);
-    if (position == end && !is_set(connection, in_kafka_connection.is_closed) && flush_responses(connection) < 0)
-        return NULL;
-    return position < 0 ? NULL : INT(position);
+    PyBuffer_Release(&bytes);
+    if (position < 0) return -1;
+    if (position < end)
+        return drop_result(PyObject_CallMethod(connection, "_handle_frames", "Onn", data, position, end));
+    return is_set(connection, in_kafka_connection.is_closed) ? 0 : flush_responses(connection);
+}
+
+static PyObject *call_in_python(PyObject *connection, PyObject *method, PyObject *argument) {
+    return PyObject_CallMethodObjArgs((PyObject *)broker.connection, method, connection, argument, NULL);
+}
+
+static PyObject *get_buffer(PyObject *connection, PyObject *size_hint) {
+    bool has_own = SLOT(connection, in_kafka_connection.own) != Py_None;
+    return has_own ? call_in_python(connection, names.get_buffer, size_hint) : shared_buffer(connection);
+}
+
+static PyObject *buffer_updated(PyObject *connection, PyObject *count) {
+    if (SLOT(connection, in_kafka_connection.own) != Py_None)
+        return call_in_python(connection, names.buffer_updated, count);
+    PyObject *data = shared_buffer(connection);
+    int status = data ? handle_received(connection, data, count) : -1;
+    Py_XDECREF(data);
+    return status < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+static PyObject *connection_methods(PyObject *module, PyObject *unused) {
+    (void)module, (void)unused;
+    static PyMethodDef getting = {"get_buffer", get_buffer, METH_O},
+                       updating = {"buffer_updated", buffer_updated, METH_O};
+    return TUPLE(PyDescr_NewMethod(broker.connection, &getting), PyDescr_NewMethod(broker.connection, &updating));
 }
 
 static PyMethodDef methods[] = {
-    {"handle_frames", FASTCALL(handle_frames),
-     "handle_frames(connection, data, position, end): the position from which Python has to handle them."},
+    {"connection_methods", connection_methods, METH_NOARGS,
+     "get_buffer and buffer_updated for a subclass of Connection."},
     {NULL},
 };
 

@@ -38,8 +38,7 @@ static PyObject *log_of(PyObject *partition) { return SLOT(partition, in_partiti
 
 static PyObject *producers_of(PyObject *partition) { return SLOT(log_of(partition), in_log.producers); }
 
-/* What both appends and reads need. */
-static void load_logs(PyObject **partitions, int count) {
+void prefetch_logs(PyObject **partitions, int count) {
     EACH(partition, partitions, count) load_lines(partition);
     EACH(partition, partitions, count) {
         load_lines(log_of(partition));
@@ -96,23 +95,18 @@ static void load_producers(PyObject **partitions, int count, PyObject *id) {
 }
 
 void prefetch_for_append(PyObject **partitions, int count, int64_t producer_id) {
-    load_logs(partitions, count);
+    prefetch_logs(partitions, count);
     load_active_segments(partitions, count);
     PyObject *id = producer_id >= 0 ? INT(producer_id) : NULL;
     if (id) load_producers(partitions, count, id);
     Py_XDECREF(id);
 }
 
-void prefetch_for_read(PyObject **positions, int count) {
-    PyObject *partitions[PREFETCHED_MAX];
-    int known = 0;
+void prefetch_positions(PyObject **positions, int count) {
     EACH(position, positions, count) load_lines(position);
     EACH(position, positions, count) load_slots(position);
     EACH(position, positions, count) {
         load_items(SLOT(position, in_position.wanted));
         load_items(SLOT(position, in_position.known));
-        if (SLOT(position, in_position.partition) != Py_None)
-            partitions[known++] = SLOT(position, in_position.partition);
     }
-    load_logs(partitions, known);
 }

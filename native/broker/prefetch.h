@@ -10,10 +10,13 @@
 
 enum { PREFETCHED_MAX = 32 }; /* partitions in one call */
 
-/* For appends. `producer_id` may be negative. */
+/* The offsets and watchers of partitions. */
+void prefetch_logs(PyObject **partitions, int count);
+
+/* Also their active segments, and the state of a producer. `producer_id` may be negative. */
 void prefetch_for_append(PyObject **partitions, int count, int64_t producer_id);
 
-/* For reads at the `Position` objects of a fetch session. */
-void prefetch_for_read(PyObject **positions, int count);
+/* The `Position` objects of a fetch session. */
+void prefetch_positions(PyObject **positions, int count);
 
 #endif

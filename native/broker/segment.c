@@ -15,7 +15,7 @@ enum {
 /* Fields of `LargestTimestamp`, and of an entry of the time index. */
 enum { TIMESTAMP, OFFSET };
 
-/* `OpenFiles.used` */
+/* `OpenFiles.used`. Once for each index entry is often enough to keep a busy file open. */
 static int mark_used(PyObject *segment) {
     PyObject *files = SLOT(segment, in_segment.files);
     if (SLOT(files, in_files.newest) == segment) return 0;
@@ -77,7 +77,6 @@ static Outcome write_through(PyObject *filesystem, int descriptor, const uint8_t
 }
 
 Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
-    if (mark_used(segment) < 0) return RAISED;
     PyObject *filesystem = SLOT(segment, in_segment.filesystem);
     int descriptor = (int)int_in(SLOT(segment, in_segment.file), in_file.descriptor);
     int64_t position = int_in(segment, in_segment.size);
@@ -141,7 +140,7 @@ int note_in_segment(PyObject *log, PyObject *segment, const RecordBatch *batch) 
     }
     int64_t unindexed_bytes = int_in(segment, in_segment.unindexed_bytes);
     if (unindexed_bytes > int_in(SLOT(log, in_log.config), in_config.index_interval_bytes)) {
-        if (add_index_entries(segment, last_offset, position) < 0) return -1;
+        if (add_index_entries(segment, last_offset, position) < 0 || mark_used(segment) < 0) return -1;
         unindexed_bytes = 0;
     }
     return set_number(segment, in_segment.unindexed_bytes, unindexed_bytes + batch->size);
@@ -166,8 +165,7 @@ Outcome read_tail(PyObject *log, PyObject *offset, int64_t max_bytes, int64_t up
     int64_t size = int_of(end) - int_of(start);
     if (file == Py_None || size <= 0 || size > max_bytes) return DECLINED;
     if (!(*slice = NAMED_TUPLE(broker.slice, Py_NewRef(file), Py_NewRef(start), INT(size)))) return RAISED;
-    if (mark_used(segment) < 0 ||
-        (is_to_end && remember_position(segment, SLOT(segment, in_segment.next_offset), end) < 0)) {
+    if (is_to_end && remember_position(segment, SLOT(segment, in_segment.next_offset), end) < 0) {
         Py_CLEAR(*slice);
         return RAISED;
     }

@@ -153,7 +153,7 @@ class Client:
 
     def __init__(self, server: Server, principal: str = "User:alice") -> None:
         self.server = server
-        self.connection: Any = Connection(server, "PLAINTEXT")
+        self.connection: Any = connection.make_connection(server, "PLAINTEXT")
         self.connection.principal = principal
         self.connection._loop = server.broker.loop
         lose = partial(server.broker.loop.call_soon, self.connection.connection_lost, None)

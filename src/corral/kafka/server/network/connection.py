@@ -228,10 +228,7 @@ class Connection(asyncio.BufferedProtocol):
         """See asyncio.BufferedProtocol."""
         self.was_active = True
         if self._own is None:
-            data = self._buffers.shared
-            position = 0 if _native is None else _native.handle_frames(self, data, 0, nbytes)
-            if position < nbytes:
-                self._handle_frames(data, position, nbytes)
+            self._handle_frames(self._buffers.shared, 0, nbytes)
         else:
             self._end += nbytes
             if self._end >= self._frame_end:
@@ -435,7 +432,18 @@ class Connection(asyncio.BufferedProtocol):
         self._output.send(parts)
 
 
+def make_connection(service: Service, listener: str) -> Connection:
+    """The protocol for a new client."""
+    return (Connection if _native is None else _NativeConnection)(service, listener)
+
+
 _native: Final = NATIVE
 """See ``native/broker/connection.c`` and ``frames.c``."""
 if _native is not None:
     _native.use_broker_objects(Connection=Connection, PendingResponse=PendingResponse, SocketOutput=SocketOutput)
+
+    class _NativeConnection(Connection):
+        """Runs no Python code for a usual request. After a wait, even a few lines of it cost many cache misses."""
+
+        __slots__ = ()
+        get_buffer, buffer_updated = _native.connection_methods()

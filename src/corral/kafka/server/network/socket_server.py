@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.metadata.znodes import Endpoint
@@ -19,6 +20,7 @@ from corral.kafka.server.network.connection import (
     PendingResponse,
     ProduceRun,
     TryFetch,
+    make_connection,
     never_fetch,
     never_produce,
 )
@@ -121,7 +123,7 @@ class SocketServer:
         self._dispatcher = dispatcher
         self._on_disconnect = on_disconnect
         for name, listener in self._listeners.items():
-            await listener.serve(lambda name=name: Connection(self, name), self._handshakes(name))  # type: ignore[misc]
+            await listener.serve(partial(make_connection, self, name), self._handshakes(name))
 
     def intercept(self, dispatch: Handle, wants_produce: Callable[[], bool]) -> None:
         """Pass requests to ``dispatch`` instead of the dispatcher; all Produce requests only while it wants them."""

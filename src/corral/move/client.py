@@ -8,7 +8,7 @@ from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import TIMEOUT_S, KafkaClient
 from corral.kafka.client.errors import UnavailableError
-from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
+from corral.kafka.protocol.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -29,29 +29,28 @@ class MoveClient(KafkaClient):
         self.client_id = CLIENT_ID
         self.address = properties.bootstrap_servers
 
-    async def leader_id(self, partition: PartitionKey) -> int:
+    async def leader_id(self, partition: TopicPartition) -> int:
         """The leader of a partition in the cached metadata."""
-        (leader,) = (await self.leaders([TopicPartition(*partition)])).values()
+        (leader,) = (await self.leaders([partition])).values()
         if not isinstance(leader, int):
-            raise UnavailableError(f"{partition[0]}-{partition[1]} has no leader at {self.address}")
+            raise UnavailableError(f"{partition} has no leader at {self.address}")
         return leader
 
-    async def current_leaders(self, partitions: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
+    async def current_leaders(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """The leaders in new metadata. A partition without one is left out."""
         self.invalidate()
-        leaders = await self.leaders([TopicPartition(*partition) for partition in partitions])
+        leaders = await self.leaders(list(partitions))
         return {partition: leader for partition, leader in leaders.items() if isinstance(leader, int)}
 
-    async def offsets(self, partitions: Iterable[PartitionKey], timestamp: int) -> dict[PartitionKey, int]:
+    async def offsets(self, partitions: Iterable[TopicPartition], timestamp: int) -> dict[TopicPartition, int]:
         """The offsets at ``EARLIEST``, ``LATEST`` or a time, in one attempt; -1 if no record matches."""
         self.invalidate()
-        wanted = [TopicPartition(*partition) for partition in partitions]
-        offsets, errors = (await list_offsets(self, wanted, timestamp, retry_s=0)).split()
+        offsets, errors = (await list_offsets(self, partitions, timestamp, retry_s=0)).split()
         for partition, error in errors.items():
             raise UnavailableError(f"{partition} at {self.address}: {error}")
-        return dict(offsets.items())
+        return offsets
 
-    async def offset(self, partition: PartitionKey, timestamp: int) -> int:
+    async def offset(self, partition: TopicPartition, timestamp: int) -> int:
         """As :meth:`offsets`, for one partition."""
         return (await self.offsets([partition], timestamp))[partition]
 

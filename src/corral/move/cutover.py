@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.group_offsets import Group
 
 
@@ -30,7 +30,7 @@ class NotYetError(Exception):
 class Step(NamedTuple):
     """Where a group goes on in one partition."""
 
-    place: PartitionKey
+    place: TopicPartition
     before: int
     """Its offset in the cluster that it leaves."""
     after: int
@@ -94,7 +94,7 @@ class Cutover:
         for place, offset in sorted(group.offsets.items()):
             if place not in ends:
                 raise NotYetError(
-                    f"{self.entering.bootstrap_servers} lacks {place[0]}-{place[1]}, which {name} reads:"
+                    f"{self.entering.bootstrap_servers} lacks {place}, which {name} reads:"
                     " copy it, or leave the topic out with --topic"
                 )
             step = left.get(place)
@@ -104,7 +104,7 @@ class Cutover:
     def _step(
         self,
         group: str,
-        place: PartitionKey,
+        place: TopicPartition,
         offset: int,
         ends: tuple[int, int],
         forth: OffsetMap | None,
@@ -116,17 +116,17 @@ class Cutover:
             return self._find_own(self.entering, place, max(start, first), stop, forth)
 
         if forth is None and back is None:
-            raise NotYetError(f"{place[0]}-{place[1]} was not copied yet")
+            raise NotYetError(f"{place} was not copied yet")
         try:
             found = resume(offset, forth, back, find_own)
         except NotCopiedError:
             raise NotYetError(
-                f"{group} has read more of {place[0]}-{place[1]} than was copied: wait until `status` shows no lag"
+                f"{group} has read more of {place} than was copied: wait until `status` shows no lag"
             ) from None
         return Step(place, offset, min(max(found, first), max(end, first)), max(0, first - found))
 
     def _find_own(
-        self, endpoint: ClientProperties, place: PartitionKey, start: int, stop: int, copies: OffsetMap | None
+        self, endpoint: ClientProperties, place: TopicPartition, start: int, stop: int, copies: OffsetMap | None
     ) -> int | None:
         """The first record of a range that is not a copy."""
         copies = copies or OffsetMap()
@@ -135,9 +135,9 @@ class Cutover:
     def _check_left_behind(
         self,
         group: Group,
-        ends: Mapping[PartitionKey, tuple[int, int]],
-        forth: Mapping[PartitionKey, OffsetMap],
-        back: Mapping[PartitionKey, OffsetMap],
+        ends: Mapping[TopicPartition, tuple[int, int]],
+        forth: Mapping[TopicPartition, OffsetMap],
+        back: Mapping[TopicPartition, OffsetMap],
     ) -> None:
         """Raise NotYetError if the group has not read records that were only written to the new cluster."""
         for place, offset in group.offsets.items():
@@ -148,7 +148,7 @@ class Cutover:
             for start, stop in (*known.gaps, (known.target_end, end)):
                 if self._find_own(self.leaving, place, max(start, offset, first), stop, known) is not None:
                     raise NotYetError(
-                        f"{group.name} has not read all records of {place[0]}-{place[1]} that were written to"
+                        f"{group.name} has not read all records of {place} that were written to"
                         f" {self.leaving.bootstrap_servers}, and {self.entering.bootstrap_servers} lacks them."
                         f" Copy them back first: corral move run --from {self.leaving.bootstrap_servers}"
                         f" --to {self.entering.bootstrap_servers};"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.protocol.partitions import TopicPartition
 
 
 class MoveError(Exception):
@@ -12,7 +12,7 @@ class MoveError(Exception):
 class PartitionError(MoveError):
     """As MoveError, but only for one partition."""
 
-    def __init__(self, place: PartitionKey, reason: str) -> None:
-        super().__init__(f"{place[0]}-{place[1]}: {reason}")
+    def __init__(self, place: TopicPartition, reason: str) -> None:
+        super().__init__(f"{place}: {reason}")
         self.place = place
         self.reason = reason

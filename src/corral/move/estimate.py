@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.cluster import describe_log_dirs, replica_sizes
 from corral.kafka.client.errors import ClientError
-from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import MoveClient
 from corral.move.copy.reading import ReadOptions, reading
 
@@ -32,7 +32,7 @@ class Estimate(NamedTuple):
     """As a short trial has read them; 0 if there is nothing to read."""
 
 
-def make_estimate(source: ClientProperties, starts: Mapping[PartitionKey, int]) -> Estimate:
+def make_estimate(source: ClientProperties, starts: Mapping[TopicPartition, int]) -> Estimate:
     """Ask for sizes, and read for a moment from the first offsets on. Raises MoveError."""
 
     async def measure() -> Estimate:
@@ -47,17 +47,16 @@ def make_estimate(source: ClientProperties, starts: Mapping[PartitionKey, int]) 
     return asyncio.run(measure()) if starts else Estimate({}, 0.0)
 
 
-async def _sizes(client: MoveClient, starts: Mapping[PartitionKey, int]) -> dict[str, int]:
+async def _sizes(client: MoveClient, starts: Mapping[TopicPartition, int]) -> dict[str, int]:
     leaders = await client.current_leaders(starts)
-    partitions = [TopicPartition(*partition) for partition in leaders]
-    directories, _ = (await describe_log_dirs(client, set(leaders.values()), partitions)).split()
+    directories, _ = (await describe_log_dirs(client, set(leaders.values()), list(leaders))).split()
     sizes: defaultdict[str, int] = defaultdict(int)
     for partition, by_broker in replica_sizes(directories).items():
         sizes[partition.topic] += by_broker.get(leaders.get(partition, -1), 0)
     return dict(sizes)
 
 
-async def _try_reading(source: ClientProperties, starts: Mapping[PartitionKey, int]) -> float:
+async def _try_reading(source: ClientProperties, starts: Mapping[TopicPartition, int]) -> float:
     loop = asyncio.get_running_loop()
     size = 0
     began_s = loop.time()

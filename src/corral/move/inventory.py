@@ -12,7 +12,7 @@ from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.admin.configs import ConfigResource, ConfigSource, ConfigType, alter_configs, describe_topic_configs
 from corral.kafka.admin.offsets import offset_ranges
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
 from corral.move.errors import MoveError
 from corral.move.topic_settings import is_inherited
@@ -111,7 +111,7 @@ def read_topics(endpoint: ClientProperties, patterns: Iterable[str]) -> dict[str
 
 def read_ends(
     endpoint: ClientProperties, topics: Iterable[Topic], *, committed: bool = True
-) -> dict[PartitionKey, tuple[int, int]]:
+) -> dict[TopicPartition, tuple[int, int]]:
     """The first offset of each partition, and the one after its last record, committed or not."""
     partitions = [TopicPartition(topic.name, index) for topic in topics for index in range(topic.partitions)]
     ranges = with_client(endpoint, lambda client: offset_ranges(client, partitions, read_committed=committed))
@@ -121,7 +121,7 @@ def read_ends(
 
 def read_settled_ends(
     endpoint: ClientProperties, topics: Collection[Topic], wait_s: float
-) -> tuple[dict[PartitionKey, tuple[int, int]], dict[PartitionKey, range]]:
+) -> tuple[dict[TopicPartition, tuple[int, int]], dict[TopicPartition, range]]:
     """As :func:`read_ends` for everything that is written now, after waiting for open transactions.
 
     Also returns the offsets that transactions still hide after the wait. Raises ClientError.
@@ -137,9 +137,9 @@ def read_settled_ends(
         time.sleep(_POLL_S)
 
 
-def describe_open(place: PartitionKey, hidden: range) -> str:
+def describe_open(place: TopicPartition, hidden: range) -> str:
     """A message about offsets that cannot be read yet."""
-    return f"{place[0]}-{place[1]}: an open transaction hides offsets {hidden[0]} to {hidden[-1]}"
+    return f"{place}: an open transaction hides offsets {hidden[0]} to {hidden[-1]}"
 
 
 def create_topics(endpoint: ClientProperties, topics: Mapping[str, NewTopic]) -> None:

@@ -10,11 +10,11 @@ from corral.move.copy.loop_prevention import keeping_moves_from, moves_from
 
 if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
 
 
-async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[PartitionKey, int]:
+async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[TopicPartition, int]:
     """Where the records of this cluster begin that are not copies, in topics that were copied with their offsets.
 
     Raises ClientError, MoveError.
@@ -28,16 +28,16 @@ async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[Pa
 
 def read_opposite(
     source: ClientProperties, target: ClientProperties, *, settled: bool = False
-) -> dict[PartitionKey, OffsetMap]:
+) -> dict[TopicPartition, OffsetMap]:
     """What was copied from the target to the source. For ``settled`` see :func:`fetch_progress`.
 
     Raises ClientError, MoveError.
     """
 
-    async def read(here: MoveClient) -> dict[PartitionKey, OffsetMap]:
+    async def read(here: MoveClient) -> dict[TopicPartition, OffsetMap]:
         async with MoveClient(target) as there:
             other_id = (await there.metadata()).cluster_id
-        maps: dict[PartitionKey, OffsetMap] = {}
+        maps: dict[TopicPartition, OffsetMap] = {}
         for name in sorted(await moves_from(here, other_id)):
             maps |= await fetch_progress(here, name, range(SLOTS), settled=settled)
         return maps

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.inventory import Topic
 
 _DAY_MS: Final = 86_400_000
@@ -25,7 +25,7 @@ class Plan:
     """Topics of the source, and what is to be said about them."""
 
     topics: dict[str, Topic]
-    ends: Mapping[PartitionKey, tuple[int, int]]
+    ends: Mapping[TopicPartition, tuple[int, int]]
     existing: dict[str, Topic]
     """Those of the topics that the target has, as it has them."""
     new: dict[str, NewTopic] = field(default_factory=dict)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
 
 _COUNTED_OFFSETS: Final = 100_000
@@ -74,12 +74,12 @@ class Status:
                 self.topics = ours
 
     @cached_property
-    def _maps(self) -> dict[PartitionKey, OffsetMap]:
+    def _maps(self) -> dict[TopicPartition, OffsetMap]:
         return read_progress(self._target, self._name)
 
     def history(self) -> list[str]:
         """Warnings about what earlier runs have lost or left unfinished."""
-        warnings = [str(loss) for loss in losses_in(self._notes, self._name) if loss.place[0] in self.topics]
+        warnings = [str(loss) for loss in losses_in(self._notes, self._name) if loss.place.topic in self.topics]
         if not self.workers:
             warnings += [
                 f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"
@@ -97,8 +97,8 @@ class Status:
         rows = {topic: TopicStatus() for topic in self.topics}
         behind = {}
         for place, (first, end) in ends.items():
-            row = rows[place[0]]
-            known = None if place[0] in conflicts else self._maps.get(place)
+            row = rows[place.topic]
+            known = None if place.topic in conflicts else self._maps.get(place)
             row.copied += 0 if known is None else len(known)
             behind[place] = range(max(first, 0 if known is None else known.copied_until), end)
             if hidden := range(end, high_watermarks[place][1]):
@@ -109,18 +109,18 @@ class Status:
         small = {place: offsets for place, offsets in behind.items() if 0 < len(offsets) <= _COUNTED_OFFSETS}
         records, rest = asyncio.run(self._count(small)) if small else (Counter(), {})
         for place, offsets in (behind | rest).items():
-            rows[place[0]].lag += records[place] + len(offsets)
-            rows[place[0]].is_exact &= not offsets
+            rows[place.topic].lag += records[place] + len(offsets)
+            rows[place.topic].is_exact &= not offsets
         for worker in self.workers:
             for topic in worker.rates.keys() & rows.keys():
                 rows[topic].rate += worker.rates[topic]
         return rows, sorted(problems)
 
     async def _count(
-        self, offsets: Mapping[PartitionKey, range]
-    ) -> tuple[Counter[PartitionKey], dict[PartitionKey, range]]:
+        self, offsets: Mapping[TopicPartition, range]
+    ) -> tuple[Counter[TopicPartition], dict[TopicPartition, range]]:
         """The records that a run would copy from these offsets, and the offsets that there was no time for."""
-        records: Counter[PartitionKey] = Counter()
+        records: Counter[TopicPartition] = Counter()
         rest = dict(offsets)
         source, target = MoveClient(self._source), MoveClient(self._target)
         try:

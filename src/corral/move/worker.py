@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.plan import Plan
     from corral.move.sharing import Sharing
 
@@ -96,18 +96,18 @@ class Worker:
         """Why a topic cannot continue from its checkpoints."""
         self._obstacles: dict[str, str] = {}
         """Why a topic is not copied now."""
-        self._failures: dict[PartitionKey, str] = {}
+        self._failures: dict[TopicPartition, str] = {}
         """Why a partition is not complete."""
         self._unread: list[str] = []
         """Messages about offsets that this run cannot read."""
         self._is_complete = False
-        self._copied_ends: dict[PartitionKey, int] = {}
+        self._copied_ends: dict[TopicPartition, int] = {}
         """Records of the source that begin here are not copies from the target."""
         self._following = Following(source, target, name, rights=rights, quotas=quotas)
         self._sharing: Sharing = Alone()
-        self._places: dict[int, dict[PartitionKey, int]] = {slot: {} for slot in range(SLOTS)}
+        self._places: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
         """The first offset of each partition, by slot."""
-        self._until: dict[PartitionKey, int] | None = None
+        self._until: dict[TopicPartition, int] | None = None
         self._finished: set[int] = set()
         """Slots with nothing left to copy."""
         self._copier: type[Copier] = Copier
@@ -322,7 +322,7 @@ class Worker:
 
     def _drop(self, topics: Container[str]) -> None:
         self._places = {
-            slot: {place: first for place, first in places.items() if place[0] not in topics}
+            slot: {place: first for place, first in places.items() if place.topic not in topics}
             for slot, places in self._places.items()
         }
         self._tell()
@@ -338,15 +338,15 @@ class Worker:
             raise
 
     def _place(self, plan: Plan) -> None:
-        places: dict[int, dict[PartitionKey, int]] = {slot: {} for slot in range(SLOTS)}
+        places: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
         for place, (first, _) in plan.ends.items():
-            if place[0] not in plan.obstacles:
+            if place.topic not in plan.obstacles:
                 slot = slot_of(*place)
                 # The first offset moves on with retention, which changes nothing for a copier.
                 places[slot][place] = self._places[slot].get(place, max(first, self._copied_ends.get(place, 0)))
         for place, left in list(self.counts.left.items()):
             if place not in plan.ends and self.counts.left.pop(place) > 0:
-                self._unread.append(f"{place[0]}-{place[1]} was deleted at the source with {left} offsets left to copy")
+                self._unread.append(f"{place} was deleted at the source with {left} offsets left to copy")
                 log.error("%s", self._unread[-1])
         self._failures = {place: reason for place, reason in self._failures.items() if place in places[slot_of(*place)]}
         if places != self._places:

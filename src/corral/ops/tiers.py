@@ -21,7 +21,6 @@ from corral.kafka.metadata.znodes import (
     state_path,
     topic_path,
 )
-from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.tiers.contents import TOPIC, StoredTopic, read_names
 from corral.kafka.tiers.stores import open_store
 from corral.ops.broker_metadata import metadata_client
@@ -95,7 +94,7 @@ async def _create(
     topic_id: bytes,
     described: StoredTopic,
     racks: dict[int, str | None],
-    epochs: Mapping[PartitionKey, int],
+    epochs: Mapping[tuple[str, int], int],
 ) -> None:
     """Write the znodes of a topic that has existed for a while: then its leaders look for records in the store."""
     placed = place_replicas(racks, described.partitions, min(described.replicas, len(racks)), Random())

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, cast
 from corral.kafka.controller.topics import TopicError
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import BatchHeader, read_records
 from corral.testing.broker_program import FailingBroker, Failure
 from corral.testing.errors import ServerError
@@ -44,7 +45,7 @@ class GroupInfo:
 
     state: str
     """As Kafka's tools show it, such as ``Stable`` or ``Empty``."""
-    offsets: dict[tuple[str, int], int] = field(default_factory=dict)
+    offsets: dict[TopicPartition, int] = field(default_factory=dict)
     """The committed offsets, by topic and partition."""
 
 
@@ -128,7 +129,8 @@ async def groups(program: BrokerProgram) -> dict[str, GroupInfo]:
     """All groups with their committed offsets, by group id."""
     return {
         group.group_id: GroupInfo(
-            group.state_name, {(topic, partition): each.offset for topic, partition, each in group.offsets}
+            group.state_name,
+            {TopicPartition(topic, partition): each.offset for topic, partition, each in group.offsets},
         )
         for group in sorted(_broker(program).groups.all_groups(), key=lambda each: each.group_id)
     }

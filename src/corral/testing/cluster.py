@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.config import BrokerConfig
 from corral.testing import broker_control, cluster_control, node_program
 from corral.testing.broker_program import BrokerProgram
@@ -278,7 +279,7 @@ class Cluster(Members[BrokerConfig]):
         Raises:
             ServerError: there is no such partition, or it has no leader within half a minute.
         """
-        place = (topic, partition)
+        place = TopicPartition(topic, partition)
         created_until = time.monotonic() + _CREATION_S
 
         def leading(views: Mapping[int, ClusterView]) -> Iterable[int]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.replication.coordinators import coordinator_partition
 from corral.testing.errors import ServerError
 
@@ -22,11 +22,11 @@ class ClusterView:
     """The brokers that are registered."""
     controller: int
     controller_epoch: int
-    partitions: frozenset[PartitionKey]
+    partitions: frozenset[TopicPartition]
     """All partitions that the broker has heard of."""
-    leads: dict[PartitionKey, int]
+    leads: dict[TopicPartition, int]
     """The leader epoch of each partition that this broker leads."""
-    out_of_sync: frozenset[PartitionKey]
+    out_of_sync: frozenset[TopicPartition]
     """Partitions that this broker leads, and of which a replica on a registered broker is not in sync."""
 
 
@@ -42,24 +42,26 @@ async def view(program: BrokerProgram) -> ClusterView:
         brokers=frozenset(metadata.brokers),
         controller=metadata.controller_id,
         controller_epoch=metadata.controller_epoch,
-        partitions=frozenset((name, index) for name, topic in metadata.topics.items() for index in topic.partitions),
-        leads={(each.topic, each.index): each.leader_epoch for each in led},
+        partitions=frozenset(
+            TopicPartition(name, index) for name, topic in metadata.topics.items() for index in topic.partitions
+        ),
+        leads={TopicPartition(each.topic, each.index): each.leader_epoch for each in led},
         out_of_sync=frozenset(
-            (each.topic, each.index)
+            TopicPartition(each.topic, each.index)
             for each in led
             if not metadata.brokers.keys() & set(each.replicas) <= set(each.isr)
         ),
     )
 
 
-async def coordinator_place(program: BrokerProgram, topic: str, key: str) -> tuple[str, int]:
+async def coordinator_place(program: BrokerProgram, topic: str, key: str) -> TopicPartition:
     """The partition whose leader coordinates a group or transactional id. Creates its topic if it is missing."""
     broker = _broker(program)
     if not broker.metadata.partition_count(topic):
         error = await broker.coordinator_topics.create(topic)
         if error:
             raise ServerError(f"there is no coordinator: {error.name}")
-    return topic, coordinator_partition(key, broker.metadata.partition_count(topic))
+    return TopicPartition(topic, coordinator_partition(key, broker.metadata.partition_count(topic)))
 
 
 def _broker(program: BrokerProgram) -> Broker:

@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from corral.kafka.client.properties import ClientProperties
+from corral.kafka.protocol import partitions
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move.checkpoints.topic import write_notes
@@ -149,7 +150,8 @@ def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, polic
 @pytest.mark.parametrize("policy", ["compact", "delete"])
 def test_only_a_compacted_log_may_end_with_offsets_without_batches(brokers, monkeypatch, policy):
     """The broker's responses are changed to claim two more offsets, as after compaction of the last batches."""
-    source, place, decode = endpoint(brokers[0]), (f"tail-{policy}", 0), fetching.decode_fetch
+    source, decode = endpoint(brokers[0]), fetching.decode_fetch
+    place = partitions.TopicPartition(f"tail-{policy}", 0)
     brokers[0].create_topic(place[0], cleanup_policy=policy)
     write(brokers[0], place[0], range(3))
 
@@ -187,7 +189,7 @@ def test_header_names_that_are_not_utf8_pass_unchanged(brokers):
 
     async def send(client):
         batch = build_batch([Record(0, MONTH_AGO_MS, b"k", b"v", (("\udcff", b"1"),))])
-        return await produce(client, ("odd", 0), batch)
+        return await produce(client, partitions.TopicPartition("odd", 0), batch)
 
     async def names(client):
         return [record.headers[0][0] async for _, record in fetching.walk(client, "odd", 0)]
@@ -305,7 +307,9 @@ def test_a_group_loses_only_the_setting_that_the_target_refuses(brokers):
     target = brokers[1]
     target.create_topic("partly")
     settings = {"of.a.later.version": "1", "share.isolation.level": "read_committed"}
-    commit(endpoint(target), Group("partly", "share", {}, settings=settings), {("partly", 0): 0})
+    commit(
+        endpoint(target), Group("partly", "share", {}, settings=settings), {partitions.TopicPartition("partly", 0): 0}
+    )
     stored = partial(settings_of, target, "partly", ConfigResource.Type.GROUP)
     wait_until(lambda: stored()["share.isolation.level"] == "read_committed")
 

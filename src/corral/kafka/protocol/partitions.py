@@ -13,10 +13,10 @@ EARLIEST: Final = -2
 """The timestamp in ListOffsets that stands for the log start offset."""
 
 PartitionKey: TypeAlias = tuple[str, int]
-"""A topic partition that may be a plain pair. A :class:`TopicPartition` is one, too, and has the same hash.
+"""A :class:`TopicPartition` or the equal plain pair. Only for the broker's internals: all tools use the named type.
 
-The broker, the mover and the C extension build such a key for each partition of a request. Building a named tuple calls
-Python code and takes several times as long, so they use plain pairs. Results for callers have :class:`TopicPartition`.
+The broker and the C extension build such a key for each partition of a request. Building a named tuple calls Python
+code and takes several times as long.
 """
 
 

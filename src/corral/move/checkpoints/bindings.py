@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.identity import Identity, fetch_identities
-from corral.kafka.protocol.partitions import EARLIEST, LATEST, PartitionKey
+from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, notes_of, read_notes, write_notes
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
@@ -46,7 +46,7 @@ async def find_conflicts(
     target: MoveClient,
     move: str,
     topics: Collection[str],
-    maps: Mapping[PartitionKey, OffsetMap],
+    maps: Mapping[TopicPartition, OffsetMap],
 ) -> dict[str, str]:
     """A message for each topic of the source whose checkpoints belong to another log. Raises ClientError, MoveError.
 
@@ -65,7 +65,7 @@ async def find_conflicts(
             theirs.get(topic), target.address
         )
     for place, copied in maps.items():
-        topic = place[0]
+        topic = place.topic
         if topic in begun and not reasons[topic] and not all(side.topic_id for side in bindings.get(topic, unknown)):
             keeps_offsets = move in await keeping_moves_from(target, ours[topic].cluster_id)
             reasons[topic] = await _contradiction(source, target, place, copied, keeps_offsets=keeps_offsets)
@@ -78,7 +78,7 @@ async def find_conflicts(
 
 
 async def _contradiction(
-    source: MoveClient, target: MoveClient, place: PartitionKey, copied: OffsetMap, *, keeps_offsets: bool
+    source: MoveClient, target: MoveClient, place: TopicPartition, copied: OffsetMap, *, keeps_offsets: bool
 ) -> str | None:
     """Why the logs cannot be those that a checkpoint was written for; None if they can."""
     # With kept offsets the checkpoint also counts offsets without records, which the target does not get.
@@ -93,14 +93,14 @@ async def _contradiction(
     last = []
     for client, after, least_end in sides:
         if not await client.current_leaders([place]):
-            return f"{client.address} has no leader for partition {place[1]}"
+            return f"{client.address} has no leader for partition {place.partition}"
         first, end = await client.offset(place, EARLIEST), await client.offset(place, LATEST)
         if end < least_end:
-            return f"partition {place[1]} has fewer records at {client.address} than were copied"
+            return f"partition {place.partition} has fewer records at {client.address} than were copied"
         if first < after <= end:
             last += [(record.key, record.value) async for _, record in walk(client, *place, after - 1, after)]
     if len(set(last)) > 1:
-        return f"the last record that was copied of partition {place[1]} differs between the clusters"
+        return f"the last record that was copied of partition {place.partition} differs between the clusters"
     return None
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.checkpoints.topic import create_progress_topic, read_notes, write_notes
 from corral.move.client import with_client
 
@@ -14,20 +15,19 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
 
 
 _GROUP: Final = "group"
 
 
-def read_cutover_offsets(target: ClientProperties, move: str, group: str, *, back: bool) -> dict[PartitionKey, int]:
+def read_cutover_offsets(target: ClientProperties, move: str, group: str, *, back: bool) -> dict[TopicPartition, int]:
     """Where a group was when it left a cluster the last time: the target if ``back``, otherwise the source.
 
     Topics that have gone the other way since then are missing. Raises ClientError, MoveError.
     """
     notes, _ = with_client(target, read_notes)
     return {
-        (key[3], partition): offset
+        TopicPartition(key[3], partition): offset
         for key, note in notes.items()
         if key[:3] == (_GROUP, move, group) and note["back"] == back
         for partition, offset in note["offsets"]
@@ -35,7 +35,7 @@ def read_cutover_offsets(target: ClientProperties, move: str, group: str, *, bac
 
 
 def write_cutover_offsets(
-    target: ClientProperties, move: str, group: str, offsets: Mapping[PartitionKey, int], *, back: bool
+    target: ClientProperties, move: str, group: str, offsets: Mapping[TopicPartition, int], *, back: bool
 ) -> None:
     """Store the offsets with which a group left. Raises ClientError, MoveError."""
     create_progress_topic(target)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.checkpoints.topic import notes_of, write_notes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.client import MoveClient
 
 
@@ -65,12 +65,12 @@ def patterns_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[str]:
 class Loss(NamedTuple):
     """Offsets that the source deleted before they were copied."""
 
-    place: PartitionKey
+    place: TopicPartition
     offsets: range
 
     def __str__(self) -> str:
         span = f"{self.offsets[0]} to {self.offsets[-1]}"
-        return f"{self.place[0]}-{self.place[1]}: the source deleted offsets {span} before they were copied"
+        return f"{self.place}: the source deleted offsets {span} before they were copied"
 
 
 async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:
@@ -83,6 +83,6 @@ async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) ->
 def losses_in(notes: Mapping[tuple[str, ...], Any], move: str) -> list[Loss]:
     """The losses of all runs of a move."""
     return [
-        Loss((topic, int(partition)), range(int(start), stop))
+        Loss(TopicPartition(topic, int(partition)), range(int(start), stop))
         for (topic, partition, start), stop in notes_of(notes, _LOSS, move).items()
     ]

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.errors import BrokerError, UnavailableError
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.ranges import CopiedRange, OffsetMap
 from corral.move.client import MoveClient, with_client
@@ -30,7 +31,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
 
 
 __all__ = [
@@ -103,7 +103,7 @@ async def fetch_entries(client: MoveClient, slots: Iterable[int], *, settled: bo
 
 async def fetch_progress(
     client: MoveClient, move: str, slots: Iterable[int], *, settled: bool = False
-) -> dict[PartitionKey, OffsetMap]:
+) -> dict[TopicPartition, OffsetMap]:
     """The map of each partition that a move has begun to copy. Raises ClientError, MoveError.
 
     A transaction does not become visible in all partitions at once. With ``settled``, the map has every copy that
@@ -112,20 +112,20 @@ async def fetch_progress(
     return maps_of(await fetch_entries(client, slots, settled=settled), move)
 
 
-def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[PartitionKey, OffsetMap]:
+def maps_of(entries: Mapping[bytes, bytes], move: str) -> dict[TopicPartition, OffsetMap]:
     """The map of each partition, from the newest entries."""
-    maps: dict[PartitionKey, OffsetMap] = {}
+    maps: dict[TopicPartition, OffsetMap] = {}
     for key, value in entries.items():
         name, topic, partition, _ = json.loads(key)
         if name == move and value:
             copied_until, *transactions = json.loads(value)
-            found = maps.setdefault((topic, partition), OffsetMap())
+            found = maps.setdefault(TopicPartition(topic, partition), OffsetMap())
             for ranges in transactions or [[]]:
                 found.add([CopiedRange(*each) for each in ranges], copied_until)
     return maps
 
 
-def read_progress(target: ClientProperties, move: str, *, settled: bool = False) -> dict[PartitionKey, OffsetMap]:
+def read_progress(target: ClientProperties, move: str, *, settled: bool = False) -> dict[TopicPartition, OffsetMap]:
     """As :func:`fetch_progress`, for all slots."""
     return with_client(target, lambda client: fetch_progress(client, move, range(SLOTS), settled=settled))
 
@@ -175,6 +175,6 @@ async def write_notes(client: MoveClient, entries: Mapping[tuple[str, ...], Any]
         Record(index, now_ms, json.dumps(key).encode(), json.dumps(value).encode())
         for index, (key, value) in enumerate(entries.items())
     )
-    code = (await produce(client, (PROGRESS_TOPIC, NOTES), batch)).error_code
+    code = (await produce(client, TopicPartition(PROGRESS_TOPIC, NOTES), batch)).error_code
     if code:
         raise UnavailableError(f"cannot write to {PROGRESS_TOPIC}: {BrokerError(code)}")

@@ -11,12 +11,12 @@ import json
 from collections import defaultdict, deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.checkpoints.topic import entry, entry_key
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from corral.kafka.protocol.partitions import PartitionKey
     from corral.move.checkpoints.ranges import CopiedRange
 
 _CHECKPOINT_RANGES: Final = 100
@@ -35,18 +35,18 @@ class CheckpointWriter:
     def __init__(self, move: str, entries: Mapping[bytes, bytes]) -> None:
         """``entries`` are the newest ones of the slot."""
         self._move = move
-        self._checkpoints: defaultdict[PartitionKey, deque[_Checkpoint]] = defaultdict(deque)
-        self._open: dict[PartitionKey, list[Sequence[CopiedRange]]] = {}
+        self._checkpoints: defaultdict[TopicPartition, deque[_Checkpoint]] = defaultdict(deque)
+        self._open: dict[TopicPartition, list[Sequence[CopiedRange]]] = {}
         """The transactions in the newest checkpoint of each partition."""
         self._deleted: list[bytes] = []
         for key, value in entries.items():
             name, topic, partition, first = json.loads(key)
             if name == move and value and first >= 0:
                 target = json.loads(value)[1][0][1]
-                self._checkpoints[topic, partition].append(_Checkpoint(first, target))
+                self._checkpoints[TopicPartition(topic, partition)].append(_Checkpoint(first, target))
 
     def add(
-        self, copied: Mapping[PartitionKey, Sequence[CopiedRange]], positions: Mapping[PartitionKey, int]
+        self, copied: Mapping[TopicPartition, Sequence[CopiedRange]], positions: Mapping[TopicPartition, int]
     ) -> list[tuple[bytes, bytes | None]]:
         """Keys and values that belong to a transaction. ``positions`` say until where each partition was copied."""
         entries: list[tuple[bytes, bytes | None]] = [(key, None) for key in self._deleted]
@@ -64,11 +64,11 @@ class CheckpointWriter:
         return entries
 
     @property
-    def places(self) -> list[PartitionKey]:
+    def places(self) -> list[TopicPartition]:
         """Partitions with checkpoints that can be deleted some day."""
         return [place for place, checkpoints in self._checkpoints.items() if len(checkpoints) > 1]
 
-    def forget(self, source: Mapping[PartitionKey, int], target: Mapping[PartitionKey, int]) -> None:
+    def forget(self, source: Mapping[TopicPartition, int], target: Mapping[TopicPartition, int]) -> None:
         """Delete checkpoints with the next transaction, given the first offsets that each side still has."""
         for place in source.keys() & target.keys():
             kept = self._checkpoints[place]

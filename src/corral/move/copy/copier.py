@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
-from corral.kafka.protocol.partitions import EARLIEST, PartitionKey
+from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.reports import Loss, write_losses
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, fetch_entries, maps_of
@@ -57,7 +57,7 @@ class CopyContext:
     """The id of the source's cluster."""
     loop_prevention: LoopPrevention
     pace: Pace
-    copied_ends: Mapping[PartitionKey, int]
+    copied_ends: Mapping[TopicPartition, int]
     """Below these offsets the source has copies from the target, which must not return."""
     identities: Mapping[str, Identity]
     """The topics of the source that the checkpoints belong to. The worker keeps this and the next two up to date."""
@@ -73,9 +73,9 @@ class Counts:
 
     records: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     bytes: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
-    left: dict[PartitionKey, int] = field(default_factory=dict)
+    left: dict[TopicPartition, int] = field(default_factory=dict)
     """How many offsets of each partition are not at the target yet."""
-    losses: dict[tuple[PartitionKey, int], Loss] = field(default_factory=dict)
+    losses: dict[tuple[TopicPartition, int], Loss] = field(default_factory=dict)
     """By partition and first offset, because a failed transaction finds a loss again."""
 
 
@@ -86,15 +86,15 @@ class Copier:
         self,
         context: CopyContext,
         slot: int,
-        starts: Mapping[PartitionKey, int],
+        starts: Mapping[TopicPartition, int],
         counts: Counts,
         *,
-        until: Mapping[PartitionKey, int] | None = None,
+        until: Mapping[TopicPartition, int] | None = None,
     ) -> None:
         """``starts`` has the first offset of each partition. With ``until`` it ends when it has reached these offsets;
         otherwise it follows."""
         self.starts = dict(starts)
-        self.failed: dict[PartitionKey, MoveError] = {}
+        self.failed: dict[TopicPartition, MoveError] = {}
         """Partitions that cannot be copied now."""
         self.problem: str | None = None
         """Why nothing is copied at the moment."""
@@ -103,9 +103,9 @@ class Copier:
         self._counts = counts
         self._until = until
         self._stopped = asyncio.Event()
-        self._positions: dict[PartitionKey, int] = {}
+        self._positions: dict[TopicPartition, int] = {}
         """The next offset of each partition."""
-        self._noted: set[PartitionKey] = set()
+        self._noted: set[TopicPartition] = set()
         """Partitions with a note of what was copied, which a group needs to move."""
 
     @property
@@ -131,7 +131,7 @@ class Copier:
                     # Without the progress topic, nothing can be copied.
                     raise
                 if isinstance(error, TimeRuleError):
-                    since_s = refused_s.setdefault(error.place[0], time.monotonic())
+                    since_s = refused_s.setdefault(error.place.topic, time.monotonic())
                     if time.monotonic() < since_s + TIMEOUT_S:
                         await asyncio.sleep(_AGAIN_S)
                         continue
@@ -157,7 +157,7 @@ class Copier:
             return
         await self._copy_places(wanted)
 
-    async def _copy_places(self, wanted: Mapping[PartitionKey, int]) -> None:
+    async def _copy_places(self, wanted: Mapping[TopicPartition, int]) -> None:
         context = self._context
         writer = Writer(context.target, f"corral-move-{context.name}-{self._slot}", context.keeps_times)
         notes = MoveClient(context.target)
@@ -222,8 +222,8 @@ class Copier:
         """Copy records in one transaction, together with the progress."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _TRANSACTION_S
-        positions: dict[PartitionKey, int] = {}
-        ends: dict[PartitionKey, int] = {}
+        positions: dict[TopicPartition, int] = {}
+        ends: dict[TopicPartition, int] = {}
         sizes: defaultdict[str, int] = defaultdict(int)
         size = 0
         while chunks:
@@ -244,7 +244,7 @@ class Copier:
         now_ms = time.time_ns() // 1_000_000
         notes = checkpoints.add(copied, positions)
         progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))
-        await writer.write({(PROGRESS_TOPIC, self._slot): [Copied(bytearray(progress), len(notes), ())]})
+        await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): [Copied(bytearray(progress), len(notes), ())]})
         await writer.flush()
         await writer.commit()
         self._positions |= positions

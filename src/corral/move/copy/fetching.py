@@ -22,6 +22,7 @@ from corral.kafka.protocol.messages.data import (
     FetchTopic,
     ListOffsetsRequest,
 )
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import Record, read_records
 from corral.move.client import MoveClient, with_client
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
 
 
 COMMITTED: Final = 1
@@ -70,7 +70,7 @@ class Silence:
         """The last response had no room for the records, so the time until now does not count as a stall."""
         self._excused_s = time.monotonic()
 
-    def check(self, address: str, place: PartitionKey, position: int, end: int, code: int = 0) -> None:
+    def check(self, address: str, place: TopicPartition, position: int, end: int, code: int = 0) -> None:
         """Raise PartitionError if the series has lasted too long. ``code`` is the error of the last response."""
         if time.monotonic() - self._excused_s > STALL_S:
             offsets = f"offsets {position} to {end - 1}" if end > position else f"offsets from {position} on"
@@ -102,15 +102,15 @@ def stable_end(data: FetchPartitionData) -> int:
 
 
 async def _fetch(
-    client: MoveClient, leader: int, place: PartitionKey, offset: int, max_bytes: int = FETCH_BYTES
+    client: MoveClient, leader: int, place: TopicPartition, offset: int, max_bytes: int = FETCH_BYTES
 ) -> FetchPartitionData | None:
     """The response for one partition, without waiting for new records. None: a quota holds this client back."""
-    partition = FetchPartition(partition=place[1], fetch_offset=offset, partition_max_bytes=max_bytes)
+    partition = FetchPartition(partition=place.partition, fetch_offset=offset, partition_max_bytes=max_bytes)
     request = FetchRequest(
         min_bytes=1,
         max_bytes=max_bytes,
         isolation_level=COMMITTED,
-        topics=[FetchTopic(topic=place[0], partitions=[partition])],
+        topics=[FetchTopic(topic=place.topic, partitions=[partition])],
     )
     response = await (await client.broker(leader)).request_decoded(request, decode_fetch)
     if response.error_code:
@@ -122,14 +122,14 @@ async def _fetch(
     return data
 
 
-async def is_compacted_away(client: MoveClient, leader: int, place: PartitionKey, position: int) -> bool:
+async def is_compacted_away(client: MoveClient, leader: int, place: TopicPartition, position: int) -> bool:
     """Whether compaction has removed all records from an offset up to the last stable offset that the caller saw.
 
     The topic must be compacted and have no remote log, and the broker's time index must know no record there. Then the
     broker must repeatedly send an earlier record, and nothing from this offset on. Raises ClientError, MoveError.
     """
-    described, _ = (await describe_topic_configs(client, [place[0]])).split()
-    settings = {key: entry.value or "" for key, entry in described.get(place[0], {}).items()}
+    described, _ = (await describe_topic_configs(client, [place.topic])).split()
+    settings = {key: entry.value or "" for key, entry in described.get(place.topic, {}).items()}
     if "compact" not in settings.get("cleanup.policy", "") or settings.get("remote.storage.enable") == "true":
         return False
     oldest = await client.offset(place, 0)
@@ -154,7 +154,7 @@ async def _leader_of(client: MoveClient, topic: str, partition: int) -> int | No
     leaders = {each.partition_index: each.leader_id for each in described.partitions}
     if described.error_code in _ABSENT or (not described.error_code and leaders and partition not in leaders):
         return None
-    return await client.leader_id((topic, partition))
+    return await client.leader_id(TopicPartition(topic, partition))
 
 
 async def walk(
@@ -165,7 +165,7 @@ async def walk(
     ``settled``: wait for transactions that are not complete yet. A partition that does not exist has no records. Raises
     ClientError, MoveError.
     """
-    place = topic, partition
+    place = TopicPartition(topic, partition)
     leader = await client.retry(lambda: _leader_of(client, topic, partition))
     position = first
     high_watermark = 0
@@ -206,7 +206,7 @@ async def walk(
 
 
 def find_other(
-    endpoint: ClientProperties, place: PartitionKey, first: int, stop: int, is_copy: Callable[[int], bool]
+    endpoint: ClientProperties, place: TopicPartition, first: int, stop: int, is_copy: Callable[[int], bool]
 ) -> int | None:
     """The offset of the first record in a range that is not a copy. Raises ClientError, MoveError."""
 

@@ -16,7 +16,7 @@ from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
-from corral.kafka.protocol.partitions import EARLIEST, PartitionKey
+from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.move.client import MoveClient
 from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
@@ -51,7 +51,7 @@ _REFUSED: Final = {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSA
 class Chunk(NamedTuple):
     """What came next in one partition."""
 
-    place: PartitionKey
+    place: TopicPartition
     batches: Sequence[Copied]
     position: int
     """The next offset."""
@@ -65,7 +65,7 @@ class Chunk(NamedTuple):
 class ReadOptions:
     """Where a reader stops, and how it prepares the batches."""
 
-    until: Mapping[PartitionKey, int] | None = None
+    until: Mapping[TopicPartition, int] | None = None
     """The offset at which to stop in each partition. None: follow."""
     identities: Mapping[str, Identity] = field(default_factory=dict)
     """The topics that the positions belong to. Records of another topic with the same name are refused."""
@@ -78,7 +78,7 @@ class ReadOptions:
 
 @asynccontextmanager
 async def reading(
-    source: ClientProperties, positions: Mapping[PartitionKey, int], options: ReadOptions
+    source: ClientProperties, positions: Mapping[TopicPartition, int], options: ReadOptions
 ) -> AsyncIterator[Reader]:
     """A reader that fetches from these offsets on while the block runs."""
     reader = Reader(source, positions, options)
@@ -93,14 +93,14 @@ async def reading(
 class Reader:
     """Reads partitions, with one request at a time to each broker that leads some of them."""
 
-    def __init__(self, source: ClientProperties, positions: Mapping[PartitionKey, int], options: ReadOptions) -> None:
+    def __init__(self, source: ClientProperties, positions: Mapping[TopicPartition, int], options: ReadOptions) -> None:
         self._client = MoveClient(source)
         self._address = source.bootstrap_servers
         self._positions = dict(positions)
         self._options = options
-        self._ends: dict[PartitionKey, int] = {}
+        self._ends: dict[TopicPartition, int] = {}
         """The last stable offset of each partition that the broker has responded for."""
-        self._silences: dict[PartitionKey, Silence] = {}
+        self._silences: dict[TopicPartition, Silence] = {}
         self._chunks: asyncio.Queue[list[Chunk]] = asyncio.Queue(_ANSWERS_AHEAD)
         self._failure: Exception | None = None
 
@@ -130,11 +130,11 @@ class Reader:
         jobs = []
         try:
             leaders = await self._client.current_leaders(self._positions)
-            by_leader: defaultdict[int, list[PartitionKey]] = defaultdict(list)
+            by_leader: defaultdict[int, list[TopicPartition]] = defaultdict(list)
             for place in self._positions:
                 if place not in leaders:
                     await self._check_identities(None, [place])
-                    raise UnavailableError(f"{place[0]}-{place[1]} has no leader at {self._address}")
+                    raise UnavailableError(f"{place} has no leader at {self._address}")
                 by_leader[leaders[place]].append(place)
             jobs = [asyncio.create_task(self._follow(leader, places)) for leader, places in by_leader.items()]
             await asyncio.gather(*jobs)
@@ -143,14 +143,16 @@ class Reader:
                 job.cancel()
             self._client.close()
 
-    async def _follow(self, leader: int, places: list[PartitionKey]) -> None:
+    async def _follow(self, leader: int, places: list[TopicPartition]) -> None:
         until = self._options.until
         while places:
             answer = await (await self._client.broker(leader)).request_decoded(self._request(places), decode_fetch)
             if answer.error_code:
                 raise UnavailableError(f"{self._address}: {BrokerError(answer.error_code)}")
             results = {
-                (topic.topic, data.partition_index): data for topic in answer.responses for data in topic.partitions
+                TopicPartition(topic.topic, data.partition_index): data
+                for topic in answer.responses
+                for data in topic.partitions
             }
             size = sum(len(data.records or b"") for data in results.values())
             # After the response, so that the records in it are known to be of the right topic.
@@ -170,7 +172,7 @@ class Reader:
             await self._options.pace.spend(size)
             await self._chunks.put(chunks)
 
-    def _request(self, places: Sequence[PartitionKey]) -> FetchRequest:
+    def _request(self, places: Sequence[TopicPartition]) -> FetchRequest:
         # The first response tells the ends, so it must not wait for new records.
         is_first = any(place not in self._ends for place in places)
         return FetchRequest(
@@ -181,33 +183,33 @@ class Reader:
             topics=[
                 # One entry for each partition keeps their order.
                 FetchTopic(
-                    topic=topic,
+                    topic=place.topic,
                     partitions=[
                         FetchPartition(
-                            partition=partition,
-                            fetch_offset=self._positions[topic, partition],
+                            partition=place.partition,
+                            fetch_offset=self._positions[place],
                             partition_max_bytes=_PARTITION_BYTES,
                         )
                     ],
                 )
-                for topic, partition in places
+                for place in places
             ],
         )
 
-    async def _check_identities(self, broker: int | None, places: Sequence[PartitionKey]) -> None:
+    async def _check_identities(self, broker: int | None, places: Sequence[TopicPartition]) -> None:
         """Raise PartitionError if a topic is not the one that the position belongs to."""
         expected = self._options.identities
-        known = [place for place in places if place[0] in expected]
+        known = [place for place in places if place.topic in expected]
         if known:
             identities = await fetch_identities(self._client, (topic for topic, _ in known), broker)
             for place in known:
-                if place[0] not in identities:
+                if place.topic not in identities:
                     # A broker that has just started knows no topic yet.
-                    raise UnavailableError(f"{self._address} does not have the topic {place[0]}")
-                if conflict := expected[place[0]].conflict(identities[place[0]], self._address):
+                    raise UnavailableError(f"{self._address} does not have the topic {place.topic}")
+                if conflict := expected[place.topic].conflict(identities[place.topic], self._address):
                     raise PartitionError(place, conflict)
 
-    async def _take(self, leader: int, place: PartitionKey, data: FetchPartitionData, size: int) -> Chunk | None:
+    async def _take(self, leader: int, place: TopicPartition, data: FetchPartitionData, size: int) -> Chunk | None:
         """Use the response for one partition. None if it says nothing new. ``size`` counts all its partitions."""
         before = self._positions[place]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -219,9 +221,7 @@ class Reader:
         if data.error_code in _REFUSED:
             raise PartitionError(place, f"cannot read from {self._address}: {BrokerError(data.error_code)}")
         if data.error_code:
-            raise UnavailableError(
-                f"cannot read {place[0]}-{place[1]} from {self._address}: {BrokerError(data.error_code)}"
-            )
+            raise UnavailableError(f"cannot read {place} from {self._address}: {BrokerError(data.error_code)}")
         batches = await self._select(place, data) if data.records else ()
         end = stable_end(data)
         if self._options.until is not None:
@@ -234,10 +234,10 @@ class Reader:
         self._ends[place] = end
         return Chunk(place, batches, self._positions[place], data.high_watermark) if is_news else None
 
-    async def _leads(self, broker: int, place: PartitionKey) -> bool:
+    async def _leads(self, broker: int, place: TopicPartition) -> bool:
         return (await self._client.current_leaders([place])).get(place) == broker
 
-    async def _select(self, place: PartitionKey, data: FetchPartitionData) -> Sequence[Copied]:
+    async def _select(self, place: TopicPartition, data: FetchPartitionData) -> Sequence[Copied]:
         """The batches to copy. Moves the position."""
         options, records = self._options, data.records
         assert isinstance(records, bytes)
@@ -252,13 +252,13 @@ class Reader:
                 () if options.loop_prevention is None else options.loop_prevention.producers,
                 keeps_offsets=options.keeps_offsets,
                 stop=None if options.until is None else options.until[place],
-                max_bytes=options.max_bytes.get(place[0], NO_LIMIT),
+                max_bytes=options.max_bytes.get(place.topic, NO_LIMIT),
             )
         except ProtocolError as error:
             raise PartitionError(place, f"cannot read from {self._address}: {error}") from error
         return batches
 
-    async def _bear_silence(self, leader: int, place: PartitionKey, end: int, *, has_room: bool) -> None:
+    async def _bear_silence(self, leader: int, place: TopicPartition, end: int, *, has_room: bool) -> None:
         """The broker has offsets up to ``end``, and has sent nothing of them."""
         position = self._positions[place]
         silence = self._silences.setdefault(place, Silence())
@@ -271,7 +271,7 @@ class Reader:
             # Other partitions have filled the response, so this one has only waited for its turn.
             silence.excuse()
 
-    async def _pass_over_deleted(self, leader: int, place: PartitionKey) -> Chunk:
+    async def _pass_over_deleted(self, leader: int, place: TopicPartition) -> Chunk:
         """The source does not have the next record: it was deleted there, or the whole log was replaced."""
         position = self._positions[place]
         first = await self._client.offset(place, EARLIEST)

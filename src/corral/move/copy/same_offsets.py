@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import BrokerError, UnavailableError
-from corral.kafka.protocol.partitions import LATEST, PartitionKey
+from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.ranges import CopiedRange
 from corral.move.checkpoints.topic import PROGRESS_TOPIC, entry, fetch_progress
@@ -34,7 +34,7 @@ _AGAIN_S: Final = 0.5
 class SameOffsetsCopier(Copier):
     """A copier for topics with the setting ``corral.copied.by``."""
 
-    async def _copy_places(self, wanted: Mapping[PartitionKey, int]) -> None:
+    async def _copy_places(self, wanted: Mapping[TopicPartition, int]) -> None:
         context = self._context
         client = MoveClient(context.target)
         try:
@@ -78,7 +78,7 @@ class SameOffsetsCopier(Copier):
                 )
             )
         progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))
-        await _produce(client, (PROGRESS_TOPIC, self._slot), progress)
+        await _produce(client, TopicPartition(PROGRESS_TOPIC, self._slot), progress)
         for chunk in chunks:
             self._positions[chunk.place] = chunk.position
             self._noted.add(chunk.place)
@@ -89,19 +89,17 @@ class SameOffsetsCopier(Copier):
             stored = await _produce(client, chunk.place, batch.data)
             wanted = batch.sources[0][0]
             if stored > wanted:
-                raise UnavailableError(
-                    f"{chunk.place[0]}-{chunk.place[1]} gives records other offsets: it is not a copy yet"
-                )
-            self._counts.records[chunk.place[0]] += batch.record_count
-            self._counts.bytes[chunk.place[0]] += len(batch.data)
+                raise UnavailableError(f"{chunk.place} gives records other offsets: it is not a copy yet")
+            self._counts.records[chunk.place.topic] += batch.record_count
+            self._counts.bytes[chunk.place.topic] += len(batch.data)
 
 
-async def _produce(client: MoveClient, place: PartitionKey, batch: bytes | bytearray) -> int:
+async def _produce(client: MoveClient, place: TopicPartition, batch: bytes | bytearray) -> int:
     """Write one batch. Returns its first offset. Raises ClientError, MoveError."""
     result = await produce(client, place, batch)
     reason = BrokerError(result.error_code, result.error_message)
     if result.error_code in REFUSED:
         raise PartitionError(place, f"{client.address} refuses records: {reason}")
     if result.error_code:
-        raise UnavailableError(f"cannot write to {place[0]}-{place[1]}: {reason}")
+        raise UnavailableError(f"cannot write to {place}: {reason}")
     return result.base_offset

@@ -25,6 +25,7 @@ from corral.kafka.protocol.messages.transactions import (
     InitProducerIdRequest,
     InitProducerIdResponse,
 )
+from corral.kafka.protocol.partitions import by_topic
 from corral.move.client import MoveClient
 from corral.move.copy.batches import stamp
 from corral.move.errors import MoveError, PartitionError
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.kafka.protocol.schema import Message
     from corral.move.checkpoints.ranges import CopiedRange
     from corral.move.copy.batches import Copied
@@ -82,13 +83,13 @@ class TimeRuleError(PartitionError):
     """A topic replaces or refuses timestamps although its rules are suspended. A broker may not know that yet."""
 
 
-async def produce(client: MoveClient, place: PartitionKey, batch: bytes | bytearray) -> PartitionProduceResponse:
+async def produce(client: MoveClient, place: TopicPartition, batch: bytes | bytearray) -> PartitionProduceResponse:
     """Write one batch without a transaction. The caller checks the result. Raises ClientError, MoveError."""
-    partition = PartitionProduceData(index=place[1], records=memoryview(batch))
+    partition = PartitionProduceData(index=place.partition, records=memoryview(batch))
     request = ProduceRequest(
         acks=_ALL_REPLICAS,
         timeout_ms=int(TIMEOUT_S * 1000),
-        topic_data=[TopicProduceData(name=place[0], partition_data=[partition])],
+        topic_data=[TopicProduceData(name=place.topic, partition_data=[partition])],
     )
     connection = await client.broker(await client.leader_id(place))
     return (await connection.request(request, ProduceResponse)).responses[0].partition_responses[0]
@@ -111,10 +112,10 @@ class Writer:
         self._id = transactional_id
         self.producer_id = -1
         self._epoch = -1
-        self._sequences: defaultdict[PartitionKey, int] = defaultdict(int)
-        self._added: set[PartitionKey] = set()
+        self._sequences: defaultdict[TopicPartition, int] = defaultdict(int)
+        self._added: set[TopicPartition] = set()
         """The partitions of the open transaction."""
-        self._sent: list[asyncio.Task[list[tuple[PartitionKey, CopiedRange]]]] = []
+        self._sent: list[asyncio.Task[list[tuple[TopicPartition, CopiedRange]]]] = []
 
     async def open(self) -> None:
         """End what an earlier writer with this id has left. Raises ClientError, MoveError."""
@@ -129,12 +130,12 @@ class Writer:
         self._client.close()
         self._coordination.close()
 
-    async def write(self, batches: Mapping[PartitionKey, Sequence[Copied]]) -> None:
+    async def write(self, batches: Mapping[TopicPartition, Sequence[Copied]]) -> None:
         """Send batches; :meth:`flush` waits for the responses. Raises ClientError, MoveError, TakenOverError."""
         await self._add(batches.keys() - self._added)
         # A request takes one batch for each partition.
         for turn in range(max(map(len, batches.values()), default=0)):
-            requests: defaultdict[int, list[tuple[PartitionKey, Copied]]] = defaultdict(list)
+            requests: defaultdict[int, list[tuple[TopicPartition, Copied]]] = defaultdict(list)
             for place, found in batches.items():
                 if turn < len(found):
                     requests[await self._client.leader_id(place)].append((place, found[turn]))
@@ -144,10 +145,10 @@ class Writer:
         # Let the requests go out in this order.
         await asyncio.sleep(0)
 
-    def _send(self, leader: BrokerConnection, parts: list[tuple[PartitionKey, Copied]]) -> None:
+    def _send(self, leader: BrokerConnection, parts: list[tuple[TopicPartition, Copied]]) -> None:
         """Send batches to a broker, in several requests if they are large."""
         size = 0
-        request: list[tuple[PartitionKey, Copied]] = []
+        request: list[tuple[TopicPartition, Copied]] = []
         for place, batch in parts:
             if request and size + len(batch.data) > _REQUEST_BYTES:
                 self._sent.append(asyncio.create_task(self._produce(leader, request)))
@@ -160,8 +161,8 @@ class Writer:
         self._sent.append(asyncio.create_task(self._produce(leader, request)))
 
     async def _produce(
-        self, leader: BrokerConnection, parts: list[tuple[PartitionKey, Copied]]
-    ) -> list[tuple[PartitionKey, CopiedRange]]:
+        self, leader: BrokerConnection, parts: list[tuple[TopicPartition, Copied]]
+    ) -> list[tuple[TopicPartition, CopiedRange]]:
         topics: dict[str, TopicProduceData] = {}
         for (topic, partition), batch in parts:
             data = topics.setdefault(topic, TopicProduceData(name=topic))
@@ -174,11 +175,11 @@ class Writer:
         )
         answer = await leader.request(request, ProduceResponse)
         found = {(topic.name, each.index): each for topic in answer.responses for each in topic.partition_responses}
-        copied: list[tuple[PartitionKey, CopiedRange]] = []
+        copied: list[tuple[TopicPartition, CopiedRange]] = []
         for place, batch in parts:
             result = found[place]
             is_replaced = not result.error_code and result.log_append_time_ms >= 0
-            if place[0] in self._keeps_times and (is_replaced or result.error_code == ErrorCode.INVALID_TIMESTAMP):
+            if place.topic in self._keeps_times and (is_replaced or result.error_code == ErrorCode.INVALID_TIMESTAMP):
                 raise TimeRuleError(place, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
             if result.error_code in REFUSED:
                 reason = str(BrokerError(result.error_code, result.error_message))
@@ -189,9 +190,9 @@ class Writer:
             copied.extend((place, each) for each in batch.ranges(result.base_offset))
         return copied
 
-    async def flush(self) -> dict[PartitionKey, list[CopiedRange]]:
+    async def flush(self) -> dict[TopicPartition, list[CopiedRange]]:
         """Wait until all batches are acknowledged. Returns where their records are now."""
-        copied: defaultdict[PartitionKey, list[CopiedRange]] = defaultdict(list)
+        copied: defaultdict[TopicPartition, list[CopiedRange]] = defaultdict(list)
         sent, self._sent = self._sent, []
         try:
             for found in await asyncio.gather(*sent):
@@ -210,13 +211,11 @@ class Writer:
         await self._ask_coordinator(request, EndTxnResponse, lambda response: response.error_code)
         self._added.clear()
 
-    async def _add(self, places: set[PartitionKey]) -> None:
+    async def _add(self, places: set[TopicPartition]) -> None:
         """Make partitions part of the open transaction."""
         if not places:
             return
-        topics: defaultdict[str, list[int]] = defaultdict(list)
-        for topic, partition in sorted(places):
-            topics[topic].append(partition)
+        topics = by_topic(sorted(places))
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._id,
             v3_and_below_producer_id=self.producer_id,

@@ -13,7 +13,7 @@ from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import make_consumer
-from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
 from corral.move.errors import PartitionError
 
@@ -87,7 +87,7 @@ class PlainConsumer:
         self._committed.close()
         self._uncommitted.close()
 
-    def offsets(self, place: PartitionKey) -> tuple[range, range]:
+    def offsets(self, place: TopicPartition) -> tuple[range, range]:
         """The offsets that can be read now, and those that an open transaction still hides after the wait."""
         _, high_watermark = self._watermarks(self._uncommitted, place)
         deadline_s = time.monotonic() + self._wait_s
@@ -101,7 +101,7 @@ class PlainConsumer:
                 return range(first, stable), range(stable, high_watermark)
             time.sleep(_POLL_S)
 
-    def _watermarks(self, consumer: Consumer, place: PartitionKey) -> tuple[int, int]:
+    def _watermarks(self, consumer: Consumer, place: TopicPartition) -> tuple[int, int]:
         import confluent_kafka
 
         watermarks: Any = consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*place), TIMEOUT_S)
@@ -109,7 +109,7 @@ class PlainConsumer:
             raise PartitionError(place, f"{self._endpoint.bootstrap_servers} does not tell the offsets")
         return watermarks[0], watermarks[1]
 
-    def records(self, place: PartitionKey, offsets: range, *, is_compacted: bool) -> Iterator[Consumed]:
+    def records(self, place: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Consumed]:
         """The committed records at these offsets. It ends only when the consumer has reached the last offset."""
         import confluent_kafka
         from confluent_kafka import KafkaError
@@ -146,13 +146,12 @@ class PlainConsumer:
                     place, f"{self._endpoint.bootstrap_servers} does not send offsets {position} to {stop - 1}"
                 )
 
-    def _has_record(self, place: PartitionKey, offsets: range) -> bool:
+    def _has_record(self, place: TopicPartition, offsets: range) -> bool:
         """Whether the broker's time index finds the first or the newest record at these offsets."""
-        partition = TopicPartition(*place)
 
         def offset_of(timestamp: int) -> int:
-            results = with_client(self._endpoint, lambda client: list_offsets(client, [partition], timestamp))
-            return results.complete()[partition]
+            results = with_client(self._endpoint, lambda client: list_offsets(client, [place], timestamp))
+            return results.complete()[place]
 
         if offset_of(0) in offsets:
             return True

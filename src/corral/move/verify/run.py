@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import PartitionError
 from corral.move.inventory import PROGRESS_TOPIC, read_cluster, read_topics
 from corral.move.topic_settings import losses
@@ -50,7 +51,7 @@ def verify_topics(
 def _verify(
     ours: PlainConsumer, theirs: PlainConsumer, topic: Topic, copy: Topic | None, partition: int, *, needs_order: bool
 ) -> Verdict:
-    place = topic.name, partition
+    place = TopicPartition(topic.name, partition)
     offsets, hidden = ours.offsets(place)
     exists = copy is not None and partition < copy.partitions
     copied, hidden_there = theirs.offsets(place) if exists else (range(0), range(0))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
-from corral.kafka.protocol.partitions import EARLIEST, LATEST, PartitionKey
+from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
 from corral.kafka.records.batch import read_records
 from corral.move.client import MoveClient
 from corral.move.copy.batches import stamp
@@ -37,10 +37,10 @@ class Appender:
     So the partition's end offset tells how many records an interrupted restore has written.
     """
 
-    def __init__(self, target: ClientProperties, place: PartitionKey, max_bytes: int) -> None:
+    def __init__(self, target: ClientProperties, place: TopicPartition, max_bytes: int) -> None:
         self._client = MoveClient(target)
         self._place = place
-        self._name = f"{place[0]}-{place[1]} at {target.bootstrap_servers}"
+        self._name = f"{place} at {target.bootstrap_servers}"
         self._max_bytes = max_bytes
         self._producer: InitProducerIdResponse | None = None
         self._sequence = 0

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.tiers.stores import Bucket, Folder, Store, check_location
 
 if TYPE_CHECKING:
@@ -59,15 +59,16 @@ class RecordObject(NamedTuple):
         return f"{_RECORDS}{self.topic}/{self.partition}/{self.offsets.start:020}-{self.offsets.stop:020}.{self.suffix}"
 
 
-def record_objects(names: Iterable[str]) -> defaultdict[PartitionKey, list[RecordObject]]:
+def record_objects(names: Iterable[str]) -> defaultdict[TopicPartition, list[RecordObject]]:
     """The objects of each partition, in the order of their offsets. Raises BackupError."""
-    objects: defaultdict[PartitionKey, list[RecordObject]] = defaultdict(list)
+    objects: defaultdict[TopicPartition, list[RecordObject]] = defaultdict(list)
     for name in sorted(name for name in names if name.startswith(_RECORDS)):
         try:
             _, topic, partition, file = name.split("/")
             span, _, suffix = file.partition(".")
             start, stop = map(int, span.split("-"))
-            objects[topic, int(partition)].append(RecordObject(topic, int(partition), range(start, stop), suffix))
+            key = TopicPartition(topic, int(partition))
+            objects[key].append(RecordObject(*key, range(start, stop), suffix))
         except ValueError:
             raise BackupError(f"{name} does not belong to a backup: remove it") from None
     return objects

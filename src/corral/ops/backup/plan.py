@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.admin.groups import GroupType
 from corral.kafka.admin.identity import Identity, fetch_identities
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
 from corral.move.group_offsets import Group, read_groups
 from corral.move.inventory import read_settled_ends, read_topics
@@ -89,13 +90,15 @@ def _decode_topic(stored: dict[str, Any]) -> Topic:
 
 def _decode_group(name: str, stored: Any, version: int) -> Group:
     if version == 1:
-        return Group(name, GroupType.CLASSIC, {(topic, partition): offset for topic, partition, offset in stored})
+        return Group(
+            name, GroupType.CLASSIC, {TopicPartition(topic, partition): offset for topic, partition, offset in stored}
+        )
     rows = stored["offsets"]
     return Group(
         name,
         stored["kind"],
-        {(topic, partition): offset for topic, partition, offset, _ in rows},
-        {(topic, partition): metadata for topic, partition, _, metadata in rows if metadata},
+        {TopicPartition(topic, partition): offset for topic, partition, offset, _ in rows},
+        {TopicPartition(topic, partition): metadata for topic, partition, _, metadata in rows if metadata},
         stored["settings"],
     )
 
@@ -118,7 +121,7 @@ def make_plan(source: ClientProperties, names: Collection[str], made: str, wait_
             name,
             topic.replicas,
             dict(topic.settings),
-            [ends[name, partition] for partition in range(topic.partitions)],
+            [ends[TopicPartition(name, partition)] for partition in range(topic.partitions)],
             dict(topic.inherited),
             identities.get(name, Identity(None, None)),
             [(place[1], span.start, span.stop) for place, span in hidden.items() if place[0] == name],

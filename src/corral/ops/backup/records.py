@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import cramjam
 
 from corral.kafka.client.errors import ClientError
-from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
@@ -42,7 +42,7 @@ class PartitionSaver:
         self._source = source
         self._archive = archive
         self._topic = topic
-        self._place = topic.name, partition
+        self._place = TopicPartition(topic.name, partition)
         self._advance = advance
         self._start, self._end = topic.partitions[partition]
         """The first offset that no object covers, and the end of the plan."""
@@ -140,7 +140,7 @@ class Contents:
 def inspect_topic(
     archive: Archive,
     topic: Topic,
-    objects: Mapping[PartitionKey, Sequence[RecordObject]],
+    objects: Mapping[TopicPartition, Sequence[RecordObject]],
     settings: Mapping[str, str],
     advance: Callable[[int], None],
     *,
@@ -152,7 +152,7 @@ def inspect_topic(
     """
     contents = Contents()
     for partition, (position, end) in enumerate(topic.partitions):
-        for stored in objects.get((topic.name, partition), ()):
+        for stored in objects.get(TopicPartition(topic.name, partition), ()):
             if stored.offsets.start != position:
                 raise BackupError(f"the backup is damaged: after offset {position} it continues with {stored.name}")
             position = stored.offsets.stop
@@ -164,7 +164,7 @@ def inspect_topic(
             advance(len(stored.offsets))
         if position != end:
             raise BackupError(f"the backup is damaged: {topic.name}-{partition} ends at offset {position}, not {end}")
-    contents.missing += [describe_open((topic.name, row[0]), range(*row[1:])) for row in topic.hidden]
+    contents.missing += [describe_open(TopicPartition(topic.name, row[0]), range(*row[1:])) for row in topic.hidden]
     return contents
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
 from corral.move.group_offsets import commit
 from corral.move.inventory import change_settings, create_topics, read_cluster, read_ends, read_topics
@@ -159,21 +160,21 @@ class TopicRestore:
                 refused.append(str(error))
         return refused
 
-    async def _write_records(self, advance: Callable[[int], None]) -> dict[tuple[str, int], dict[int, int]]:
+    async def _write_records(self, advance: Callable[[int], None]) -> dict[TopicPartition, dict[int, int]]:
         """Returns the new offset for each old one that a group has committed."""
-        committed: defaultdict[tuple[str, int], set[int]] = defaultdict(set)
+        committed: defaultdict[TopicPartition, set[int]] = defaultdict(set)
         for group in self.groups:
             for place, offset in group.offsets.items():
                 committed[place].add(offset)
         turns = asyncio.Semaphore(_PARTITIONS_AT_ONCE)
 
-        async def write(place: tuple[str, int], max_bytes: int) -> dict[int, int]:
+        async def write(place: TopicPartition, max_bytes: int) -> dict[int, int]:
             async with turns:
                 appender = Appender(self._target, place, max_bytes)
                 return await appender.restore(self._archive, self._objects[place], committed[place], advance)
 
         limits = {
-            (topic.saved.name, partition): batch_limit(topic.effective)
+            TopicPartition(topic.saved.name, partition): batch_limit(topic.effective)
             for topic in self.topics
             for partition in range(topic.new.partitions)
         }

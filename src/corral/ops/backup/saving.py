@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.admin.identity import fetch_identities
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
 from corral.ops.backup.archive import COMPLETE, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, make_plan
@@ -82,7 +83,7 @@ class Backup:
         identities = with_client(source, lambda client: fetch_identities(client, (topic.name for topic in plan.topics)))
         for topic in plan.topics:
             is_saved = all(
-                sum(len(stored.offsets) for stored in objects[topic.name, partition]) == end - first
+                sum(len(stored.offsets) for stored in objects[TopicPartition(topic.name, partition)]) == end - first
                 for partition, (first, end) in enumerate(topic.partitions)
             )
             conflict = topic.identity.conflict(identities.get(topic.name), source.bootstrap_servers)
@@ -102,7 +103,7 @@ class Backup:
             for topic in self.plan.topics:
                 for partition in range(len(topic.partitions)):
                     saver = PartitionSaver(source, self._archive, topic, partition, advance)
-                    await saver.save(saved[topic.name, partition])
+                    await saver.save(saved[TopicPartition(topic.name, partition)])
 
         if self._source is not None:
             asyncio.run(save(self._source))

@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from corral import client
-from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.broker import Broker
 from corral.node.member import Member
 from corral.node.node import Node
@@ -204,12 +204,12 @@ class BrokerComputer(Computer[BrokerProgram]):
         return self._config.broker_id
 
     @property
-    def leaders(self) -> dict[PartitionKey, tuple[int, int]]:
+    def leaders(self) -> dict[TopicPartition, tuple[int, int]]:
         """By partition, the leader epoch and the leader that the broker knows."""
         broker = self.program.broker if self.program is not None else None
         if broker is None:
             return {}
-        return {(each.topic, each.index): (each.leader_epoch, each.leader) for each in broker.replicas}
+        return {TopicPartition(each.topic, each.index): (each.leader_epoch, each.leader) for each in broker.replicas}
 
     @property
     def wants_other_isr(self) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.simulation.kafka.computers import BrokerComputer
 from corral.simulation.world.computer import Computer
 from corral.simulation.world.faults import Nemesis
@@ -97,7 +97,7 @@ class BrokerNemesis(Nemesis[Computer[Any]]):
     def _kill_leaders_in_turn(self) -> bool:
         """Kill a leader, and the next one as soon as another replica follows it, which may lead after that."""
         brokers = {each.node_id: each for each in self._computers if isinstance(each, BrokerComputer)}
-        known: dict[PartitionKey, tuple[int, int]] = {}
+        known: dict[TopicPartition, tuple[int, int]] = {}
         for each in brokers.values():
             for partition, role in each.leaders.items():
                 known[partition] = max(role, known.get(partition, role))

@@ -6,11 +6,12 @@ import enum
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, fields, replace
-from typing import Any, Final
+from dataclasses import dataclass, field, fields, replace
+from typing import Any, Final, TypeVar
 
 from corral.system.settings.errors import ConfigError
 
+T = TypeVar("T")
 INT_MAX: Final = 2**31 - 1
 LONG_MAX: Final = 2**63 - 1
 
@@ -45,109 +46,6 @@ class TopicKey:
     type: ConfigType
     default: str
     parse: Callable[[str], Any]
-
-
-@dataclass(frozen=True, slots=True)
-class LogConfig:
-    """The settings of one topic. A field ``retention_ms`` stands for the key ``retention.ms``."""
-
-    cleanup_policy: frozenset[str] = frozenset({"delete"})
-    compression_gzip_level: int = -1
-    compression_lz4_level: int = 9
-    compression_type: str = "producer"
-    compression_zstd_level: int = 3
-    corral_copied_by: str = ""
-    """The only client that may write to the topic, because it is a copy. Its batches keep their offsets."""
-    delete_retention_ms: int = _DAY_MS
-    errors_deadletterqueue_group_enable: bool = False
-    file_delete_delay_ms: int = 60_000
-    flush_messages: int = LONG_MAX
-    flush_ms: int = LONG_MAX
-    follower_replication_throttled_replicas: tuple[str, ...] = ()
-    index_interval_bytes: int = 4096
-    leader_replication_throttled_replicas: tuple[str, ...] = ()
-    local_retention_bytes: int = -2
-    local_retention_ms: int = -2
-    max_compaction_lag_ms: int = LONG_MAX
-    max_message_bytes: int = 1_048_588
-    message_downconversion_enable: bool = True
-    message_format_version: str = "3.0-IV1"
-    message_timestamp_after_max_ms: int = LONG_MAX
-    message_timestamp_before_max_ms: int = LONG_MAX
-    message_timestamp_difference_max_ms: int = LONG_MAX
-    message_timestamp_type: str = "CreateTime"
-    min_cleanable_dirty_ratio: float = 0.5
-    min_compaction_lag_ms: int = 0
-    min_insync_replicas: int = 1
-    preallocate: bool = False
-    remote_copy_lag_bytes: int = -1
-    remote_copy_lag_ms: int = 0
-    remote_log_copy_disable: bool = False
-    remote_log_delete_on_disable: bool = False
-    remote_storage_enable: bool = False
-    retention_bytes: int = -1
-    retention_ms: int = 7 * _DAY_MS
-    segment_bytes: int = 1 << 30
-    segment_index_bytes: int = 10 << 20
-    segment_jitter_ms: int = 0
-    segment_ms: int = 7 * _DAY_MS
-    unclean_leader_election_enable: bool = False
-
-    @classmethod
-    def from_texts(cls, texts: Mapping[str, str], defaults: LogConfig | None = None) -> LogConfig:
-        """Read settings as topics store them, on top of ``defaults``.
-
-        Raises ConfigError, which names the key, for an unknown key and for a value that Kafka does not accept.
-        """
-        values = {}
-        for name, text in texts.items():
-            key = TOPIC_KEYS.get(name)
-            if key is None:
-                raise ConfigError(f"Unknown topic config name: {name}", name)
-            try:
-                values[name.replace(".", "_")] = key.parse(text.strip())
-            except ValueError as error:
-                raise ConfigError(f"Invalid value {text} for configuration {name}: {error}", name) from None
-        config = replace(defaults or cls(), **values)
-        if config.min_compaction_lag_ms > config.max_compaction_lag_ms:
-            raise ConfigError(
-                f"min.compaction.lag.ms ({config.min_compaction_lag_ms}) is larger than "
-                f"max.compaction.lag.ms ({config.max_compaction_lag_ms})",
-                "min.compaction.lag.ms",
-                "max.compaction.lag.ms",
-            )
-        return config
-
-    @property
-    def is_compacted(self) -> bool:
-        return "compact" in self.cleanup_policy
-
-    @property
-    def retention_ms_of_files(self) -> int:
-        """How long segments stay on the broker that are in the store of old segments, too; -1 for ever."""
-        return self.retention_ms if self.local_retention_ms == -2 else self.local_retention_ms
-
-    @property
-    def retention_bytes_of_files(self) -> int:
-        """How much the broker keeps while older segments are in the store; -1 without a limit."""
-        return self.retention_bytes if self.local_retention_bytes == -2 else self.local_retention_bytes
-
-    @property
-    def uses_log_append_time(self) -> bool:
-        return self.message_timestamp_type == "LogAppendTime"
-
-    @property
-    def oldest_timestamp_ms(self) -> int:
-        """How far the timestamp of a record may lie before the broker's time."""
-        # The key "difference" is the older one and counts where the newer one is not set.
-        before, difference = self.message_timestamp_before_max_ms, self.message_timestamp_difference_max_ms
-        return difference if before == LONG_MAX else before
-
-    @property
-    def newest_timestamp_ms(self) -> int:
-        """How far the timestamp of a record may lie after the broker's time."""
-        after, difference = self.message_timestamp_after_max_ms, self.message_timestamp_difference_max_ms
-        return difference if after == LONG_MAX else after
 
 
 def _whole(kind: ConfigType, minimum: int | None = None, maximum: int | None = None) -> Callable[[str], int]:
@@ -225,62 +123,122 @@ def _gzip_level(text: str) -> int:
     return value
 
 
-def _int(minimum: int | None = None, maximum: int | None = None) -> tuple[ConfigType, Callable[[str], Any]]:
-    return ConfigType.INT, _whole(ConfigType.INT, minimum, maximum)
+def _key(default: T, kind: ConfigType, parse: Callable[[str], T]) -> T:
+    """Declare a field of :class:`LogConfig`."""
+    return field(default=default, metadata={"type": kind, "parse": parse})
 
 
-def _long(minimum: int | None = None) -> tuple[ConfigType, Callable[[str], Any]]:
-    return ConfigType.LONG, _whole(ConfigType.LONG, minimum)
+def _int(default: int, minimum: int | None = None, maximum: int | None = None) -> int:
+    return _key(default, ConfigType.INT, _whole(ConfigType.INT, minimum, maximum))
 
 
-_BOOLEAN: Final = (ConfigType.BOOLEAN, _switch)
-_REPLICAS: Final = (ConfigType.LIST, _throttled_replicas)
+def _long(default: int, minimum: int | None = None) -> int:
+    return _key(default, ConfigType.LONG, _whole(ConfigType.LONG, minimum))
 
-_TYPES: Final[Mapping[str, tuple[ConfigType, Callable[[str], Any]]]] = {
-    "cleanup.policy": (ConfigType.LIST, _policy),
-    "compression.gzip.level": (ConfigType.INT, _gzip_level),
-    "compression.lz4.level": _int(1, 17),
-    "compression.type": (
-        ConfigType.STRING,
-        _one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"),
-    ),
-    "compression.zstd.level": _int(-131072, 22),
-    COPIED_BY: (ConfigType.STRING, str),
-    "delete.retention.ms": _long(0),
-    TAKES_DEAD_LETTERS: _BOOLEAN,
-    "file.delete.delay.ms": _long(0),
-    "flush.messages": _long(1),
-    "flush.ms": _long(0),
-    "follower.replication.throttled.replicas": _REPLICAS,
-    "index.interval.bytes": _int(0),
-    "leader.replication.throttled.replicas": _REPLICAS,
-    "local.retention.bytes": _long(-2),
-    "local.retention.ms": _long(-2),
-    "max.compaction.lag.ms": _long(1),
-    "max.message.bytes": _int(0),
-    "message.downconversion.enable": _BOOLEAN,
-    "message.format.version": (ConfigType.STRING, _version),
-    "message.timestamp.after.max.ms": _long(0),
-    "message.timestamp.before.max.ms": _long(0),
-    "message.timestamp.difference.max.ms": _long(0),
-    "message.timestamp.type": (ConfigType.STRING, _one_of("CreateTime", "LogAppendTime")),
-    "min.cleanable.dirty.ratio": (ConfigType.DOUBLE, _ratio),
-    "min.compaction.lag.ms": _long(0),
-    "min.insync.replicas": _int(1),
-    "preallocate": _BOOLEAN,
-    "remote.copy.lag.bytes": _long(-1),
-    "remote.copy.lag.ms": _long(-1),
-    "remote.log.copy.disable": _BOOLEAN,
-    "remote.log.delete.on.disable": _BOOLEAN,
-    "remote.storage.enable": _BOOLEAN,
-    "retention.bytes": _long(),
-    "retention.ms": _long(-1),
-    "segment.bytes": _int(14),
-    "segment.index.bytes": _int(4),
-    "segment.jitter.ms": _long(0),
-    "segment.ms": _long(1),
-    "unclean.leader.election.enable": _BOOLEAN,
-}
+
+@dataclass(frozen=True, slots=True)
+class LogConfig:
+    """The settings of one topic. A field ``retention_ms`` stands for the key ``retention.ms``."""
+
+    cleanup_policy: frozenset[str] = _key(frozenset({"delete"}), ConfigType.LIST, _policy)
+    compression_gzip_level: int = _key(-1, ConfigType.INT, _gzip_level)
+    compression_lz4_level: int = _int(9, minimum=1, maximum=17)
+    compression_type: str = _key(
+        "producer", ConfigType.STRING, _one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
+    )
+    compression_zstd_level: int = _int(3, minimum=-131072, maximum=22)
+    corral_copied_by: str = _key("", ConfigType.STRING, str)
+    """The only client that may write to the topic, because it is a copy. Its batches keep their offsets."""
+    delete_retention_ms: int = _long(_DAY_MS, minimum=0)
+    errors_deadletterqueue_group_enable: bool = _key(False, ConfigType.BOOLEAN, _switch)
+    file_delete_delay_ms: int = _long(60_000, minimum=0)
+    flush_messages: int = _long(LONG_MAX, minimum=1)
+    flush_ms: int = _long(LONG_MAX, minimum=0)
+    follower_replication_throttled_replicas: tuple[str, ...] = _key((), ConfigType.LIST, _throttled_replicas)
+    index_interval_bytes: int = _int(4096, minimum=0)
+    leader_replication_throttled_replicas: tuple[str, ...] = _key((), ConfigType.LIST, _throttled_replicas)
+    local_retention_bytes: int = _long(-2, minimum=-2)
+    local_retention_ms: int = _long(-2, minimum=-2)
+    max_compaction_lag_ms: int = _long(LONG_MAX, minimum=1)
+    max_message_bytes: int = _int(1_048_588, minimum=0)
+    message_downconversion_enable: bool = _key(True, ConfigType.BOOLEAN, _switch)
+    message_format_version: str = _key("3.0-IV1", ConfigType.STRING, _version)
+    message_timestamp_after_max_ms: int = _long(LONG_MAX, minimum=0)
+    message_timestamp_before_max_ms: int = _long(LONG_MAX, minimum=0)
+    message_timestamp_difference_max_ms: int = _long(LONG_MAX, minimum=0)
+    message_timestamp_type: str = _key("CreateTime", ConfigType.STRING, _one_of("CreateTime", "LogAppendTime"))
+    min_cleanable_dirty_ratio: float = _key(0.5, ConfigType.DOUBLE, _ratio)
+    min_compaction_lag_ms: int = _long(0, minimum=0)
+    min_insync_replicas: int = _int(1, minimum=1)
+    preallocate: bool = _key(False, ConfigType.BOOLEAN, _switch)
+    remote_copy_lag_bytes: int = _long(-1, minimum=-1)
+    remote_copy_lag_ms: int = _long(0, minimum=-1)
+    remote_log_copy_disable: bool = _key(False, ConfigType.BOOLEAN, _switch)
+    remote_log_delete_on_disable: bool = _key(False, ConfigType.BOOLEAN, _switch)
+    remote_storage_enable: bool = _key(False, ConfigType.BOOLEAN, _switch)
+    retention_bytes: int = _long(-1)
+    retention_ms: int = _long(7 * _DAY_MS, minimum=-1)
+    segment_bytes: int = _int(1 << 30, minimum=14)
+    segment_index_bytes: int = _int(10 << 20, minimum=4)
+    segment_jitter_ms: int = _long(0, minimum=0)
+    segment_ms: int = _long(7 * _DAY_MS, minimum=1)
+    unclean_leader_election_enable: bool = _key(False, ConfigType.BOOLEAN, _switch)
+
+    @classmethod
+    def from_texts(cls, texts: Mapping[str, str], defaults: LogConfig | None = None) -> LogConfig:
+        """Read settings as topics store them, on top of ``defaults``.
+
+        Raises ConfigError, which names the key, for an unknown key and for a value that Kafka does not accept.
+        """
+        values = {}
+        for name, text in texts.items():
+            key = TOPIC_KEYS.get(name)
+            if key is None:
+                raise ConfigError(f"Unknown topic config name: {name}", name)
+            try:
+                values[name.replace(".", "_")] = key.parse(text.strip())
+            except ValueError as error:
+                raise ConfigError(f"Invalid value {text} for configuration {name}: {error}", name) from None
+        config = replace(defaults or cls(), **values)
+        if config.min_compaction_lag_ms > config.max_compaction_lag_ms:
+            raise ConfigError(
+                f"min.compaction.lag.ms ({config.min_compaction_lag_ms}) is larger than "
+                f"max.compaction.lag.ms ({config.max_compaction_lag_ms})",
+                "min.compaction.lag.ms",
+                "max.compaction.lag.ms",
+            )
+        return config
+
+    @property
+    def is_compacted(self) -> bool:
+        return "compact" in self.cleanup_policy
+
+    @property
+    def retention_ms_of_files(self) -> int:
+        """How long segments stay on the broker that are in the store of old segments, too; -1 for ever."""
+        return self.retention_ms if self.local_retention_ms == -2 else self.local_retention_ms
+
+    @property
+    def retention_bytes_of_files(self) -> int:
+        """How much the broker keeps while older segments are in the store; -1 without a limit."""
+        return self.retention_bytes if self.local_retention_bytes == -2 else self.local_retention_bytes
+
+    @property
+    def uses_log_append_time(self) -> bool:
+        return self.message_timestamp_type == "LogAppendTime"
+
+    @property
+    def oldest_timestamp_ms(self) -> int:
+        """How far the timestamp of a record may lie before the broker's time."""
+        # The key "difference" is the older one and counts where the newer one is not set.
+        before, difference = self.message_timestamp_before_max_ms, self.message_timestamp_difference_max_ms
+        return difference if before == LONG_MAX else before
+
+    @property
+    def newest_timestamp_ms(self) -> int:
+        """How far the timestamp of a record may lie after the broker's time."""
+        after, difference = self.message_timestamp_after_max_ms, self.message_timestamp_difference_max_ms
+        return difference if after == LONG_MAX else after
 
 
 def text_of(value: object) -> str:
@@ -292,15 +250,8 @@ def text_of(value: object) -> str:
     return ",".join(value) if isinstance(value, tuple) else str(value)
 
 
-def _keys() -> dict[str, TopicKey]:
-    defaults = LogConfig()
-    keys = {}
-    for field in fields(LogConfig):
-        name = field.name.replace("_", ".")
-        kind, parse = _TYPES[name]
-        keys[name] = TopicKey(name, kind, text_of(getattr(defaults, field.name)), parse)
-    return keys
-
-
-TOPIC_KEYS: Final[Mapping[str, TopicKey]] = _keys()
+TOPIC_KEYS: Final[Mapping[str, TopicKey]] = {
+    name: TopicKey(name, declared.metadata["type"], text_of(declared.default), declared.metadata["parse"])
+    for name, declared in ((declared.name.replace("_", "."), declared) for declared in fields(LogConfig))
+}
 """All keys of topics, by name."""

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from corral.cli.reporter import TERMINAL
+from corral.cli.servers.broker_options import override_options
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.takeover import Options, take_over
 from corral.system.errors import StorageError
@@ -18,13 +19,7 @@ from corral.system.settings.errors import ConfigError
 @click.option("--dry-run", is_flag=True, help="Only report. This also works while the cluster runs.")
 @click.option("--accept-omissions", is_flag=True, help="Go on although something is not carried over.")
 @click.option("--no-probe", is_flag=True, help="Do not connect to the other controllers to see that they are stopped.")
-@click.option("--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties.")
-@click.option(
-    "--override-env",
-    metavar="KEY=VARIABLE",
-    multiple=True,
-    help="A setting whose value is in an environment variable. Use it for secrets.",
-)
+@override_options
 def takeover(
     properties: tuple[Path, ...],
     dry_run: bool,

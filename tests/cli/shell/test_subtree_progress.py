@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from corral.cli.progress import counting_bar
 from corral.cli.shell.output import Output
-from corral.cli.shell.progress import progress
 from corral.cli.shell.registry import COMMANDS
 from corral.cli.shell.shell import Connecting, Shell
 from corral.cli.shell.subtree.places import counted
@@ -39,7 +39,7 @@ def replace_streams(monkeypatch: pytest.MonkeyPatch) -> tuple[io.StringIO, Termi
 
 def test_results_that_come_meanwhile_go_where_results_go(monkeypatch: pytest.MonkeyPatch) -> None:
     out, err = replace_streams(monkeypatch)
-    with progress(Output(), "counting", 2) as advance:
+    with counting_bar("counting", 2, is_hidden=False) as advance:
         sys.stdout.write("a result\n")
         advance(2)
     assert out.getvalue() == "a result\n"

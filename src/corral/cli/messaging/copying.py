@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import sys
 import time
-from collections import deque
 from contextlib import contextmanager
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from corral.cli.progress import RecentRate, make_bar
 from corral.kafka.admin.cluster import describe_log_dirs, replica_sizes
 
 if TYPE_CHECKING:
@@ -64,20 +64,14 @@ class Rate:
     """The progress of the last minute, as text."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
-        self._seen: deque[tuple[float, int]] = deque()
+        self._rate = RecentRate(_RATE_OVER_S, clock)
 
     def describe(self, copied: Copied) -> str:
         """Bytes, rate and time left."""
         from rich.filesize import decimal
 
-        now = self._clock()
-        self._seen.append((now, copied.done))
-        while len(self._seen) > 2 and self._seen[1][0] <= now - _RATE_OVER_S:
-            self._seen.popleft()
-        since, before = self._seen[0]
+        rate = self._rate.update(copied.done)
         text = f"{decimal(copied.done)} of {decimal(copied.total)}"
-        rate = (copied.done - before) / (now - since) if now > since else 0.0
         if rate <= 0:
             return text
         left = timedelta(seconds=round((copied.total - copied.done) / rate))
@@ -104,11 +98,8 @@ def copying_progress(partitions: int) -> Iterator[Callable[[int, Copied], None]]
 
         yield print_line
         return
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn
 
-    columns = (BarColumn(bar_width=20), TextColumn("{task.description}"))
-    with Progress(*columns, console=Console(file=sys.stderr), transient=True, redirect_stdout=False) as bar:
+    with make_bar() as bar:
         task = bar.add_task(f"0 of {partitions} partitions")
         yield lambda left, copied: bar.update(
             task, description=describe(left, copied), completed=copied.done, total=max(copied.total, 1)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from typing import Any
 
 import click
 
 from corral.cli.files.options import print_json, write_line
+from corral.cli.progress import counting_bar
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print one JSON object for each row.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only print what would happen.")
@@ -73,25 +74,8 @@ topic_hint_option = click.option(
 """For those who know kcat or Kafka's tools."""
 
 
-def _ignore(done: int) -> None:
-    return
-
-
-@contextmanager
 def progress(
     doing: str, total: int | None = None, *, is_alone: bool = False, is_hidden: bool = False
-) -> Iterator[Callable[[int], None]]:
-    """A bar on standard error while the block runs, if that is a terminal and the results go elsewhere.
-
-    The block gets a function that takes how many records more are done. ``is_alone`` means that it prints nothing.
-    """
-    if is_hidden or not sys.stderr.isatty() or (sys.stdout.isatty() and not is_alone):
-        yield _ignore
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
-
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    with Progress(*columns, console=Console(file=sys.stderr), transient=True, redirect_stdout=False) as bar:
-        task = bar.add_task(doing, total=total)
-        yield lambda done: bar.advance(task, done)
+) -> AbstractContextManager[Callable[[int], None]]:
+    """A bar of records, unless they go to the same terminal. ``is_alone`` means that the block prints nothing."""
+    return counting_bar(doing, total, is_hidden=is_hidden or (sys.stdout.isatty() and not is_alone))

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import sys
 import time
-from collections import deque
 from contextlib import contextmanager
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final
+
+from corral.cli.progress import RecentRate, make_bar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -19,21 +20,15 @@ class Speed:
     """Describes the progress of the last seconds."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
-        self._seen: deque[tuple[float, int]] = deque()
+        self._rate = RecentRate(_SPEED_OVER_S, clock)
 
     def describe(self, copied: int, left: int) -> str:
         """What was copied since the start, what is left, and for how long."""
-        now = self._clock()
-        self._seen.append((now, copied))
-        while len(self._seen) > 2 and self._seen[1][0] <= now - _SPEED_OVER_S:
-            self._seen.popleft()
+        speed = self._rate.update(copied)
         text = f"{copied:,} records copied"
         if not left:
             return f"{text}. The target has everything; following until Ctrl-C"
         text += f", {left:,} left"
-        since, before = self._seen[0]
-        speed = (copied - before) / (now - since) if now > since else 0.0
         if speed <= 0:
             return text
         return f"{text}, {speed:,.0f} a second, {timedelta(seconds=round(left / speed))} to go"
@@ -49,12 +44,9 @@ def copying_bar() -> Iterator[Callable[[int, int | None], None] | None]:
     if not sys.stderr.isatty():
         yield None
         return
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn
 
     speed = Speed()
-    columns = (BarColumn(bar_width=20), TextColumn("{task.description}"))
-    with Progress(*columns, console=Console(file=sys.stderr), transient=True, redirect_stdout=False) as bar:
+    with make_bar() as bar:
         task = bar.add_task("comparing both clusters", total=None)
 
         def show(copied: int, left: int | None) -> None:

@@ -9,6 +9,15 @@ import click
 from corral.ops.processes.broker_arguments import DATA_DIR, PORT, ZOOKEEPER_PORT, BrokerArguments
 
 
+def override_options(command: Callable[..., None]) -> Callable[..., None]:
+    """The options that replace settings of a file. The command gets ``overrides`` and ``override_env``."""
+    plain = click.option(
+        "--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties."
+    )
+    secret = "A setting whose value is in an environment variable. Use it for secrets."
+    return plain(click.option("--override-env", metavar="KEY=VARIABLE", multiple=True, help=secret)(command))
+
+
 def broker_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the arguments and options of :class:`BrokerArguments` to a command, which gets them as one value."""
 
@@ -23,13 +32,7 @@ def broker_options(command: Callable[..., None]) -> Callable[..., None]:
         help=f"Port of the coordination service that runs beside the broker.  [default: {ZOOKEEPER_PORT}]",
     )
     @click.option("--console-port", type=click.IntRange(0, 65535), help="Serve the console, a web page, on this port.")
-    @click.option("--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties.")
-    @click.option(
-        "--override-env",
-        metavar="KEY=VARIABLE",
-        multiple=True,
-        help="A setting whose value is in an environment variable. Use it for secrets.",
-    )
+    @override_options
     @functools.wraps(command)
     def with_args(
         properties: Path | None,

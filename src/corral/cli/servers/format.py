@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from corral.cli.servers.broker_options import override_options
 from corral.node.formatting import format_node
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.system.errors import StorageError
@@ -26,13 +27,7 @@ from corral.system.settings.errors import ConfigError
     help="A SCRAM user that a new cluster begins with. Give it to all controllers.",
 )
 @click.option("--ignore-formatted", is_flag=True, help="Skip directories that are formatted already.")
-@click.option("--override", "overrides", metavar="KEY=VALUE", multiple=True, help="A setting of server.properties.")
-@click.option(
-    "--override-env",
-    metavar="KEY=VARIABLE",
-    multiple=True,
-    help="A setting whose value is in an environment variable. Use it for secrets.",
-)
+@override_options
 def format(  # noqa: A001 - the name of the command
     properties: Path,
     cluster_id: str | None,

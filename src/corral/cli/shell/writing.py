@@ -7,11 +7,11 @@ import binascii
 import re
 from typing import TYPE_CHECKING, Final
 
+from corral.cli.progress import counting_bar
 from corral.cli.shell.acls import parse_acl
 from corral.cli.shell.command import DRY_RUN, Command, CommandError, Option, UsageError
 from corral.cli.shell.formats import raw_bytes, stat_lines, stat_object
 from corral.cli.shell.paths import check_path
-from corral.cli.shell.progress import progress
 from corral.cli.shell.sentences import sentence
 from corral.cli.shell.walking import walk
 from corral.client import NULL, OPEN, KeeperError
@@ -129,7 +129,7 @@ async def _delete_all(shell: Shell, arguments: Arguments) -> None:
     batch = arguments.integer("b", _BATCH)
     path = check_path(arguments.operand(0))
     found = []
-    with progress(shell.output, f"finding what is below {path}") as advance:
+    with counting_bar(f"finding what is below {path}", None, is_hidden=shell.output.as_json) as advance:
         async for each in walk(shell.client, path):
             found.append(each)
             advance(1)
@@ -154,7 +154,7 @@ async def _delete_found(shell: Shell, top: str, found: Sequence[str], batch: int
     # In the order of the walk, every znode comes after its parent.
     left = list(found)
     deleted = 0
-    with progress(shell.output, f"deleting {top}", len(found)) as advance:
+    with counting_bar(f"deleting {top}", len(found), is_hidden=shell.output.as_json) as advance:
         while left:
             size = _fitting(left, batch)
             try:

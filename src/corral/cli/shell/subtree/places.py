@@ -6,9 +6,9 @@ import sys
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Final
 
+from corral.cli.progress import counting_bar
 from corral.cli.shell.command import CommandError, Option
 from corral.cli.shell.paths import check_path
-from corral.cli.shell.progress import progress
 from corral.client import ClientClosedError, ConnectionLoss, KeeperError
 from corral.client.addresses import parse_hosts
 from corral.client.errors import ReplyTooLargeError, RequestTooLargeError
@@ -89,7 +89,7 @@ def shown(
     if prints and sys.stdout.isatty():
         yield _not_shown
         return
-    with progress(shell.output, doing, total) as advance:
+    with counting_bar(doing, total, is_hidden=shell.output.as_json) as advance:
         yield advance
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.messages.data import (
@@ -15,6 +16,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
+from corral.kafka.protocol.partitions import LATEST
 
 if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
@@ -24,7 +26,6 @@ if TYPE_CHECKING:
 
 DEBUGGER: Final = -2
 """The id of a replica that does not exist. Followers answer it, too."""
-_LATEST: Final = -1
 _TIMEOUT_S: Final = 5.0
 """A broker that takes longer counts as one without records."""
 
@@ -39,6 +40,32 @@ class LogEnd(NamedTuple):
 
 LogEnds = Mapping[int, LogEnd]
 """By the ids of the brokers."""
+
+
+async def ask_for_ends(
+    ask: Callable[[Message], Awaitable[Message | None]],
+    replica_id: int,
+    topics: Mapping[str, Collection[int]],
+    timeout_s: float,
+) -> dict[PartitionKey, LogEnd]:
+    """Send ListOffsets to a broker. Partitions with errors are left out, and all if it does not respond in time."""
+    wanted = [
+        ListOffsetsTopic(
+            name=name, partitions=[ListOffsetsPartition(partition_index=index, timestamp=LATEST) for index in indexes]
+        )
+        for name, indexes in topics.items()
+    ]
+    try:
+        async with asyncio.timeout(timeout_s):
+            response = await ask(ListOffsetsRequest(replica_id=replica_id, topics=wanted))
+    except TimeoutError:
+        return {}
+    return {
+        (topic.name, row.partition_index): LogEnd(row.leader_epoch, row.offset)
+        for topic in (response.topics if isinstance(response, ListOffsetsResponse) else ())
+        for row in topic.partitions
+        if not row.error_code
+    }
 
 
 async def find_log_ends(
@@ -56,27 +83,8 @@ async def find_log_ends(
     ends: dict[PartitionKey, dict[int, LogEnd]] = {}
 
     async def ask_one(broker: int, topics: Mapping[str, Collection[int]]) -> None:
-        request = ListOffsetsRequest(
-            replica_id=DEBUGGER,
-            topics=[
-                ListOffsetsTopic(
-                    name=name,
-                    partitions=[ListOffsetsPartition(partition_index=index, timestamp=_LATEST) for index in indexes],
-                )
-                for name, indexes in topics.items()
-            ],
-        )
-        try:
-            async with asyncio.timeout(_TIMEOUT_S):
-                answer = await ask(broker, request)
-        except TimeoutError:
-            return
-        if isinstance(answer, ListOffsetsResponse):
-            for topic in answer.topics:
-                for each in topic.partitions:
-                    if not each.error_code:
-                        end = LogEnd(each.leader_epoch, each.offset)
-                        ends.setdefault((topic.name, each.partition_index), {})[broker] = end
+        for key, end in (await ask_for_ends(partial(ask, broker), DEBUGGER, topics, _TIMEOUT_S)).items():
+            ends.setdefault(key, {})[broker] = end
 
     await asyncio.gather(*[ask_one(broker, topics) for broker, topics in by_broker.items()])
     return ends

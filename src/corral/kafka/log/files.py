@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
+
+import google_crc32c
 
 from corral.system.disk.open_files import descriptor_limit, is_reserved, reserve_size
 from corral.system.errors import DiskError, StorageError
@@ -12,7 +14,6 @@ from corral.system.errors import DiskError, StorageError
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from corral.kafka.log.segment import Segment
     from corral.system.disk.filesystem import FileSystem
 
 LOG: Final = ".log"
@@ -26,6 +27,7 @@ SWAP: Final = ".swap"
 
 SEGMENT_FILES: Final = (LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX)
 """The endings of the files that belong to one segment."""
+_CHUNK_BYTES: Final = 1 << 20
 
 _descriptors: Final[set[int]] = set()
 """The descriptors of all :class:`OpenFile` objects. Brokers in one process share the limit, so they share this set."""
@@ -85,6 +87,22 @@ class OpenFile:
             _descriptors.discard(self.descriptor)
             self._filesystem.close(self.descriptor)
 
+    def checksum(self, start: int, end: int) -> int:
+        """The CRC-32C of a range, which is read in pieces."""
+        crc = 0
+        while start < end:
+            data = self.read(start, min(_CHUNK_BYTES, end - start))
+            crc = google_crc32c.extend(crc, data)
+            start += len(data)
+        return crc
+
+
+class _Holder(Protocol):
+    """A segment, as the pool sees it."""
+
+    def file(self) -> OpenFile: ...
+    def release(self) -> None: ...
+
 
 class OpenFiles:
     """The segments whose log files are open: at most ``limit``, the least recently used one is closed first.
@@ -96,14 +114,14 @@ class OpenFiles:
 
     def __init__(self, limit: int = 512) -> None:
         self.limit = limit
-        self.newest: Segment | None = None
+        self.newest: _Holder | None = None
         """The segment that was used last."""
-        self._segments: OrderedDict[Segment, None] = OrderedDict()
+        self._segments: OrderedDict[_Holder, None] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._segments)
 
-    def opened(self, segment: Segment) -> None:
+    def opened(self, segment: _Holder) -> None:
         """Note that a segment has opened its file."""
         self._segments[segment] = None
         self.newest = segment
@@ -113,13 +131,13 @@ class OpenFiles:
         while len(self._segments) > max(limit, 1):
             self._segments.popitem(last=False)[0].release()
 
-    def used(self, segment: Segment) -> None:
+    def used(self, segment: _Holder) -> None:
         """Note that an open file is needed again."""
         if segment is not self.newest:
             self._segments.move_to_end(segment)
             self.newest = segment
 
-    def closed(self, segment: Segment) -> None:
+    def closed(self, segment: _Holder) -> None:
         """Note that a segment has closed its file by itself."""
         self._segments.pop(segment, None)
         if segment is self.newest:

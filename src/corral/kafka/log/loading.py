@@ -14,8 +14,6 @@ from itertools import count, zip_longest
 from pathlib import Path
 from typing import Final
 
-import google_crc32c
-
 from corral.kafka.log import checked_times, unfinished
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
@@ -212,7 +210,7 @@ class _Loading:
             for position, header in segment.headers(start):
                 if not next_offset <= header.base_offset <= header.last_offset < limit:
                     reason = f"its offset is {header.base_offset}, not from {next_offset} to {limit}"
-                elif self._checksum(segment, position, header) != header.crc:
+                elif segment.file().checksum(position + CRC_START, position + header.size) != header.crc:
                     reason = "its checksum is wrong"
                 if reason:
                     break
@@ -233,16 +231,6 @@ class _Loading:
             log.error("%s: %s. The log ends at offset %d now", segment.path(LOG), reason, next_offset)
         segment.seal()
         return bool(reason)
-
-    def _checksum(self, segment: Segment, position: int, header: BatchHeader) -> int:
-        crc = 0
-        start = position + CRC_START
-        end = position + header.size
-        while start < end:
-            data = segment.read(start, min(_CHUNK_BYTES, end - start))
-            crc = google_crc32c.extend(crc, data)
-            start += len(data)
-        return crc
 
     def _cut(self, segment: Segment, position: int, reason: str, *, was_synced: bool) -> None:
         """Truncate a segment at a damaged batch. Only what a crash has evidently torn is discarded."""
@@ -282,7 +270,8 @@ class _Loading:
                 header = BatchHeader.at(chunk, at)
                 if HEADER_BYTES <= header.size <= segment.size - start - at:
                     tries += 1
-                    if tries > _TRIES_MAX or self._checksum(segment, start + at, header) == header.crc:
+                    checked = start + at + CRC_START, start + at + header.size
+                    if tries > _TRIES_MAX or segment.file().checksum(*checked) == header.crc:
                         return True
         return False
 

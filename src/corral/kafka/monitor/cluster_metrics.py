@@ -7,15 +7,11 @@ all brokers together report everything once.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from corral.kafka.controller.log_ends import ask_for_ends
 from corral.kafka.monitor.broker_metrics import coordinator_metrics
-from corral.kafka.protocol.messages.data import (
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.metrics.exposition import GAUGE, LazySamples, Metric, Sample
 from corral.system.turns import Turn, in_turns
@@ -27,7 +23,6 @@ if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
 
-_LATEST: Final = -1
 _CONSUMER: Final = -1
 """``replica_id`` of a request that is not a follower's."""
 _ANSWER_S: Final = 2.0
@@ -148,33 +143,11 @@ async def _find_ends(broker: Broker, wanted: Iterable[PartitionKey]) -> _Ends:
             ends[topic, index] = partition.high_watermark
         elif (leader := broker.metadata.leader(topic, index)) >= 0:
             elsewhere.setdefault(leader, {}).setdefault(topic, []).append(index)
-    questions = [_ask(broker, leader, topics) for leader, topics in elsewhere.items() if leader != broker.node_id]
-    for answer in await asyncio.gather(*questions):
-        ends |= answer
+    requests = [
+        ask_for_ends(partial(broker.links.ask, leader), _CONSUMER, topics, _ANSWER_S)
+        for leader, topics in elsewhere.items()
+        if leader != broker.node_id
+    ]
+    for response in await asyncio.gather(*requests):
+        ends |= {key: end.offset for key, end in response.items()}
     return ends
-
-
-async def _ask(broker: Broker, leader: int, topics: dict[str, list[int]]) -> _Ends:
-    request = ListOffsetsRequest(
-        replica_id=_CONSUMER,
-        topics=[
-            ListOffsetsTopic(
-                name=name,
-                partitions=[ListOffsetsPartition(partition_index=index, timestamp=_LATEST) for index in partitions],
-            )
-            for name, partitions in topics.items()
-        ],
-    )
-    try:
-        async with asyncio.timeout(_ANSWER_S):
-            answer = await broker.links.ask(leader, request)
-    except TimeoutError:
-        return {}
-    if not isinstance(answer, ListOffsetsResponse):
-        return {}
-    return {
-        (topic.name, each.partition_index): each.offset
-        for topic in answer.topics
-        for each in topic.partitions
-        if not each.error_code
-    }

@@ -99,6 +99,19 @@ def encode_change(pattern: Pattern) -> bytes:
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
 
 
+async def notify(zookeeper: Client, prefix: str, data: bytes, clock: Clock) -> None:
+    """Tell Apache's brokers of a change with a sequential znode, and remove those that all of them have seen."""
+    await zookeeper.persist(lambda: zookeeper.create(prefix, data, sequential=True))
+    top, oldest_ms = prefix.rpartition("/")[0], clock.wall_ms() - CHANGE_LIFETIME_MS
+    for name in in_sequence(await zookeeper.get_children(top)):
+        stat = await zookeeper.exists(f"{top}/{name}")
+        if stat is not None:
+            if stat.ctime >= oldest_ms:
+                return
+            with suppress(NoNodeError):
+                await zookeeper.delete(f"{top}/{name}")
+
+
 class AclStore:
     """Keeps ``table`` up to date, and changes the access rights of the cluster."""
 
@@ -157,7 +170,9 @@ class AclStore:
                     return
 
         await self._zookeeper.persist(attempt)
-        await self._announce(pattern)
+        await notify(
+            self._zookeeper, f"{_CHANGES[pattern.pattern_type]}/acl_changes_", encode_change(pattern), self._clock
+        )
         await self._caches[pattern.pattern_type].sync()
 
     async def _store(self, pattern: Pattern, change: Callable[[tuple[Entry, ...]], tuple[Entry, ...]]) -> None:
@@ -180,19 +195,6 @@ class AclStore:
                 await self._zookeeper.delete(path, version=found.stat.version)
                 return
         await self._zookeeper.set(path, encode_entries(entries), version=found.stat.version)
-
-    async def _announce(self, pattern: Pattern) -> None:
-        """Tell Apache's brokers, and remove notifications that all of them have seen."""
-        top, data = _CHANGES[pattern.pattern_type], encode_change(pattern)
-        await self._zookeeper.persist(lambda: self._zookeeper.create(f"{top}/acl_changes_", data, sequential=True))
-        oldest_ms = self._clock.wall_ms() - CHANGE_LIFETIME_MS
-        for name in in_sequence(await self._zookeeper.get_children(top)):
-            stat = await self._zookeeper.exists(f"{top}/{name}")
-            if stat is not None:
-                if stat.ctime >= oldest_ms:
-                    return
-                with suppress(NoNodeError):
-                    await self._zookeeper.delete(f"{top}/{name}")
 
     def _follow(self, kind: PatternType, change: Change) -> None:
         if change.kind is ChangeKind.RESYNCHRONISED or not (pattern := _pattern_of(kind, change.path)):

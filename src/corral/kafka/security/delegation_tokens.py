@@ -15,8 +15,8 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from corral.client import Change, ChangeKind, Client, KeeperError, NoNodeError
-from corral.kafka.metadata.entity_configs import CHANGE_LIFETIME_MS
-from corral.kafka.metadata.znodes import ZnodeDataError, desanitize, in_sequence, sanitize
+from corral.kafka.metadata.znodes import ZnodeDataError, desanitize, sanitize
+from corral.kafka.security.acl_store import notify
 from corral.sasl.scram import ITERATIONS_MIN, ScramCredential, TokenCredential, salt_password
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.values import LONG_MAX, Secret, Whole
@@ -238,18 +238,7 @@ class DelegationTokens:
 
     async def _announce(self, token_id: str) -> None:
         """Tell Apache's brokers, remove notifications that they have seen, and wait until this broker knows, too."""
-        data = token_id.encode()
-        await self._zookeeper.persist(
-            lambda: self._zookeeper.create(f"{_CHANGES}/token_change_", data, sequential=True)
-        )
-        oldest_ms = self._clock.wall_ms() - CHANGE_LIFETIME_MS
-        for name in in_sequence(await self._zookeeper.get_children(_CHANGES)):
-            stat = await self._zookeeper.exists(f"{_CHANGES}/{name}")
-            if stat is not None:
-                if stat.ctime >= oldest_ms:
-                    break
-                with suppress(NoNodeError):
-                    await self._zookeeper.delete(f"{_CHANGES}/{name}")
+        await notify(self._zookeeper, f"{_CHANGES}/token_change_", token_id.encode(), self._clock)
         await self._cache.sync()
 
     def _follow(self, change: Change) -> None:

@@ -9,8 +9,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-import google_crc32c
-
 from corral.kafka.log.files import OpenFile
 from corral.kafka.log.indexes import OffsetIndex, TimeIndex
 from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
@@ -118,7 +116,7 @@ def _describe(files: SegmentFiles) -> Description:
     newest.append(files.largest_timestamp)
     ends = [position for _, position in starts[1:]] + [files.end]
     pieces = [
-        Piece(offset, position - files.start, timestamp, _checksum(files.records, position, end))
+        Piece(offset, position - files.start, timestamp, files.records.checksum(position, end))
         for (offset, position), end, timestamp in zip(starts, ends, newest, strict=True)
     ]
     return Description(files.end - files.start, pieces, files.epochs, files.aborted)
@@ -127,12 +125,3 @@ def _describe(files: SegmentFiles) -> Description:
 def _read_index(path: Path, entry_size: int) -> bytes:
     data = path.read_bytes()
     return data[: len(data) - len(data) % entry_size]
-
-
-def _checksum(file: OpenFile, start: int, end: int) -> int:
-    crc = 0
-    while start < end:
-        data = file.read(start, min(_CHUNK_BYTES, end - start))
-        crc = google_crc32c.extend(crc, data)
-        start += len(data)
-    return crc

@@ -10,6 +10,7 @@ from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
 from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
 from corral.kafka.log.retention import retain
 from tests.support.kafka.record_batches import batch, content, everything, from_producer, marker
+from tests.support.kafka.time_search import offset_for_time, offset_of_largest_timestamp
 
 
 def opened(directory: Path, last_stop: LastStop | None = None, **settings: Any) -> PartitionLog:
@@ -195,15 +196,15 @@ def test_offsets_may_be_far_apart(tmp_path: Path) -> None:
 def test_records_are_found_by_time(tmp_path: Path) -> None:
     log = filled(tmp_path, 300, segment_bytes=100 * SIZE, index_interval_bytes=0)
     for offset in (0, 1, 99, 100, 250, 299):
-        found = log.offset_for_time(1000 * offset - 999 if offset else 0, 300)
+        found = offset_for_time(log, 1000 * offset - 999 if offset else 0, 300)
         assert found is not None
         assert found == (1000 * offset, offset, 0)
-    assert log.offset_for_time(299_001, 300) is None
-    assert log.offset_for_time(250_000, 250) is None
+    assert offset_for_time(log, 299_001, 300) is None
+    assert offset_for_time(log, 250_000, 250) is None
     log.append(batch(b"late", timestamp=5), leader_epoch=1, now_ms=0)
-    assert log.offset_of_largest_timestamp(301) == (299_000, 299, 0)
+    assert offset_of_largest_timestamp(log, 301) == (299_000, 299, 0)
     log.delete_before(120)
-    assert log.offset_for_time(0, 301) == (120_000, 120, 0)
+    assert offset_for_time(log, 0, 301) == (120_000, 120, 0)
     log.close()
 
 

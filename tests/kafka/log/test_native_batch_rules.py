@@ -18,6 +18,7 @@ from tests.support.kafka.mutated_batches import mutated_batch, mutated_records
 from tests.support.kafka.native_appends import append_all
 from tests.support.kafka.odd_batches import CASES, NOW_MS, packed, record
 from tests.support.kafka.record_batches import everything
+from tests.support.kafka.time_search import offset_for_time
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -72,6 +73,6 @@ def test_batches_that_are_parsed_without_the_gil(tmp_path: Path) -> None:
     records = [record(index, index, b"%d" % (index % 5000), bytes(200)) for index in range(6000)]
     log = compacted.opened(tmp_path, segment_bytes=1 << 20)
     log.append(packed(*records, codec=Codec.ZSTD), leader_epoch=0, now_ms=NOW_MS)
-    assert log.offset_for_time(NOW_MS + 5999, 6000) == (NOW_MS + 5999, 5999, 0)
+    assert offset_for_time(log, NOW_MS + 5999, 6000) == (NOW_MS + 5999, 5999, 0)
     compacted.compact(log, memory_bytes=1 << 24)
     assert [offset for offset, _ in everything(log)] == list(range(1000, 6000))

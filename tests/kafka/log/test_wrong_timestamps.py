@@ -19,6 +19,7 @@ from corral.kafka.records.compression import Codec
 from tests.support.kafka.compaction import batches, compact
 from tests.support.kafka.odd_batches import NOW_MS, packed, record
 from tests.support.kafka.record_batches import everything
+from tests.support.kafka.time_search import offset_for_time, offset_of_largest_timestamp
 from tests.support.kafka.unchecked_segments import CONFIG, HOUR_MS, reopen, write_unchecked
 
 OLD_MS = NOW_MS - 5 * HOUR_MS
@@ -109,7 +110,7 @@ def test_a_follower_does_not_trust_what_it_copies(tmp_path: Path, claim: str, en
         log.close()
     if ending != "none":
         log = reopen(tmp_path, config, is_clean=ending == "stop")
-    assert log.offset_for_time(NOW_MS, log.end_offset) == (NOW_MS, log.end_offset - 1, -1)
+    assert offset_for_time(log, NOW_MS, log.end_offset) == (NOW_MS, log.end_offset - 1, -1)
     assert retain(log, NOW_MS + HOUR_MS) == 0
     assert retain(log, NOW_MS + HOUR_MS + 1) == 1
 
@@ -132,7 +133,7 @@ def test_records_that_cannot_be_read_are_as_new_as_their_file(tmp_path: Path) ->
     write_unchecked(tmp_path, [OLD, packed(record(0), attributes=Codec.GZIP)])
     log = reopen(tmp_path)
     written_ms = next(tmp_path.glob("*.log")).stat().st_mtime_ns // 1_000_000
-    assert log.offset_for_time(NOW_MS, 2) == (NOW_MS, 1, 0)
+    assert offset_for_time(log, NOW_MS, 2) == (NOW_MS, 1, 0)
     assert (retain(log, written_ms + HOUR_MS), retain(log, written_ms + HOUR_MS + 1)) == (0, 1)
 
 
@@ -162,8 +163,8 @@ def test_look_ups_find_what_reading_every_record_finds(
         log.delete_before(start)
         for wanted in range(NOW_MS - 40, max(times) + 5, 3):
             expected = next(((ms, at, 0) for at, ms in enumerate(times) if ms >= wanted and at >= start), None)
-            assert log.offset_for_time(wanted, log.end_offset) == expected
-    assert log.offset_of_largest_timestamp(log.end_offset) == (max(times), times.index(max(times)), 0)
+            assert offset_for_time(log, wanted, log.end_offset) == expected
+    assert offset_of_largest_timestamp(log, log.end_offset) == (max(times), times.index(max(times)), 0)
     assert [each.checked_times is None for each in log.segments] == [False, True, False]
 
 

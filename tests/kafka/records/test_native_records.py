@@ -20,6 +20,7 @@ from corral.system.native import NATIVE
 from tests.support.kafka import compaction as compacted
 from tests.support.kafka.native_appends import append_all
 from tests.support.kafka.record_batches import batch, from_producer, marker
+from tests.support.kafka.time_search import offset_for_time
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -133,7 +134,7 @@ def test_compaction_and_search_find_the_same(tmp_path: Path, monkeypatch: pytest
             ]
             codec = chance.choice((Codec.NONE, Codec.ZSTD))
             log.append(build_batch(records, codec=codec), leader_epoch=0, now_ms=0)
-        found: list[Any] = [log.offset_for_time(each, log.end_offset - 5) for each in range(990, 1310, 7)]
+        found: list[Any] = [offset_for_time(log, each, log.end_offset - 5) for each in range(990, 1310, 7)]
         compacted.compact(log)
         found.append(compacted.batches(log))
         compacted.compact(log, now_ms=1000)

@@ -17,9 +17,10 @@ from confluent_kafka.admin import AdminClient
 from corral.kafka.client.properties import ClientProperties
 from corral.move import cutover as cutover_module
 from corral.move import group_offsets
-from corral.move.checkpoints.topic import PROGRESS_TOPIC, SLOTS, slot_of
+from corral.move.checkpoints.topic import SLOTS, slot_of
 from corral.move.client import MoveClient
 from corral.move.copy.fetching import walk
+from corral.move.inventory import PROGRESS_TOPIC
 from corral.testing import Broker
 from tests.support.move.commands import LIMIT_S, NOW_MS, create, read, run, status, write
 

@@ -86,11 +86,6 @@ def to_controller(client: KafkaClient) -> Route[K]:
     return route
 
 
-async def to_any_broker(keys: list[K]) -> dict[K, int]:
-    """The route for what every broker knows."""
-    return dict.fromkeys(keys, ANY_BROKER)
-
-
 async def to_each_broker(broker_ids: list[int]) -> dict[int, int]:
     """The route whose keys are broker ids."""
     return {broker_id: broker_id for broker_id in broker_ids}

@@ -41,8 +41,6 @@ class Link:
         self._waiting: list[Callable[[BrokerConnection | None], None]] = []
         self._connecting: asyncio.Task[None] | None = None
         self._is_closed = False
-        self.was_refused = False
-        """Whether nothing listened at the address when the last connection was tried: the program has ended."""
 
     def connect(self, use: Callable[[BrokerConnection | None], None]) -> None:
         """Call ``use`` with the connection, at once if there is one; with None if the broker cannot be reached."""
@@ -76,15 +74,13 @@ class Link:
                 connection = await BrokerConnection.open(
                     *address, self._client_id, timeout_s=self._timeout_s, login=self._login, tls=self._tls
                 )
-            self.was_refused = False
             self._refusal = ""
         except (AuthenticationFailedError, ssl.SSLError) as error:
-            self.was_refused = False
             if str(error) != self._refusal:
                 self._refusal = str(error)
                 log.warning("no connection to the broker at %s: %s", address, error)
-        except OSError as error:
-            self.was_refused = isinstance(error, ConnectionRefusedError)
+        except OSError:
+            pass
         finally:
             self._connecting = None
             self._connection = connection

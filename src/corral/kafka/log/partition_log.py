@@ -19,7 +19,7 @@ from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import Marker, Producers
 from corral.kafka.log.producer_state.replay import find_snapshots, from_offset, load_producers
-from corral.kafka.log.results import NOTHING, Appended, Origin, Slice, TimestampAndOffset
+from corral.kafka.log.results import NOTHING, Appended, Origin, Slice
 from corral.kafka.log.rolling import draw_roll_age, is_roll_due
 from corral.kafka.log.segment import UNCHECKED, CheckedTimes, Segment
 from corral.kafka.log.segments import Segments
@@ -411,22 +411,6 @@ class PartitionLog:
         except (StorageError, OSError) as error:
             raise self.disk_failed(error) from error
 
-    def offset_for_time(self, timestamp: int, upper_offset: int) -> TimestampAndOffset | None:
-        """The first record below ``upper_offset`` that is not older than a time (ms since the epoch).
-
-        It takes as long as it needs. :meth:`next_time_search` gives the same work in steps.
-        """
-        offset = 0
-        while (search := self.next_time_search(timestamp, offset, upper_offset)) is not None:
-            try:
-                found = search.run(Budget())
-            except (StorageError, OSError) as error:
-                raise self.disk_failed(error) from error
-            if found is not None:
-                return found
-            offset = search.next_offset
-        return None
-
     def next_time_search(self, timestamp: int, offset: int, upper_offset: int) -> TimeSearch | None:
         """The next step of a look-up by time, from an offset on; None if there is none. Raises StorageError."""
         try:
@@ -441,12 +425,6 @@ class PartitionLog:
             segment.largest_timestamp.timestamp if segment.checked_times is None else segment.checked_times.largest
             for segment in self._segments
         )
-
-    def offset_of_largest_timestamp(self, upper_offset: int) -> TimestampAndOffset | None:
-        """The first record that has the largest timestamp of the log. None if the log is empty."""
-        self.check_timestamps()
-        largest = self.largest_timestamp
-        return self.offset_for_time(largest, upper_offset) if largest >= 0 else None
 
     # Timestamps that headers may have wrong
 

@@ -263,7 +263,7 @@ class Tier:
         """Ask for the next piece now, because consumers read on."""
         if number < len(description.pieces):
             try:
-                self.context.downloads.piece(name, description, number, _nothing)
+                self.context.downloads.piece(name, description, number, lambda: None)
             except StoreError:
                 # Whoever needs the piece gets the error.
                 return
@@ -311,7 +311,7 @@ class Tier:
         segment = self._find(offset)
         if segment is None:
             return []
-        description = self.context.downloads.description(self.folder + segment.name, _nothing)
+        description = self.context.downloads.description(self.folder + segment.name, lambda: None)
         if description is None:
             raise StorageError("the description of the segment is not here", Path(segment.name))
         return [(each.producer_id, each.first_offset) for each in description.aborted if each.last_offset >= offset]
@@ -427,10 +427,6 @@ def _is_older(times: Sequence[int], timestamp: int, *, is_checked: bool) -> bool
     if is_checked:
         return times[0] < timestamp
     return len(times) > 1 and all(0 <= largest < timestamp for largest in times)
-
-
-def _nothing() -> None:
-    """Nobody waits for it."""
 
 
 async def _wait(ask: Callable[[Callable[[], None]], T | None]) -> T:

@@ -33,25 +33,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-__all__ = [
-    "NOTES",
-    "PROGRESS_TOPIC",
-    "SLOTS",
-    "Notes",
-    "create_progress_topic",
-    "entry",
-    "entry_key",
-    "fetch_entries",
-    "fetch_progress",
-    "maps_of",
-    "note_format",
-    "notes_of",
-    "read_notes",
-    "read_progress",
-    "slot_of",
-    "write_notes",
-]
-
 _FORMAT_KEY: Final = ("format",)
 _VERSION: Final = 1
 """Covers the keys and values of checkpoints, the number of slots and :func:`slot_of`. Without the note it is 1."""

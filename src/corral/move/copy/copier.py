@@ -15,7 +15,7 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.reports import Loss, write_losses
-from corral.move.checkpoints.topic import PROGRESS_TOPIC, fetch_entries, maps_of
+from corral.move.checkpoints.topic import fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
 from corral.move.client import MoveClient
 from corral.move.copy.batches import Copied
@@ -23,6 +23,7 @@ from corral.move.copy.loop_prevention import note_producer
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.writing import TimeRuleError, Writer
 from corral.move.errors import MoveError, PartitionError
+from corral.move.inventory import PROGRESS_TOPIC
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:

@@ -15,13 +15,14 @@ from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.checkpoints.ranges import CopiedRange
-from corral.move.checkpoints.topic import PROGRESS_TOPIC, entry, fetch_progress
+from corral.move.checkpoints.topic import entry, fetch_progress
 from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier
 from corral.move.copy.loop_prevention import note_copies
 from corral.move.copy.reading import reading
 from corral.move.copy.writing import REFUSED, produce
 from corral.move.errors import PartitionError
+from corral.move.inventory import PROGRESS_TOPIC
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -284,14 +284,10 @@ class Cleaner:
         self._cleaning = None
         directory = self._logs.directory_of(opened)
         if is_done and directory.failure is None:
-            self._logs.run_in_thread(directory, directory.write_checkpoints, _nothing)
+            self._logs.run_in_thread(directory, directory.write_checkpoints, lambda: None)
 
     def stop(self) -> None:
         """Stop after the batch that is being copied."""
         if self._cleaning is not None:
             self._cleaning.cancel()
         self._worker.stop()
-
-
-def _nothing() -> None:
-    """The offsets are written down."""

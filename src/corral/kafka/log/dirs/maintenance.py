@@ -130,7 +130,7 @@ class Maintenance:
         for path in self._trash.due():
             directory = next(each for each in self._logs.directories if each.path in path.parents)
             if directory.failure is None:
-                self._logs.run_in_thread(directory, partial(self._trash.remove, path), _nothing)
+                self._logs.run_in_thread(directory, partial(self._trash.remove, path), lambda: None)
             yield
 
     def _retain(self) -> Steps:
@@ -171,9 +171,5 @@ class Maintenance:
     def _write(self, write: Callable[[LogDirectory], None]) -> Steps:
         for directory in self._logs.directories:
             if directory.failure is None:
-                self._logs.run_in_thread(directory, partial(write, directory), _nothing)
+                self._logs.run_in_thread(directory, partial(write, directory), lambda: None)
             yield
-
-
-def _nothing() -> None:
-    """The job has done all that there was to do."""

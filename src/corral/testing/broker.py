@@ -9,7 +9,7 @@ from corral.kafka.server.config import BrokerConfig
 from corral.testing import broker_control
 from corral.testing.broker_program import BrokerProgram
 from corral.testing.broker_settings import build_broker_config
-from corral.testing.controlled import ControlledProgram, State
+from corral.testing.controlled import ControlledProgram
 from corral.testing.errors import ServerError
 from corral.testing.request_failures import by_name, planned_failure
 from corral.testing.settings import build_config
@@ -122,18 +122,15 @@ class Broker(ControlledProgram[BrokerConfig]):
             ValueError: there is no such request or error, or ``times`` is less than 1.
         """
         failure = planned_failure(request, times, error, ignore=ignore)
-        self._expect(State.RUNNING, to="let requests fail at")
-        self._backend.call(broker_control.fail_next, *failure)
+        self._call("let requests fail at", broker_control.fail_next, *failure)
 
     def failures_left(self) -> dict[str, int]:
         """The number of requests that will still fail because of :meth:`fail_next`, by name."""
-        self._expect(State.RUNNING, to="ask for the failures of")
-        return by_name(self._backend.call(broker_control.failures_left))
+        return by_name(self._call("ask for the failures of", broker_control.failures_left))
 
     def drop_connections(self) -> int:
         """Reset the connections of all Kafka clients, and return their number. They can reconnect at once."""
-        self._expect(State.RUNNING, to="drop the connections of")
-        return self._backend.call(broker_control.drop_connections)
+        return self._call("drop the connections of", broker_control.drop_connections)
 
     def clear(self) -> None:
         """Reset all connections, and delete all topics, groups and transactions. Forget what :meth:`fail_next` said.
@@ -142,8 +139,7 @@ class Broker(ControlledProgram[BrokerConfig]):
         """
         if not self._is_temporary:
             raise ServerError(f"cannot clear {self!r}: its data is not in a temporary directory")
-        self._expect(State.RUNNING, to="clear")
-        self._backend.call(broker_control.clear)
+        self._call("clear", broker_control.clear)
 
     # Topics and groups
 
@@ -153,24 +149,20 @@ class Broker(ControlledProgram[BrokerConfig]):
         Settings of the topic have underscores for dots: ``cleanup_policy="compact"``. Raises ServerError if the topic
         exists, or a setting is wrong.
         """
-        self._expect(State.RUNNING, to="create a topic at")
         texts = {key.replace("_", "."): str(value) for key, value in configs.items()}
-        self._backend.call(broker_control.create_topic, name, partitions, texts)
+        self._call("create a topic at", broker_control.create_topic, name, partitions, texts)
 
     def topics(self) -> dict[str, int]:
         """The number of partitions of each topic, sorted by name, without the broker's own topics."""
-        self._expect(State.RUNNING, to="list the topics of")
-        return self._backend.call(broker_control.topics)
+        return self._call("list the topics of", broker_control.topics)
 
     def records(self, topic: str) -> list[StoredRecord]:
         """The records of a topic that consumers can read, by partition and offset.
 
         Raises ServerError if there is no such topic.
         """
-        self._expect(State.RUNNING, to="read the records of")
-        return self._backend.call(broker_control.records, topic)
+        return self._call("read the records of", broker_control.records, topic)
 
     def groups(self) -> dict[str, GroupInfo]:
         """All groups with their state and committed offsets, by group id."""
-        self._expect(State.RUNNING, to="list the groups of")
-        return self._backend.call(broker_control.groups)
+        return self._call("list the groups of", broker_control.groups)

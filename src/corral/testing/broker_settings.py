@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-import difflib
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config import BrokerConfig, ConfigError, read
 from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.reading import PLACES
+from corral.system.net.address import Address
+from corral.system.settings.misspellings import suggestion
 from corral.system.settings.sources import Entry, Layer
+from corral.testing.settings import as_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -90,7 +92,7 @@ def build_broker_config(
             raise ConfigError(f"{entry.place}: use {_ARGUMENTS[entry.name]} instead of {entry.name}", entry.name)
     own = {
         "log.dirs": str(data_dir / "kafka"),
-        "listeners": f"PLAINTEXT://{f'[{host}]' if ':' in host else host}:{port}",
+        "listeners": f"PLAINTEXT://{Address(host, port)}",
         # The coordination service beside the broker takes a free port when it starts.
         "zookeeper.connect": "127.0.0.1:0",
     }
@@ -119,11 +121,10 @@ def _entries(properties: Mapping[str, str], settings: Mapping[str, Setting]) -> 
     for name, value in settings.items():
         key = name.replace("_", ".")
         if key not in PLACES and key not in known_keys():
-            close = difflib.get_close_matches(key, [*PLACES, *known_keys()], n=1)
-            hint = f"; did you mean {close[0].replace('.', '_')}?" if close else ""
+            hint = suggestion(key, [*PLACES, *known_keys()]).replace(".", "_")
             raise ConfigError(f"there is no setting {name}{hint}", name)
         if value is not None:
-            entries.append(Entry(key, _as_text(value), f"keyword {name}", Layer.ARGUMENT))
+            entries.append(Entry(key, as_text(value), f"keyword {name}", Layer.ARGUMENT))
     return entries
 
 
@@ -134,12 +135,3 @@ def _read(defaults: Mapping[str, str], given: list[Entry], own: Mapping[str, str
     reading = read(None, entries)
     reading.log()
     return reading.config
-
-
-def _as_text(value: Setting) -> str:
-    """The value as ``server.properties`` has it."""
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, (list, tuple, set, frozenset)):
-        return ",".join(sorted(value))
-    return str(value)

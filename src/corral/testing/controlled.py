@@ -10,8 +10,9 @@ import os
 import shutil
 import tempfile
 import weakref
+from collections.abc import Coroutine
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
 
 from corral.system.net.address import bracketed
 from corral.testing.errors import ServerError
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 Config = TypeVar("Config")
+T = TypeVar("T")
 
 _EVERY_ADDRESS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """Addresses that mean "all addresses", and the one at which a client on this machine connects."""
@@ -218,6 +220,11 @@ class ControlledProgram(abc.ABC, Generic[Config]):
         self._expect(State.PAUSED, to="resume")
         self._backend.resume()
         self._state = State.RUNNING
+
+    def _call(self, to: str, function: Callable[..., Coroutine[Any, Any, T]], *arguments: Any) -> T:
+        """Run a function on the event loop of the program, which must be running. ``to`` is for the message."""
+        self._expect(State.RUNNING, to=to)
+        return self._backend.call(function, *arguments)
 
     def _expect(self, *states: State, to: str) -> None:
         if self._state is State.CLOSED or self._state not in states:

@@ -47,37 +47,19 @@ CLUSTER_MARKER = "kafka_cluster"
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the ini options."""
-    parser.addini(
-        "zookeeper_settings", "settings of the servers for tests, as in zoo.cfg: KEY=VALUE", type="linelist", default=[]
-    )
-    parser.addini(
-        "zookeeper_in_process", "run servers for tests in this process, not in a child", type="bool", default=True
-    )
-    parser.addini(
-        "kafka_settings",
-        "settings of the brokers for tests, as in server.properties: KEY=VALUE",
-        type="linelist",
-        default=[],
-    )
-    parser.addini(
-        "kafka_in_process", "run brokers for tests in this process, not in a child", type="bool", default=True
-    )
+    for kind, programs, file in ((MARKER, "servers", "zoo.cfg"), (BROKER_MARKER, "brokers", "server.properties")):
+        text = f"settings of the {programs} for tests, as in {file}: KEY=VALUE"
+        parser.addini(f"{kind}_settings", text, type="linelist", default=[])
+        text = f"run {programs} for tests in this process, not in a child"
+        parser.addini(f"{kind}_in_process", text, type="bool", default=True)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the markers."""
-    config.addinivalue_line(
-        "markers", f"{MARKER}(**arguments): arguments of corral.testing.Server for the server of this test's fixtures"
-    )
-    config.addinivalue_line(
-        "markers", f"{ENSEMBLE_MARKER}(**arguments): arguments of corral.testing.Ensemble for the ensemble of this test"
-    )
-    config.addinivalue_line(
-        "markers", f"{BROKER_MARKER}(**arguments): arguments of corral.testing.Broker for the broker of this test"
-    )
-    config.addinivalue_line(
-        "markers", f"{CLUSTER_MARKER}(**arguments): arguments of corral.testing.Cluster for the cluster of this test"
-    )
+    classes = {MARKER: "Server", ENSEMBLE_MARKER: "Ensemble", BROKER_MARKER: "Broker", CLUSTER_MARKER: "Cluster"}
+    for marker, name in classes.items():
+        text = f"arguments of corral.testing.{name} for the {name.lower()} of this test"
+        config.addinivalue_line("markers", f"{marker}(**arguments): {text}")
 
 
 @pytest.fixture

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import difflib
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
+from corral.system.settings.misspellings import suggestion
 from corral.testing.broker_program import Failure
 
 if TYPE_CHECKING:
@@ -20,10 +20,10 @@ def planned_failure(
 ) -> tuple[int, int, Failure]:
     """The API key of a request, how often it fails, and how. Raises ValueError."""
     if request not in _API_KEYS:
-        raise ValueError(f"there is no request {request!r}{_suggestion(request, _API_KEYS)}")
+        raise ValueError(f"there is no request {request!r}{suggestion(request, _API_KEYS)}")
     if isinstance(error, str):
         if error not in ErrorCode.__members__:
-            raise ValueError(f"there is no error {error!r}{_suggestion(error, ErrorCode.__members__)}")
+            raise ValueError(f"there is no error {error!r}{suggestion(error, ErrorCode.__members__)}")
         error = ErrorCode[error]
     if times < 1:
         raise ValueError(f"times must be at least 1, not {times}")
@@ -35,8 +35,3 @@ def planned_failure(
 def by_name(failures: Mapping[int, int]) -> dict[str, int]:
     """The number of requests that will still fail, by name instead of API key."""
     return {APIS[key].name: count for key, count in failures.items()}
-
-
-def _suggestion(name: str, known: Mapping[str, object]) -> str:
-    close = difflib.get_close_matches(name, known, n=1)
-    return f"; did you mean {close[0]}?" if close else ""

@@ -99,16 +99,14 @@ class Server(ControlledProgram[ServerConfig]):
 
     def drop_connections(self) -> int:
         """Reset all connections, and return their number. Sessions live on, and clients can reconnect at once."""
-        self._expect(State.RUNNING, to="drop the connections of")
-        return self._backend.call(control.drop_connections)
+        return self._call("drop the connections of", control.drop_connections)
 
     def expire_session(self, session_id: int) -> None:
         """End a session as if its client had been silent too long. With kazoo its id is ``client.client_id[0]``.
 
         Its ephemerals are gone when this returns. Raises SessionNotFoundError if there is no such session.
         """
-        self._expect(State.RUNNING, to="expire a session of")
-        self._backend.call(control.expire_session, session_id)
+        self._call("expire a session of", control.expire_session, session_id)
 
     def clear(self) -> None:
         """End all sessions, reset all connections, and delete all znodes except ``/zookeeper``.
@@ -117,22 +115,18 @@ class Server(ControlledProgram[ServerConfig]):
         """
         if not self._is_temporary:
             raise ServerError(f"cannot clear {self!r}: its data is not in a temporary directory")
-        self._expect(State.RUNNING, to="clear")
-        self._backend.call(control.clear)
+        self._call("clear", control.clear)
 
     # Looking inside
 
     def sessions(self) -> list[SessionInfo]:
         """All live sessions."""
-        self._expect(State.RUNNING, to="list the sessions of")
-        return self._backend.call(control.sessions)
+        return self._call("list the sessions of", control.sessions)
 
     def connections(self) -> list[ConnectionInfo]:
         """The open connections, the oldest first."""
-        self._expect(State.RUNNING, to="list the connections of")
-        return self._backend.call(control.connections)
+        return self._call("list the connections of", control.connections)
 
     def tree(self) -> dict[str, bytes | None]:
         """The data of all znodes, sorted by path, without ``/`` and the znodes of every server in ``/zookeeper``."""
-        self._expect(State.RUNNING, to="read the tree of")
-        return self._backend.call(control.tree)
+        return self._call("read the tree of", control.tree)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import difflib
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from corral.system.settings.misspellings import suggestion
 from corral.system.settings.values import Interval, Switch
 from corral.zookeeper.server.config import ConfigError, Entry, Layer
 from corral.zookeeper.server.config.assembly import PLACES, assemble, is_known
@@ -78,15 +78,14 @@ def _keywords(settings: Mapping[str, Setting]) -> Iterator[Entry]:
         if names.setdefault(entry.key, name) != name:
             raise ConfigError(f"{names[entry.key]} and {name} are the same setting; use one of them", entry.key)
         if not is_known(entry.key):
-            close = difflib.get_close_matches(name, [*PLACES, *_KEYS_BY_FIELD], n=1)
-            raise ConfigError(f"there is no setting {name}{f'; did you mean {close[0]}?' if close else ''}", name)
+            raise ConfigError(f"there is no setting {name}{suggestion(name, [*PLACES, *_KEYS_BY_FIELD])}", name)
         if value is not None:
-            text = _as_text(value, PLACES.get(entry.key), is_field=name in _KEYS_BY_FIELD)
+            text = as_text(value, PLACES.get(entry.key), is_field=name in _KEYS_BY_FIELD)
             yield Entry(key, text, entry.place, entry.layer)
 
 
-def _as_text(value: Setting, place: Place | None, *, is_field: bool) -> str:
-    """The value as ``zoo.cfg`` has it."""
+def as_text(value: Setting, place: Place | None = None, *, is_field: bool = False) -> str:
+    """The value as a configuration file has it."""
     kind = place.declaration.value if place is not None else None
     if isinstance(value, bool):
         switch = kind if isinstance(kind, Switch) else Switch()

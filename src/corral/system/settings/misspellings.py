@@ -22,10 +22,12 @@ def closest_key(key: str, known: Iterable[str], similarity: float) -> str | None
     return by_letters[close[0]] if close else None
 
 
-def suggestion(name: str, known: Iterable[str], similarity: float = 0.6) -> str:
+def suggestion(name: str, known: Iterable[str]) -> str:
     """The end of a message about an unknown name: ``; did you mean …?``, or nothing."""
-    meant = closest_key(name, known, similarity)
-    return "" if meant is None else f"; did you mean {meant}?"
+    import difflib
+
+    close = difflib.get_close_matches(name, list(known), n=1)
+    return f"; did you mean {close[0]}?" if close else ""
 
 
 def _letters(key: str) -> str:

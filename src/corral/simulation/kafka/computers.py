@@ -10,7 +10,6 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.broker import Broker
 from corral.node.member import Member
 from corral.node.node import Node
-from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.world.computer import Computer
 from corral.simulation.zookeeper.member import server_line
 from corral.zookeeper.quorum.ensemble import parse_ensemble
@@ -53,16 +52,7 @@ class CoordinationComputer(Computer["Server | Peer"]):
         ended: Callable[[Any], None],
     ) -> None:
         """``sid`` counts the servers from 1."""
-        super().__init__(
-            host,
-            directory,
-            directory / "data",
-            chance,
-            trace,
-            broke=lambda what: broke(Invariant.PROGRAM, what),
-            stepped=stepped,
-            ended=ended,
-        )
+        super().__init__(host, directory, chance, trace, broke, stepped, ended, data_directory=directory / "data")
         self._sid = sid
         self._servers = servers
 
@@ -160,31 +150,27 @@ class BrokerComputer(Computer[BrokerProgram]):
         ended: Callable[[Any], None],
     ) -> None:
         super().__init__(
-            host,
-            directory,
-            config.storage.directories[0],
-            chance,
-            trace,
-            broke=lambda what: broke(Invariant.PROGRAM, what),
-            stepped=stepped,
-            ended=ended,
+            host, directory, chance, trace, broke, stepped, ended, data_directory=config.storage.directories[0]
         )
         self._config = config
 
     @property
+    def broker(self) -> Broker | None:
+        """That of the running program."""
+        return None if self.program is None else self.program.broker
+
+    @property
     def is_controller(self) -> bool:
         """Whether the broker believes that it is the controller."""
-        broker = self.program.broker if self.program is not None else None
-        return broker is not None and broker.metadata.controller_id == broker.node_id
+        return self.broker is not None and self.broker.metadata.controller_id == self.broker.node_id
 
     @property
     def is_in_sync(self) -> bool:
         """Whether the broker runs, and has all replicas in the ISR of the partitions that it leads."""
-        broker = self.program.broker if self.program is not None else None
         return (
-            broker is not None
-            and broker.metadata.is_alive(broker.node_id)
-            and all(len(each.isr) == len(each.replicas) for each in broker.replicas if each.is_leader)
+            self.broker is not None
+            and self.broker.metadata.is_alive(self.broker.node_id)
+            and all(len(each.isr) == len(each.replicas) for each in self.broker.replicas if each.is_leader)
         )
 
     @property
@@ -193,9 +179,8 @@ class BrokerComputer(Computer[BrokerProgram]):
 
         The transaction of a client that was killed stays open until it has taken too long.
         """
-        broker = self.program.broker if self.program is not None else None
-        return broker is not None and all(
-            each.log.last_stable_offset == each.log.end_offset for each in broker.replicas if each.is_leader
+        return self.broker is not None and all(
+            each.log.last_stable_offset == each.log.end_offset for each in self.broker.replicas if each.is_leader
         )
 
     @property
@@ -206,17 +191,17 @@ class BrokerComputer(Computer[BrokerProgram]):
     @property
     def leaders(self) -> dict[TopicPartition, tuple[int, int]]:
         """By partition, the leader epoch and the leader that the broker knows."""
-        broker = self.program.broker if self.program is not None else None
-        if broker is None:
+        if self.broker is None:
             return {}
-        return {TopicPartition(each.topic, each.index): (each.leader_epoch, each.leader) for each in broker.replicas}
+        return {
+            TopicPartition(each.topic, each.index): (each.leader_epoch, each.leader) for each in self.broker.replicas
+        }
 
     @property
     def wants_other_isr(self) -> bool:
         """Whether the broker waits for the controller to change the in-sync replicas of a partition."""
-        broker = self.program.broker if self.program is not None else None
-        return broker is not None and any(
-            each.followers is not None and each.followers.wanted is not None for each in broker.replicas
+        return self.broker is not None and any(
+            each.followers is not None and each.followers.wanted is not None for each in self.broker.replicas
         )
 
     def make_program(self, machine: Machine) -> BrokerProgram:

@@ -6,6 +6,7 @@ import asyncio
 import errno
 from abc import ABC, abstractmethod
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 from corral.simulation.world.disk import Disk, PowerLostError
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 
 EPOCH_MS: Final = 1_767_225_600_000
 """The wall clock when a simulation begins: 2026-01-01."""
+PROGRAM: Final = "Program"
+"""The invariant that no program fails by itself; every simulation has it."""
 SYNC_DELAY_S: Final = 0.0005
 """How long a healthy disk takes for half of a job, on average."""
 
@@ -124,7 +127,7 @@ class Computer(ABC, Generic[P]):
 
     Args:
         data_directory: where the program keeps its files.
-        broke: is called when the program does what no program should.
+        broke: gets the invariant and a description when the program does what no program should.
         stepped: is called after each step of the program.
         ended: is called when the program has ended, for whatever reason.
     """
@@ -133,13 +136,13 @@ class Computer(ABC, Generic[P]):
         self,
         host: Host,
         directory: Path,
-        data_directory: Path,
         chance: random.Random,
         trace: Trace,
-        *,
-        broke: Callable[[str], None],
+        broke: Callable[[Any, str], None],
         stepped: Callable[[Any], None],
         ended: Callable[[Any], None],
+        *,
+        data_directory: Path,
     ) -> None:
         self.host = host
         self.data_directory = data_directory
@@ -163,7 +166,8 @@ class Computer(ABC, Generic[P]):
         self._damaged: list[Path] = []
         """Files whose content is not what was written."""
         self._chance = chance
-        self._broke = broke
+        self._violated = broke
+        self._broke = partial(broke, PROGRAM)
         self._stepped = stepped
         self._ended: Callable[[Any], None] | None = ended
 

@@ -18,7 +18,8 @@ from corral.zookeeper.storage.files import (
 from corral.zookeeper.storage.txnlog.format import FRAME, FRAME_AND_ZXID, HEADER, MARK
 
 if TYPE_CHECKING:
-    from corral.simulation.zookeeper.member import Member
+    from corral.simulation.world.computer import Computer
+    from corral.zookeeper.quorum.peer import Peer
 
 _LAST: Final = 1 << 63
 
@@ -26,7 +27,7 @@ _LAST: Final = 1 << 63
 class History:
     """The files of a member. The newest log is read only from where the last look ended."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Computer[Peer]) -> None:
         self._member = member
         self._directory = member.data_directory / VERSION_DIRECTORY
         self._life = 0
@@ -122,9 +123,9 @@ class History:
         return self._durable
 
 
-def end_of_history(member: Member) -> int:
+def end_of_history(member: Computer[Peer]) -> int:
     """The last zxid that a running member has, committed or not."""
-    assert member.peer is not None
-    on_disk, recent = History(member).last_zxid(), member.peer.history.recent
+    assert member.program is not None
+    on_disk, recent = History(member).last_zxid(), member.program.history.recent
     # A damaged log seems to end early, but the member still knows what it has read before.
     return max(on_disk, recent[-1][0]) if member.is_spoiled and recent else on_disk

@@ -48,22 +48,12 @@ class Member(Computer[Peer]):
         init_limit: int,
         sync_limit: int,
     ) -> None:
-        super().__init__(
-            host,
-            directory,
-            config.data_dir,
-            chance,
-            trace,
-            broke=lambda what: broke(Invariant.PROGRAM, what),
-            stepped=stepped,
-            ended=ended,
-        )
+        super().__init__(host, directory, chance, trace, broke, stepped, ended, data_directory=config.data_dir)
         self.sid = sid
         self.ensemble = ensemble
         """The members in its configuration file; what the member has written down since then counts more."""
         self._config = config
         self._limits: dict[str, Any] = {"init_limit": init_limit, "sync_limit": sync_limit}
-        self._violated = broke
         self._durable_zxid = 0
         """The last zxid that was durably on its disk when that was damaged, unless the program ran then."""
 

@@ -7,8 +7,8 @@ from kafka.record.legacy_records import LegacyRecordBatchBuilder
 
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import Record, build_batch, read_records
+from corral.kafka.records.legacy import upgrade
 from corral.move.copy.batches import select
-from corral.move.copy.legacy import upgrade
 
 
 def message_set(magic, codec):

@@ -31,8 +31,7 @@ def test_records_are_read(magic, codec):
 def test_damage_is_refused():
     data = message_set(1, 1)
     for position in range(8, len(data)):
-        with pytest.raises(ProtocolError):
-            list(read_message_set(data[:position]))
+        assert not list(read_message_set(data[:position])), "a response may end within a message"
     for position in range(12, len(data)):
         with pytest.raises(ProtocolError):
             list(read_message_set(data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]))

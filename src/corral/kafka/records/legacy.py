@@ -1,4 +1,11 @@
-"""Reads message sets, the formats 0 and 1 that Kafka wrote before version 0.11. Other clusters still serve them."""
+"""Converts the message sets of Kafka before 0.11 (magic 0 and 1) to record batches. This has no I/O.
+
+A newer broker sends such messages as they are stored, so an old topic can have both formats.
+
+    offset (8 bytes), length (4), CRC-32 (4), magic (1), attributes (1), timestamp (8, only magic 1), key, value
+
+A compressed message wraps others in its value. With magic 1 their offsets are relative, and the wrapper has the last.
+"""
 
 from __future__ import annotations
 
@@ -7,55 +14,85 @@ import zlib
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import CODEC_MASK, LENGTH_END, LOG_APPEND_TIME, Record
-from corral.kafka.records.compression import decompress
+from corral.kafka.records.batch import CODEC_MASK, LENGTH_END, LOG_APPEND_TIME, MAGIC, NO_TIMESTAMP, Record, build_batch
+from corral.kafka.records.compression import Codec, decompress
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_HEAD: Final = struct.Struct(">qiIbb")
-"""Offset, length, checksum, format, attributes."""
-_CHECKED_FROM: Final = 16
-_LENGTH: Final = struct.Struct(">i")
-_TIMESTAMP: Final = struct.Struct(">q")
+_PREFIX: Final = struct.Struct(">qiIb")
+_MAGIC_AT: Final = 16
+_LZ4_HEADER: Final = bytes.fromhex("04224d18 6040 82")
+"""The frame header of Kafka's clients. With magic 0 its last byte, a checksum, is wrong (KIP-57)."""
+
+
+def upgrade(data: bytes) -> bytes:
+    """The records of a Fetch response with only batches of magic 2. Raises ProtocolError."""
+    if all(entry[_MAGIC_AT] >= MAGIC for entry in _entries(data)):
+        return data
+    batches = []
+    for entry in _entries(data):
+        if entry[_MAGIC_AT] >= MAGIC:
+            batches.append(bytes(entry))
+        else:
+            records, codec = _unwrap(entry)
+            batches.append(build_batch(records, codec=Codec(codec)))
+    return b"".join(batches)
 
 
 def read_message_set(data: bytes) -> Iterator[Record]:
-    """The records of whole messages. Format 0 has no timestamps: they are -1. Raises ProtocolError."""
-    for wrapper, magic, attributes in _messages(data):
-        if not attributes & CODEC_MASK:
-            yield wrapper
-            continue
-        inner = [record for record, _, _ in _messages(decompress(attributes & CODEC_MASK, wrapper.value or b""))]
-        # Format 1 has relative offsets inside, and the wrapper has the offset of the last record (KIP-31).
-        base_offset = wrapper.offset - inner[-1].offset if magic and inner else 0
-        for record in inner:
-            timestamp = wrapper.timestamp if attributes & LOG_APPEND_TIME else record.timestamp
-            yield record._replace(offset=base_offset + record.offset, timestamp=timestamp)
+    """The records of whole messages. Magic 0 has no timestamps: they are -1. Raises ProtocolError."""
+    return (record for entry in _entries(data) for record in _unwrap(entry)[0])
 
 
-def _messages(data: bytes) -> Iterator[tuple[Record, int, int]]:
-    """Each message with its format and attributes."""
-    start = 0
-    try:
-        while start < len(data):
-            offset, length, crc, magic, attributes = _HEAD.unpack_from(data, start)
-            end = start + LENGTH_END + length
-            position = start + _HEAD.size
-            if magic not in (0, 1) or end < position or zlib.crc32(data[start + _CHECKED_FROM : end]) != crc:
-                raise ProtocolError(f"the message at offset {offset} is damaged")
-            timestamp = _TIMESTAMP.unpack_from(data, position)[0] if magic else -1
-            key, position = _read_bytes(data, position + magic * _TIMESTAMP.size)
-            value, position = _read_bytes(data, position)
-            if position != end:
-                raise ProtocolError(f"the message at offset {offset} does not have the length that it claims")
-            yield Record(offset, timestamp, key, value, ()), magic, attributes
-            start = end
-    except struct.error:
-        raise ProtocolError("a message ends too early") from None
+def _entries(data: bytes) -> Iterator[memoryview]:
+    """The whole messages and batches. The last one of a response may be truncated."""
+    view, start = memoryview(data), 0
+    while len(data) - start >= _PREFIX.size:
+        size = LENGTH_END + _PREFIX.unpack_from(data, start)[1]
+        if size <= _PREFIX.size:
+            raise ProtocolError(f"a message has the impossible size {size}")
+        if start + size > len(data):
+            return
+        yield view[start : start + size]
+        start += size
 
 
-def _read_bytes(data: bytes, position: int) -> tuple[bytes | None, int]:
-    (length,) = _LENGTH.unpack_from(data, position)
-    position += _LENGTH.size
-    return (None, position) if length < 0 else (data[position : position + length], position + length)
+def _unwrap(entry: memoryview) -> tuple[list[Record], int]:
+    """The records of a message, and their codec."""
+    outer, attributes = _read(entry)
+    codec = attributes & CODEC_MASK
+    if not codec:
+        return [outer], codec
+    compressed = outer.value or b""
+    if codec == Codec.LZ4 and compressed.startswith(_LZ4_HEADER[:-1]):
+        compressed = _LZ4_HEADER + compressed[len(_LZ4_HEADER) :]
+    records = [_read(inner)[0] for inner in _entries(decompress(codec, compressed))]
+    if not records:
+        raise ProtocolError(f"the compressed message at offset {outer.offset} is empty")
+    shift = outer.offset - records[-1].offset if entry[_MAGIC_AT] else 0
+    return [
+        record._replace(
+            offset=record.offset + shift, timestamp=(outer if attributes & LOG_APPEND_TIME else record).timestamp
+        )
+        for record in records
+    ], codec
+
+
+def _read(entry: memoryview) -> tuple[Record, int]:
+    """A message as a record, and its attributes."""
+    offset, _, crc, magic = _PREFIX.unpack_from(entry)
+    if zlib.crc32(entry[_MAGIC_AT:]) != crc:
+        raise ProtocolError(f"the message at offset {offset} has a wrong checksum")
+    position, timestamp = _PREFIX.size + 1, NO_TIMESTAMP
+    if magic:
+        timestamp = int.from_bytes(entry[position : position + 8], signed=True)
+        position += 8
+    fields: list[bytes | None] = []
+    for _ in ("key", "value"):
+        length = int.from_bytes(entry[position : position + 4], signed=True)
+        fields.append(None if length < 0 else bytes(entry[position + 4 : position + 4 + length]))
+        position += 4 + max(length, 0)
+    if position != len(entry):
+        raise ProtocolError(f"the message at offset {offset} does not have the length that it claims")
+    return Record(offset, timestamp, fields[0], fields[1]), entry[_PREFIX.size]

@@ -25,9 +25,9 @@ from corral.kafka.protocol.messages.data import (
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import Record, read_records
+from corral.kafka.records.legacy import upgrade
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.batches import select
-from corral.move.copy.legacy import upgrade
 from corral.move.errors import PartitionError
 
 if TYPE_CHECKING:

@@ -18,6 +18,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.legacy import upgrade
 from corral.move.client import MoveClient
 from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
 from corral.move.copy.fetching import (
@@ -30,7 +31,6 @@ from corral.move.copy.fetching import (
     is_compacted_away,
     stable_end,
 )
-from corral.move.copy.legacy import upgrade
 from corral.move.copy.pace import Pace
 from corral.move.errors import PartitionError
 

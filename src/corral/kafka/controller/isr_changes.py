@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from corral.kafka.controller.cluster import Cluster, Partition
+from corral.kafka.controller.cluster import Cluster
+from corral.kafka.controller.topic_state import Partition
 from corral.kafka.metadata.znodes import PartitionState
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (

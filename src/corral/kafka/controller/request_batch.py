@@ -28,7 +28,7 @@ from corral.kafka.protocol.structs import SharedList
 from corral.system.turns import slices
 
 if TYPE_CHECKING:
-    from corral.kafka.controller.cluster import Partition, Topic
+    from corral.kafka.controller.topic_state import Partition, Topic
     from corral.kafka.protocol.partitions import PartitionKey
 
 SECURITY_PROTOCOLS: Final = {"PLAINTEXT": 0, "SSL": 1, "SASL_PLAINTEXT": 2, "SASL_SSL": 3}

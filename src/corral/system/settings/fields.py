@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Any, ClassVar, Final, Self, TypeVar
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Mapping
+from typing import Any, Final, Self, TypeVar
 
 from corral.system.settings.misspellings import suggestion
 
@@ -12,14 +13,16 @@ _REQUIRED: Final = object()
 _TYPE_NAMES: Final = {str: "a string", bool: "true or false", int: "an integer", list: "a list", dict: "an object"}
 
 
-class Fields:
+class Fields(ABC):
     """One object. ``place`` is its path in messages, such as ``spec.ioConfig``. A null field counts as missing.
 
-    A subclass sets :attr:`error`, which all methods raise.
+    A subclass defines :meth:`error`, which all methods raise.
     """
 
-    error: ClassVar[Callable[[str, str], Exception]]
-    """Makes the error from the path of a field and its problem."""
+    @staticmethod
+    @abstractmethod
+    def error(place: str, problem: str) -> Exception:
+        """The error for the path of a field and its problem."""
 
     def __init__(self, given: object, place: str = "", warnings: list[str] | None = None) -> None:
         """:meth:`end` adds unknown fields to ``warnings``; without such a list they are errors."""
@@ -48,7 +51,7 @@ class Fields:
 
     def wrong(self, name: str, problem: str) -> Exception:
         """The error for a field."""
-        return type(self).error(self.at(name), problem)
+        return self.error(self.at(name), problem)
 
     def __contains__(self, name: str) -> bool:
         return self.given.get(name) is not None

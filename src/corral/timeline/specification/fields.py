@@ -9,7 +9,10 @@ from corral.timeline.errors import SpecificationError
 class Fields(fields.Fields):
     """Raises SpecificationError. Druid's clients also send numbers and flags as strings."""
 
-    error = SpecificationError
+    @staticmethod
+    def error(place: str, problem: str) -> SpecificationError:
+        """See the base class."""
+        return SpecificationError(place, problem)
 
     def count(self, name: str, default: int | None) -> int | None:
         """An integer that is not negative."""

@@ -35,6 +35,8 @@ class LogContext:
     """Reads the unchecked records of a log in a thread, then calls the function. Without it, the caller reads them."""
     failed: Callable[[Path, StorageError], None] = _ignore
     """Called with the directory of a log that met an error of its disk."""
+    has_flush_ms: bool = False
+    """Whether a log has ever had ``flush.ms``. Until then no timer has to look at every log."""
 
     def remove(self, paths: Sequence[Path], delay_ms: int) -> None:
         """Remove files that no log needs any more, at once if nothing else is arranged."""

@@ -108,14 +108,10 @@ class PartitionLog:
         """Size of the segments that were closed since then."""
         self.truncations = 0
         """How often records at the end were removed. Work that has read the log before must begin again."""
-        self._config = config
-        self._rules = BatchRules(config)
-        self.waits_for_disk = config.flush_messages < LONG_MAX
-        """Whether records may have to be synced before they are acknowledged."""
         self._context = context
+        self.config = config
         self._segments = Segments(loaded.segments, context)
         self._producers = loaded.producers
-        self._roll_age_ms = draw_roll_age(self._config, self._context.random)
         self._has_changed = not is_clean
         point = loaded.end_offset if is_clean else min(last_stop.recovery_point, loaded.end_offset)
         start = point if is_clean else from_offset(loaded.segments, point)[0].base_offset
@@ -160,10 +156,12 @@ class PartitionLog:
     @config.setter
     def config(self, config: LogConfig) -> None:
         """Topics can be reconfigured at any time."""
-        self._config = config
-        self._rules = BatchRules(config)
-        self.waits_for_disk = config.flush_messages < LONG_MAX
-        self._roll_age_ms = draw_roll_age(self._config, self._context.random)
+        self._config: LogConfig = config
+        self._rules: BatchRules = BatchRules(config)
+        self.waits_for_disk: bool = config.flush_messages < LONG_MAX
+        """Whether records may have to be synced before they are acknowledged."""
+        self._context.has_flush_ms |= config.flush_ms < LONG_MAX
+        self._roll_age_ms: int = draw_roll_age(self._config, self._context.random)
 
     @property
     def rules(self) -> BatchRules:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from corral.kafka.log.context import LogContext
     from corral.kafka.log.dirs.ports import Logs
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.log.trash import Trash
@@ -32,8 +33,9 @@ _SEGMENTS_PER_STEP: Final = 4
 class Maintenance:
     """Runs on the event loop from :meth:`start` until :meth:`stop`. The disks are used in their threads."""
 
-    def __init__(self, logs: Logs, trash: Trash, clock: Clock) -> None:
+    def __init__(self, logs: Logs, context: LogContext, trash: Trash, clock: Clock) -> None:
         self._logs = logs
+        self._context = context
         self._trash = trash
         self._clock = clock
         self._flushing: dict[PartitionLog, bool] = {}
@@ -115,6 +117,8 @@ class Maintenance:
 
     def _flush_old(self) -> Steps:
         """Keep ``flush.ms``."""
+        if not self._context.has_flush_ms:
+            return
         for _, each in self._logs:
             if (
                 each.config.flush_ms != LONG_MAX

@@ -103,7 +103,7 @@ class LogManager:
         self._unfinished_moves: list[tuple[PartitionKey, LogDirectory, Path]] = []
         self._wanted_directories: dict[PartitionKey, LogDirectory] = {}
         """For partitions that this broker does not have yet."""
-        self._maintenance = Maintenance(self, self._trash, self._machine.clock)
+        self._maintenance = Maintenance(self, self._context, self._trash, self._machine.clock)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._workers: dict[LogDirectory, Worker] = {}
         self._cleaner: Cleaner | None = None

@@ -63,17 +63,6 @@ def split_names(context: click.Context, option: click.Parameter, text: str | Non
     return names
 
 
-def _explain_topic_option(context: click.Context, option: click.Parameter, name: str | None) -> None:
-    if name is not None:
-        raise click.UsageError(f"the topic is an argument: {context.command_path} {name}")
-
-
-topic_hint_option = click.option(
-    "-t", "--topic", hidden=True, is_eager=True, expose_value=False, callback=_explain_topic_option
-)
-"""For those who know kcat or Kafka's tools."""
-
-
 def progress(
     doing: str, total: int | None = None, *, is_alone: bool = False, is_hidden: bool = False
 ) -> AbstractContextManager[Callable[[int], None]]:

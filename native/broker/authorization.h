@@ -10,6 +10,7 @@
 /* An operation and a resource type, as in the keys of the cache. */
 typedef enum {
     READ_TOPIC = 3 << 8 | 2,
+    READ_GROUP = 3 << 8 | 3,
     WRITE_TOPIC = 4 << 8 | 2,
     WRITE_TRANSACTIONAL_ID = 4 << 8 | 5,
     CLUSTER_ACTION = 9 << 8 | 4,

@@ -24,6 +24,7 @@ from corral.kafka.replication.fetcher import Fetcher
 from corral.kafka.replication.followers import Followers
 from corral.kafka.replication.journal import JournalLoader
 from corral.kafka.replication.partition import Partition
+from corral.kafka.server import offset_commits
 from corral.kafka.server.fetch import followers as follower_fetch
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.transactions.markers import MarkerSender
@@ -213,6 +214,7 @@ def unstable_offsets_returned(patch: Patch) -> None:
 
 def some_commits_forgotten(patch: Patch) -> None:
     """Only the first commit of a partition counts."""
+    patch.setattr(offset_commits, "_native", None)
     put = CommittedOffsets.put
 
     def put_first(self: CommittedOffsets, topic: str, partition: int, committed: Any) -> None:

@@ -67,36 +67,37 @@ class GroupCoordinator:
 
         ``overrides`` returns the settings that administrators gave to a group.
         """
+        self.config = config
         self.settings = GroupSettings(config, overrides)
         self.timers = Timers()
-        self._registry = GroupRegistry(config, journal, topics)
+        self.registry = GroupRegistry(config, journal, topics)
         self._context = GroupContext(
-            config, self.settings, topics, self.timers, random, wall_ms, self._registry.write, self._member_left
+            config, self.settings, topics, self.timers, random, wall_ms, self.registry.write, self._member_left
         )
-        self.offsets = OffsetRequests(self._context, self._registry, journal)
-        self._expiry = OffsetExpiry(self._context, self._registry, self.offsets)
+        self._offsets = OffsetRequests(self._context, self.registry, journal)
+        self._expiry = OffsetExpiry(self._context, self.registry, self._offsets)
         self._loading: dict[int, LoadedGroups] = {}
 
     # The partitions of __consumer_offsets, see corral.kafka.replication.journal.JournalReader
 
     def partition_of(self, group_id: str) -> int:
         """The partition of ``__consumer_offsets`` that keeps a group; its leader coordinates the group."""
-        return self._registry.partition_of(group_id)
+        return self.registry.partition_of(group_id)
 
     def start_loading(self, partition: int, leader_epoch: int) -> None:
         """This broker leads a partition of ``__consumer_offsets`` now."""
         self.unload(partition)
-        self._registry.shards[partition] = Shard()
+        self.registry.shards[partition] = Shard()
         self._loading[partition] = LoadedGroups()
 
     def load_batch(self, partition: int, header: BatchHeader, records: Sequence[Record]) -> None:
         """The next batch of a partition that is being loaded."""
-        self._loading[partition].add(header, records, self._registry.next_order())
+        self._loading[partition].add(header, records, self.registry.next_order())
 
     def finish_loading(self, partition: int, now_ms: int) -> None:
         """Serve the groups of a partition. All members get a new session timeout."""
         loaded = self._loading.pop(partition)
-        shard = self._registry.shards[partition]
+        shard = self.registry.shards[partition]
         shard.transactions = loaded.transactions
         for group in loaded.groups(self._context):
             shard.groups[group.group_id] = group
@@ -107,7 +108,7 @@ class GroupCoordinator:
     def unload(self, partition: int) -> None:
         """Another broker leads a partition now."""
         self._loading.pop(partition, None)
-        shard = self._registry.shards.pop(partition, None)
+        shard = self.registry.shards.pop(partition, None)
         if shard is not None:
             for group in shard.groups.values():
                 group.stop(ErrorCode.NOT_COORDINATOR)
@@ -136,13 +137,13 @@ class GroupCoordinator:
                 response.protocol_name = ""
             reply(response)
 
-        config = self._context.config
+        config = self.config
         error = self._error_for(message.group_id)
         if not error and not (
             config.group_min_session_timeout_ms <= message.session_timeout_ms <= config.group_max_session_timeout_ms
         ):
             error = ErrorCode.INVALID_SESSION_TIMEOUT
-        group = None if error else self._registry.find(message.group_id)
+        group = None if error else self.registry.find(message.group_id)
         if not error and group is None and message.member_id:
             error = ErrorCode.UNKNOWN_MEMBER_ID
         if isinstance(group, ConsumerGroup) and group.has_members:
@@ -171,7 +172,7 @@ class GroupCoordinator:
             answer(groups.JoinGroupResponse(error_code=error.code, member_id=message.member_id, protocol_name=None))
 
     def _error_for(self, group_id: str) -> ErrorCode:
-        return self._registry.error_for(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
+        return self.registry.error_for(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
 
     def _with_protocol(self, kind: type[_GroupT], group: Group | None, group_id: str) -> _GroupT:
         """The group as one of another kind. It has no members, so that only its committed offsets are taken over."""
@@ -183,7 +184,7 @@ class GroupCoordinator:
             group.stop(ErrorCode.UNKNOWN_MEMBER_ID)
             self._context.write(group_id, group.deletions(), unattended)
         new = kind(group_id, self._context, offsets)
-        self._registry.put(new)
+        self.registry.put(new)
         return new
 
     def sync_group(
@@ -201,7 +202,7 @@ class GroupCoordinator:
         if error == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
             # Joining again is the quickest way for members that wait while the coordinator moves.
             error = ErrorCode.REBALANCE_IN_PROGRESS
-        group = None if error else self._registry.find(message.group_id)
+        group = None if error else self.registry.find(message.group_id)
         if isinstance(group, ClassicGroup):
             group.sync(message, reply, now_ms)
             return
@@ -219,7 +220,7 @@ class GroupCoordinator:
         if error == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
             # Sessions begin again when the group is loaded.
             return groups.HeartbeatResponse()
-        group = None if error else self._registry.find(message.group_id)
+        group = None if error else self.registry.find(message.group_id)
         if isinstance(group, ClassicGroup):
             error = group.heartbeat(message.member_id, message.group_instance_id, message.generation_id, now_ms)
         elif isinstance(group, ConsumerGroup):
@@ -248,7 +249,7 @@ class GroupCoordinator:
         members = message.members
         if caller.version < _LEAVE_SEVERAL:
             members = [groups.MemberIdentity(member_id=message.member_id)]
-        group = self._registry.find(message.group_id)
+        group = self.registry.find(message.group_id)
         results = [self._leave(group, member, now_ms) for member in members]
         if isinstance(group, ConsumerGroup):
             self._member_left(group, now_ms)
@@ -275,8 +276,8 @@ class GroupCoordinator:
         """State and members of classic groups."""
         response = groups.DescribeGroupsResponse()
         for group_id in message.groups:
-            error = self._registry.error_for(group_id)
-            group = None if error else self._registry.find(group_id)
+            error = self.registry.error_for(group_id)
+            group = None if error else self.registry.find(group_id)
             if isinstance(group, ClassicGroup):
                 response.groups.append(group.describe())
                 continue
@@ -291,12 +292,12 @@ class GroupCoordinator:
 
     def all_groups(self) -> Iterator[Group]:
         """All groups that this broker coordinates, apart from those that are being loaded."""
-        return self._registry.all_groups()
+        return self.registry.all_groups()
 
     @property
     def is_loading(self) -> bool:
         """Whether some groups are not known yet."""
-        return any(shard.is_loading for shard in self._registry.shards.values())
+        return any(shard.is_loading for shard in self.registry.shards.values())
 
     def list_groups(self, message: groups.ListGroupsRequest) -> Iterator[groups.ListedGroup | None]:
         """An entry for each group that exists now; None for a group that the filters exclude. They ignore case."""
@@ -311,7 +312,7 @@ class GroupCoordinator:
             )
             if (not states or group.state_name.lower() in states) and (not types or group.TYPE in types)
             else None
-            for group in tuple(self._registry.all_groups())
+            for group in tuple(self.registry.all_groups())
         )
 
     def delete_groups(
@@ -335,7 +336,7 @@ class GroupCoordinator:
 
     def _delete_group(self, result: groups.DeletableGroupResult, done: Callable[[], None]) -> None:
         error = self._error_for(result.group_id)
-        group = None if error else self._registry.find(result.group_id)
+        group = None if error else self.registry.find(result.group_id)
         if group is None:
             result.error_code = error or ErrorCode.GROUP_ID_NOT_FOUND
             done()
@@ -345,19 +346,19 @@ class GroupCoordinator:
             done()
             return
         log.info("deleting group %r and its committed offsets, as a client asked", group.group_id)
-        self._registry.remove(group)
+        self.registry.remove(group)
         group.stop(ErrorCode.UNKNOWN_MEMBER_ID)
 
         def deleted(error: ErrorCode) -> None:
             if error:
                 result.error_code = ErrorCode.COORDINATOR_NOT_AVAILABLE
-                if self._registry.find(group.group_id) is None and not self._registry.error_for(group.group_id):
-                    self._registry.put(group)
+                if self.registry.find(group.group_id) is None and not self.registry.error_for(group.group_id):
+                    self.registry.put(group)
             done()
 
         offsets = [(topic, partition, None) for topic, partition, _ in group.offsets]
         records = encode_offsets(group.group_id, offsets) + [encode_record(record) for record in group.deletions()]
-        self._registry.append(group.group_id, records, deleted)
+        self.registry.append(group.group_id, records, deleted)
 
     # Committed offsets
 
@@ -369,22 +370,22 @@ class GroupCoordinator:
         now_ms: int,
     ) -> None:
         """Store offsets. The answer comes when they are replicated."""
-        self.offsets.commit(message, caller, reply, now_ms)
+        self._offsets.commit(message, caller, reply, now_ms)
 
     def fetch_offsets(self, message: offsets.OffsetFetchRequest, caller: Caller) -> offsets.OffsetFetchResponse:
         """The committed offsets of groups."""
-        return self.offsets.fetch(message, caller)
+        return self._offsets.fetch(message, caller)
 
     def committed_offsets(self, group_id: str) -> Mapping[str, Mapping[int, CommittedOffset]]:
         """The offsets of a group by topic and partition; none if this broker does not have the group."""
-        group = self._registry.find(group_id)
+        group = self.registry.find(group_id)
         return {} if group is None else group.offsets.by_topic
 
     def delete_offsets(
         self, message: offsets.OffsetDeleteRequest, reply: Callable[[offsets.OffsetDeleteResponse], None]
     ) -> None:
         """Delete offsets of topics that no member reads."""
-        self.offsets.delete(message, reply, self._expiry.remove_if_unused)
+        self._offsets.delete(message, reply, self._expiry.remove_if_unused)
 
     def commit_transactional_offsets(
         self,
@@ -397,11 +398,11 @@ class GroupCoordinator:
 
         The caller has made sure that the group's partition is part of the transaction.
         """
-        self.offsets.commit_transactional(message, caller, reply, now_ms)
+        self._offsets.commit_transactional(message, caller, reply, now_ms)
 
     def complete_transaction(self, partition: int, producer_id: int, *, is_committed: bool) -> None:
         """A transaction marker was written to a partition of ``__consumer_offsets``."""
-        shard = self._registry.shards.get(partition)
+        shard = self.registry.shards.get(partition)
         if shard is not None:
             for group_id in shard.transactions.pop(producer_id, ()):
                 if group_id in shard.groups:
@@ -420,7 +421,7 @@ class GroupCoordinator:
         try:
             consumer_requests.check_heartbeat(message, caller.version, self._context)
             self._refuse_foreign(message.group_id)
-            group = self._registry.find(message.group_id)
+            group = self.registry.find(message.group_id)
             if message.member_epoch == membership.JOIN:
                 consumers = self._as_consumer_group(group, message.group_id, now_ms)
                 consumer_requests.heartbeat(consumers, self._context, message, caller, reply, now_ms)
@@ -436,12 +437,12 @@ class GroupCoordinator:
 
     def _refuse_foreign(self, group_id: str) -> None:
         """Raise RequestError if this broker cannot answer for a group now."""
-        error = self._registry.error_for(group_id)
+        error = self.registry.error_for(group_id)
         if error:
             raise RequestError(error, f"this broker does not coordinate the group {group_id} now")
 
     def _refuse_kind(self, kind: type[Group], group_id: str) -> NoReturn:
-        group = self._registry.find(group_id)
+        group = self.registry.find(group_id)
         text = f"there is no {kind.TYPE} group {group_id}"
         if group is not None and group.has_members:
             text = f"{group_id} is a {group.TYPE} group that has members"
@@ -455,7 +456,7 @@ class GroupCoordinator:
             self._refuse_kind(ConsumerGroup, group_id)
         records = group.deletions()
         consumers = conversion.to_consumer_group(group, self._context, now_ms)
-        self._registry.put(consumers)
+        self.registry.put(consumers)
         consumers.save(records + consumers.all_records(), unattended)
         return consumers
 
@@ -464,7 +465,7 @@ class GroupCoordinator:
         if isinstance(group, ConsumerGroup) and conversion.can_downgrade(group, self._context):
             records = group.deletions()
             classic = conversion.to_classic_group(group, self._context)
-            self._registry.put(classic)
+            self.registry.put(classic)
             self._context.write(group.group_id, [*records, classic.record()], unattended)
             classic.start_timers(now_ms)
             classic.rebalance(now_ms)
@@ -488,7 +489,7 @@ class GroupCoordinator:
         error = self._error_for(group_id)
         if error:
             return None, error, None
-        group = self._registry.find(group_id)
+        group = self.registry.find(group_id)
         if isinstance(group, kind):
             return group, error, None
         return None, ErrorCode.GROUP_ID_NOT_FOUND, f"there is no {kind.TYPE} group {group_id}"
@@ -506,7 +507,7 @@ class GroupCoordinator:
         try:
             streams_requests.check_heartbeat(message)
             self._refuse_foreign(message.group_id)
-            group = self._registry.find(message.group_id)
+            group = self.registry.find(message.group_id)
             if message.member_epoch == membership.JOIN and (group is None or not group.has_members):
                 group = self._with_protocol(StreamsGroup, group, message.group_id)
             if not isinstance(group, StreamsGroup):
@@ -547,7 +548,7 @@ class GroupCoordinator:
         try:
             share.check_heartbeat(message)
             self._refuse_foreign(message.group_id)
-            group = self._registry.find(message.group_id)
+            group = self.registry.find(message.group_id)
             if message.member_epoch == share.JOIN and (group is None or not group.has_members):
                 group = self._with_protocol(ShareGroup, group, message.group_id)
             if not isinstance(group, ShareGroup):
@@ -562,7 +563,7 @@ class GroupCoordinator:
     def find_share_group(self, group_id: str, *, must_be_empty: bool = False) -> ShareGroup:
         """A share group. Raises RequestError if there is none, or if it has members and must not have any."""
         self._refuse_foreign(group_id)
-        group = self._registry.find(group_id)
+        group = self.registry.find(group_id)
         if not isinstance(group, ShareGroup):
             self._refuse_kind(ShareGroup, group_id)
         if must_be_empty and group.has_members:
@@ -572,13 +573,13 @@ class GroupCoordinator:
     def share_group_to_reset(self, group_id: str) -> ShareGroup:
         """A share group without members. It may be new, and begins to exist with the first topic that it gets."""
         self._refuse_foreign(group_id)
-        if self._registry.find(group_id) is None:
+        if self.registry.find(group_id) is None:
             return ShareGroup(group_id, self._context, CommittedOffsets())
         return self.find_share_group(group_id, must_be_empty=True)
 
     def add_share_topic(self, group: ShareGroup, topic: str) -> None:
         """An administrator sets offsets of a topic for a group of :meth:`share_group_to_reset`."""
-        self._registry.put(group)
+        self.registry.put(group)
         group.add_topic(topic, unattended)
 
     def describe_share_groups(

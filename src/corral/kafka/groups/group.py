@@ -93,6 +93,12 @@ class Group:
         """Whether a member, or a client outside the group, may commit offsets now."""
         raise NotImplementedError
 
+    def accepts_commit(self, member_id: str, instance_id: str | None, epoch: int, version: int, now_ms: int) -> bool:
+        """For C: whether an OffsetCommit is allowed, whatever partitions it has."""
+        return not self.checks_partitions(member_id, epoch) and not self.check_commit(
+            member_id, instance_id, epoch, now_ms, version=version, is_transactional=False
+        )
+
     def checks_partitions(self, member_id: str, epoch: int) -> bool:
         """Whether :meth:`check_partition` has to decide about each partition of a member's commit."""
         return False

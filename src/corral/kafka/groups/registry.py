@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, count
 from typing import Final
 
 from corral.kafka.groups.config import GroupConfig
@@ -38,12 +38,13 @@ class GroupRegistry:
         self._config = config
         self._journal = journal
         self._topics = topics
-        self._order = 0
+        self.next_order = count(1).__next__
+        """Returns a number that grows with each write of offsets."""
 
     def partition_of(self, group_id: str) -> int:
         """The partition that keeps a group."""
-        count = self._topics.partition_count(OFFSETS_TOPIC) or self._config.offsets_topic_num_partitions
-        return coordinator_partition(group_id, count)
+        partitions = self._topics.partition_count(OFFSETS_TOPIC) or self._config.offsets_topic_num_partitions
+        return coordinator_partition(group_id, partitions)
 
     def error_for(self, group_id: str) -> ErrorCode:
         """Whether this broker can answer for a group now."""
@@ -78,11 +79,6 @@ class GroupRegistry:
     def all_ids(self) -> list[str]:
         """The ids of :meth:`all_groups`."""
         return list(chain.from_iterable(shard.groups for shard in self.shards.values() if not shard.is_loading))
-
-    def next_order(self) -> int:
-        """A number that grows with each write of offsets."""
-        self._order += 1
-        return self._order
 
     def write(self, group_id: str, records: Sequence[StoredRecord], done: Callable[[ErrorCode], None]) -> None:
         """Store records of a group, see :meth:`append`."""

@@ -66,7 +66,7 @@ class MetadataCache:
         """The last topics that were deleted and have not come back, the newest at the end."""
         self.partition_total = self.replica_total = 0
         """Partitions and replicas of all topics."""
-        self._names: dict[bytes, str] = {}
+        self.names_by_id: dict[bytes, str] = {}
         self._by_metric_name: dict[str, list[str]] = {}
         self._listeners: list[Callable[[], object]] = []
 
@@ -120,13 +120,13 @@ class MetadataCache:
             if topic is None:
                 self._by_metric_name.setdefault(_metric_name(name), []).append(name)
             else:
-                self._names.pop(topic.topic_id, None)
+                self.names_by_id.pop(topic.topic_id, None)
                 for state in topic.partitions.values():
                     self._count(state, -1)
             topic = self.topics[name] = TopicMetadata(name, topic_id)
             self.deleted.pop(name, None)
             if topic_id != NO_UUID:
-                self._names[topic_id] = name
+                self.names_by_id[topic_id] = name
         return topic
 
     def _forget(self, name: str, partition: int) -> None:
@@ -141,7 +141,7 @@ class MetadataCache:
                 self._by_metric_name[_metric_name(name)] = others
             else:
                 del self._by_metric_name[_metric_name(name)]
-            self._names.pop(topic.topic_id, None)
+            self.names_by_id.pop(topic.topic_id, None)
             self.deleted[name] = None
             if len(self.deleted) > _DELETED_KEPT:
                 del self.deleted[next(iter(self.deleted))]
@@ -162,7 +162,7 @@ class MetadataCache:
 
     def topic_name(self, topic_id: bytes) -> str | None:
         """The name of the topic that has an id."""
-        return self._names.get(topic_id)
+        return self.names_by_id.get(topic_id)
 
     def partition(self, topic: str, partition: int) -> UpdateMetadataPartitionState | None:
         """The state of a partition; None if it is unknown."""

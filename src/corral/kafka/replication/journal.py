@@ -136,9 +136,13 @@ class TopicJournal:
                 if replica.high_watermark >= end_offset:
                     done(_NO_ERROR)
                 else:
-                    replica.when_replicated(end_offset, _once(done, self._timeout_ms))
+                    self.when_replicated(replica, end_offset, done)
                 return
         done(_COORDINATOR_ERRORS.get(code, code))
+
+    def when_replicated(self, replica: Partition, end_offset: int, done: Callable[[ErrorCode], None]) -> None:
+        """Call ``done`` as :meth:`append` does, for a batch that was written just now."""
+        replica.when_replicated(end_offset, _once(done, self._timeout_ms))
 
     def end_offset(self, partition: int) -> int:
         """See :class:`Journal`."""

@@ -77,7 +77,7 @@ from corral.kafka.server.metrics.traffic import Traffic
 from corral.kafka.server.network.connection_rates import ConnectionRates
 from corral.kafka.server.network.connections import Connections
 from corral.kafka.server.network.socket_server import SocketServer
-from corral.kafka.server.offset_commits import OffsetCommits
+from corral.kafka.server.offset_commits import CommitContext
 from corral.kafka.server.offset_search import OffsetSearch
 from corral.kafka.server.produce.batch_work import BatchWork
 from corral.kafka.server.produce.context import ProduceContext
@@ -150,9 +150,12 @@ class Broker:
         self.traffic = Traffic(self.replicas)
         self.request_times = RequestMetrics()
         self.replicas.tells_followers = config.replication.replica_selector_class == RACK_AWARE
+        self._offsets_journal = TopicJournal(
+            OFFSETS, self.replicas, self.clock, config.groups.offsets_commit_timeout_ms
+        )
         self.groups = GroupCoordinator(
             config.groups,
-            TopicJournal(OFFSETS, self.replicas, self.clock, config.groups.offsets_commit_timeout_ms),
+            self._offsets_journal,
             self.metadata,
             machine.chance,
             machine.clock.wall_ms,
@@ -458,6 +461,16 @@ class Broker:
             self.traffic,
             self.config.fetch.fetch_max_bytes,
         )
+        commits = CommitContext(
+            self.authorizer,
+            self.clock,
+            self.groups,
+            self._offsets_journal,
+            self.metadata,
+            self.replicas,
+            self.request_times,
+            self.throttling,
+        )
         self.dispatcher = Dispatcher(
             self._build_handlers(),
             VERSIONS,
@@ -469,7 +482,7 @@ class Broker:
             self.metadata,
             self.request_times,
             self.throttling,
-            OffsetCommits(self.authorizer, self.clock, self.groups.offsets).try_commit,
+            commits,
         )
         await self.socket_server.accept(self.dispatcher, self.share_groups.disconnected)
 

@@ -1,66 +1,106 @@
-"""OffsetCommit without message objects, for consumers that commit after each poll.
+"""Lets ``native/broker/offset_commit.c`` handle OffsetCommit, because many consumers commit after each poll.
 
-The C extension parses the request (``native/broker/offset_commit.c``). A request that would get any error before its
-records are written is left to the declared message and its handler, which are the reference.
+The reference is ``corral.kafka.groups.offsets.requests``. It gets each request that has an error or is unusual.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
+from corral.kafka.groups.offsets.committed import Accepted, CommittedOffset
+from corral.kafka.metadata.cache import MetadataCache, TopicMetadata
 from corral.kafka.protocol.messages.offsets import OffsetCommitResponse
-from corral.kafka.security.acls import Operation, ResourceType
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
-    from corral.kafka.groups.offsets.requests import OffsetRequests
+    from corral.kafka.groups.coordinator import GroupCoordinator
+    from corral.kafka.groups.group import Group
     from corral.kafka.protocol.errors import ErrorCode
-    from corral.kafka.security.authorizer import Authorizer, Subject
-    from corral.kafka.server.requests.responding import Responder
+    from corral.kafka.quotas.throttling import Throttling
+    from corral.kafka.replication.journal import TopicJournal
+    from corral.kafka.replication.partition import Partition
+    from corral.kafka.replication.replicas import Replicas
+    from corral.kafka.security.authorizer import Authorizer
+    from corral.kafka.server.metrics.requests import RequestMetrics
+    from corral.kafka.server.network.connection import PendingResponse, TryFetch
     from corral.system.clock import Clock
 
-
-@dataclass(frozen=True, slots=True)
-class OffsetCommits:
-    """See the module."""
-
-    authorizer: Authorizer | None
-    clock: Clock
-    offsets: OffsetRequests
-
-    def try_commit(self, responder: Responder, data: memoryview, position: int) -> bool:
-        """Handle the request whose body begins at ``position``. False if it is left to the handler."""
-        parsed = self.offsets.parse_commit(data, position, responder.version)
-        if parsed is None:
-            return False
-        group_id, member_id, instance_id, epoch, topics, offsets, records, response = parsed
-        if self.authorizer is not None and not _may_commit(self.authorizer, responder.connection, group_id, topics):
-            return False
-        group = self.offsets.accepting_group(
-            group_id, member_id, instance_id, epoch, responder.version, self.clock.monotonic_ms()
-        )
-        if group is None:
-            return False
-
-        def respond(error: ErrorCode) -> None:
-            responder.send(_with_error(response, responder.version, error) if error else response)
-
-        self.offsets.store(group, offsets, records, respond)
-        return True
+_HEAD_BYTES: Final = 8
+"""The size and the correlation id of a response."""
 
 
-def _may_commit(authorizer: Authorizer, client: Subject, group_id: str, topics: list[str]) -> bool:
-    """Whether everything is allowed, and no decision has to be logged."""
-    return (
-        not authorizer.logs_everything
-        and authorizer.allows(client, Operation.READ, ResourceType.GROUP, group_id)
-        and all(authorizer.allows(client, Operation.READ, ResourceType.TOPIC, topic) for topic in topics)
+class CommitContext:
+    """The parts of a broker that C uses. It reads their dictionaries in place."""
+
+    __slots__ = (
+        "_journal",
+        "authorizer",
+        "clock",
+        "metadata_bytes_max",
+        "next_order",
+        "replicas",
+        "request_times",
+        "shards",
+        "throttling",
+        "topic_names",
+        "topics",
     )
 
+    def __init__(
+        self,
+        authorizer: Authorizer | None,
+        clock: Clock,
+        groups: GroupCoordinator,
+        journal: TopicJournal,
+        metadata: MetadataCache,
+        replicas: Replicas,
+        request_times: RequestMetrics,
+        throttling: Throttling,
+    ) -> None:
+        self._journal = journal
+        self.authorizer = authorizer
+        self.clock = clock
+        self.metadata_bytes_max = groups.config.offset_metadata_max_bytes
+        self.next_order = groups.registry.next_order
+        self.replicas = replicas.topics
+        self.request_times = request_times
+        self.shards = groups.registry.shards
+        self.throttling = throttling
+        self.topic_names = metadata.names_by_id
+        self.topics = metadata.topics
 
-def _with_error(encoded: bytes, version: int, error: ErrorCode) -> OffsetCommitResponse:
-    response = OffsetCommitResponse.decode(encoded, version)
+    def before(self, otherwise: TryFetch) -> TryFetch:
+        """A function that takes OffsetCommit requests, and passes those of other APIs to ``otherwise``."""
+        return otherwise if _native is None else partial(_native.commit_offsets, self, otherwise)
+
+    def wait(
+        self,
+        answer: PendingResponse,
+        version: int,
+        frame: bytes,
+        group: Group,
+        accepted: list[Accepted],
+        replica: Partition,
+        end_offset: int,
+    ) -> None:
+        """For C: the records are written, but not replicated. ``frame`` is the response without errors."""
+
+        def respond(error: ErrorCode) -> None:
+            answer.send((_with_error(frame, version, error) if error else frame,))
+
+        self._journal.when_replicated(replica, end_offset, group.offsets.begin_write(accepted, respond))
+
+
+def _with_error(frame: bytes, version: int, error: ErrorCode) -> bytes:
+    start = _HEAD_BYTES + (version in OffsetCommitResponse.FLEXIBLE)
+    response = OffsetCommitResponse.decode(frame, version, start)
     for topic in response.topics:
         for partition in topic.partitions:
             partition.error_code = error
-    return response
+    return frame[:start] + response.encode(version)
+
+
+_native: Final = NATIVE
+if _native is not None:
+    _native.use_commit_classes(CommitContext, TopicMetadata, CommittedOffset)

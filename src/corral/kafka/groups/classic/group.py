@@ -557,6 +557,18 @@ class ClassicGroup(Group):
                 return ErrorCode.REBALANCE_IN_PROGRESS
         return error
 
+    def accepts_commit(self, member_id: str, instance_id: str | None, epoch: int, version: int, now_ms: int) -> bool:
+        member = self.members.get(member_id)
+        if (
+            member is None
+            or instance_id != member.instance_id
+            or epoch != self.generation
+            or self.state is not ClassicState.STABLE
+        ):
+            return super().accepts_commit(member_id, instance_id, epoch, version, now_ms)
+        self._keep_alive(member, now_ms)
+        return True
+
     def offsets_expire_from(self) -> int | None:
         if self.state is ClassicState.EMPTY and self._protocol_type and self.state_since_ms >= 0:
             return self.state_since_ms

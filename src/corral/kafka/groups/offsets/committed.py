@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import PartitionKey
 
 
@@ -20,6 +21,10 @@ class CommittedOffset(NamedTuple):
     """When it expires, if an old client has said so."""
     order: int = 0
     """Grows with the position in the journal: of two commits the later one counts."""
+
+
+Accepted = tuple[str, int, CommittedOffset]
+"""Topic, partition, and the offset to store."""
 
 
 class CommittedOffsets:
@@ -53,6 +58,19 @@ class CommittedOffsets:
         known = partitions.get(partition)
         if known is None or known.order <= committed.order:
             partitions[partition] = committed
+
+    def begin_write(self, accepted: list[Accepted], done: Callable[[ErrorCode], None]) -> Callable[[ErrorCode], None]:
+        """Returns what the journal has to call when it has written the offsets. They count from then on."""
+        self.writes += 1
+
+        def stored(error: ErrorCode) -> None:
+            self.writes -= 1
+            if not error:
+                for topic, partition, committed in accepted:
+                    self.put(topic, partition, committed)
+            done(error)
+
+        return stored
 
     def delete(self, topic: str, partition: int) -> None:
         """Forget an offset, also those that open transactions have for the partition."""

@@ -10,7 +10,7 @@ from typing import Final
 from corral.kafka.groups.classic.group import ClassicGroup
 from corral.kafka.groups.classic.subscriptions import CONSUMER_PROTOCOL
 from corral.kafka.groups.group import Group, GroupContext
-from corral.kafka.groups.offsets.committed import CommittedOffset, CommittedOffsets
+from corral.kafka.groups.offsets.committed import Accepted, CommittedOffset, CommittedOffsets
 from corral.kafka.groups.offsets.records import encode_offsets
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.registry import GroupRegistry
@@ -46,7 +46,6 @@ from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import TRANSACTIONAL
 from corral.kafka.records.keyed import keyed_batch
 from corral.kafka.replication.journal import Journal
-from corral.system.native import NATIVE
 
 log: Final = logging.getLogger(__name__)
 
@@ -54,12 +53,6 @@ _COMMIT_BY_TOPIC_ID: Final = 10
 """From this version on, OffsetCommit and OffsetFetch name topics by id."""
 _FETCH_SEVERAL_GROUPS: Final = 8
 _TIME_MAX: Final = 2**63 - 1
-
-Accepted = tuple[str, int, CommittedOffset]
-"""Topic, partition, and the offset to store."""
-Records = Sequence[tuple[bytes, bytes | None]]
-ParsedCommit = tuple[str, str, str | None, int, list[str], list[Accepted], Records, bytes]
-"""Group id, member id, instance id, member epoch, topics, offsets, their records, and the response without errors."""
 
 
 class OffsetRequests:
@@ -103,50 +96,8 @@ class OffsetRequests:
             answer(ErrorCode.NONE)
             return
         self._registry.put(group)
-        self.store(group, accepted, encode_offsets(message.group_id, accepted), answer)
-
-    def parse_commit(self, data: memoryview, position: int, version: int) -> ParsedCommit | None:
-        """Parse the body of a request in C. None if it is unusual or a partition is not valid."""
-        if NATIVE is None:
-            return None
-        context = self._context
-        parsed: ParsedCommit | None = NATIVE.parse_offset_commit(
-            data,
-            position,
-            version,
-            context.topics,
-            context.config.offset_metadata_max_bytes,
-            context.wall_ms(),
-            self._registry.next_order(),
-            CommittedOffset,
-        )
-        return parsed
-
-    def accepting_group(
-        self, group_id: str, member_id: str, instance_id: str | None, epoch: int, version: int, now_ms: int
-    ) -> Group | None:
-        """The group, if it exists and lets the member commit offsets of any partition."""
-        group = self._registry.find(group_id)
-        if group is None or group.checks_partitions(member_id, epoch):
-            return None
-        error = group.check_commit(member_id, instance_id, epoch, now_ms, version=version, is_transactional=False)
-        return None if error else group
-
-    def store(
-        self, group: Group, accepted: list[Accepted], records: Records, done: Callable[[ErrorCode], None]
-    ) -> None:
-        """Write the records of accepted offsets. The offsets count when they are replicated."""
-        offsets = group.offsets
-        offsets.writes += 1
-
-        def stored(error: ErrorCode) -> None:
-            offsets.writes -= 1
-            if not error:
-                for topic, partition, committed in accepted:
-                    offsets.put(topic, partition, committed)
-            done(error)
-
-        self._registry.append(group.group_id, records, stored)
+        stored = group.offsets.begin_write(accepted, answer)
+        self._registry.append(message.group_id, encode_offsets(message.group_id, accepted), stored)
 
     def _committing_group(
         self,

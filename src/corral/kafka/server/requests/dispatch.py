@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.metrics.requests import RequestMetrics
     from corral.kafka.server.network.connection import PendingResponse
+    from corral.kafka.server.offset_commits import CommitContext
     from corral.kafka.server.produce.context import ProduceContext
     from corral.kafka.server.requests.request import Handler
     from corral.kafka.server.self_fencing import SelfFencing
@@ -60,7 +61,6 @@ _INT32: Final = struct.Struct(">i")
 _PRODUCE: Final = 0
 _FETCH: Final = 1
 _METADATA: Final = 3
-_OFFSET_COMMIT: Final = 8
 _API_VERSIONS: Final = 18
 _OF_BROKERS: Final = {
     request.API_KEY
@@ -98,10 +98,8 @@ class Dispatcher:
         metadata: MetadataCache,
         request_times: RequestMetrics,
         throttling: Throttling,
-        try_commit: Callable[[Responder, memoryview, int], bool] = lambda *_: False,
+        commits: CommitContext | None = None,
     ) -> None:
-        """``try_commit`` may handle an OffsetCommit request from its bytes, and returns whether it has."""
-        self._try_commit = try_commit
         self._produce_context = produce_context
         self._fetch_context = fetch_context
         self._authorizer = authorizer
@@ -115,6 +113,8 @@ class Dispatcher:
         self._huge = asyncio.Semaphore(_HUGE_AT_ONCE)
         self.produce_run = bind_produce_run(produce_context)
         self.try_fetch = bind_try_fetch(fetch_context)
+        if commits is not None:
+            self.try_fetch = commits.before(self.try_fetch)
         self.versions = versions
         """The versions that the broker serves, by API key."""
 
@@ -193,8 +193,6 @@ class Dispatcher:
             self._start(responder, self._handle_large(responder, bytes(data[position:])))
             return
         try:
-            if key == _OFFSET_COMMIT and self._try_commit(responder, data, position):
-                return
             handling = self._call(responder, api.request.decode(data, version, position))
         except Exception as error:
             responder.fail(error)

@@ -14,13 +14,24 @@ static struct PyModuleDef definition = {
 
 PyMODINIT_FUNC PyInit__native(void) {
     static int (*const parts[])(PyObject *) = {
-        add_answers,        add_append,      add_broker_objects, add_clients,       add_connection,
-        add_disk,           add_fetch,       add_fetch_reader,   add_fetch_request, add_fetch_response,
-        add_fetch_sessions, add_fetcher,     add_flush,          add_forwarding,    add_frames,
-        add_key_offsets,    add_keyed_batch, add_markers,        add_message_codec, add_offset_commit,
-        add_packets,        add_partition,   add_prepare,        add_produce,       add_producer_replay,
-        add_quotas,         add_records,     add_recovery,       add_replay,        add_requests,
-        add_scan,           add_serving,     add_traffic,        add_tree,
+        add_answers,        add_append,
+        add_broker_objects, add_clients,
+        add_connection,     add_disk,
+        add_fetch,          add_fetch_reader,
+        add_fetch_request,  add_fetch_response,
+        add_fetch_sessions, add_fetcher,
+        add_flush,          add_forwarding,
+        add_frames,         add_journal,
+        add_key_offsets,    add_keyed_batch,
+        add_markers,        add_message_codec,
+        add_offset_commit,  add_packets,
+        add_partition,      add_prepare,
+        add_produce,        add_producer_replay,
+        add_quotas,         add_records,
+        add_recovery,       add_replay,
+        add_requests,       add_scan,
+        add_serving,        add_traffic,
+        add_tree,
     };
     PyObject *module = prepare_checksums() < 0 ? NULL : PyModule_Create(&definition);
     for (size_t i = 0; module && i < sizeof parts / sizeof *parts; i++)

@@ -2,10 +2,9 @@
  *
  * Python takes each request that would get an error, or whose batch needs more than `append.c` does.
  */
-#include "broker/append.h"
+#include "broker/journal.h"
 #include "broker/authorization.h"
 #include "broker/connection.h"
-#include "broker/partition.h"
 #include "broker/quotas.h"
 #include "broker/request_metrics.h"
 
@@ -39,7 +38,7 @@ static struct {
 } in_topic = {{"partitions"}};
 
 static PyTypeObject *committed_type;
-static PyObject *keyed_batch, *offsets_topic, *request_name;
+static PyObject *offsets_topic, *request_name;
 static PyObject *accepts_commit_name, *by_topic_name, *groups_name, *offsets_name, *wait_name;
 
 typedef struct {
@@ -207,24 +206,6 @@ static Outcome check_member(Commit *commit) {
     return drop_result(result) < 0 ? RAISED : is_accepted ? HANDLED : DECLINED;
 }
 
-/* `TopicJournal.append`. `*end_offset` is set if the batch was written. */
-static Outcome append_records(Commit *commit, int64_t *end_offset) {
-    PyObject *replica = commit->replica;
-    if (!is_leader(replica) || !has_enough_replicas(replica)) return DECLINED;
-    PyObject *data = PyObject_CallFunction(keyed_batch, "OOiiii", commit->records, commit->wall_ms, 0, -1, -1, -1);
-    if (!data) return RAISED;
-    RecordBatch batch;
-    Appended appended;
-    Outcome outcome = DECLINED;
-    if (PyByteArray_Check(data) && read_batch((uint8_t *)PyByteArray_AS_STRING(data), Py_SIZE(data), &batch))
-        outcome = append_for_coordinator(SLOT(replica, in_partition.log), batch,
-                                         int_in(replica, in_partition.leader_epoch), false, &appended);
-    Py_DECREF(data);
-    if (outcome != HANDLED) return outcome;
-    *end_offset = appended.base_offset + batch.record_count;
-    return note_appended(replica) < 0 ? RAISED : HANDLED;
-}
-
 /* `CommittedOffsets.put`. Returns -1 with an exception. */
 static int put_offset(PyObject *by_topic, PyObject *accepted) {
     PyObject *topic = FIELD(accepted, ACCEPTED_TOPIC), *index = FIELD(accepted, ACCEPTED_INDEX);
@@ -290,7 +271,7 @@ static Outcome handle_request(Commit *commit) {
         PyErr_Clear();
         return DECLINED;
     }
-    if (outcome == HANDLED) outcome = append_records(commit, &end_offset);
+    if (outcome == HANDLED) outcome = append_to_journal(commit->replica, commit->records, wall_ms, &end_offset);
     return outcome == HANDLED ? finish(commit, end_offset) : outcome;
 }
 
@@ -317,10 +298,10 @@ static PyObject *commit_offsets(PyObject *module, PyObject *const *args, Py_ssiz
 }
 
 static PyObject *use_commit_classes(PyObject *module, PyObject *args) {
+    (void)module;
     PyObject *context_type, *topic_type, *committed;
     if (!PyArg_ParseTuple(args, "OOO!", &context_type, &topic_type, &PyType_Type, &committed) ||
-        FIND_SLOTS(context_type, in_context) < 0 || FIND_SLOTS(topic_type, in_topic) < 0 ||
-        !(keyed_batch = PyObject_GetAttrString(module, "keyed_batch")))
+        FIND_SLOTS(context_type, in_context) < 0 || FIND_SLOTS(topic_type, in_topic) < 0)
         return NULL;
     committed_type = (PyTypeObject *)Py_NewRef(committed);
     Py_RETURN_NONE;

@@ -1,4 +1,6 @@
 /* Builds the batches of coordinators: `keyed_batch` in `corral/kafka/records/keyed.py`. */
+#include "records/keyed_batch.h"
+
 #include "common/checksums.h"
 #include "records/records.h"
 #include "records/segment_reader.h"
@@ -46,14 +48,8 @@ static Py_ssize_t room_for(PyObject *pairs) {
     return room;
 }
 
-static PyObject *keyed_batch(PyObject *module, PyObject *args) {
-    (void)module;
-    PyObject *pairs;
-    long long timestamp, producer_id;
-    short attributes, epoch;
-    int sequence;
-    if (!PyArg_ParseTuple(args, "OLhLhi", &pairs, &timestamp, &attributes, &producer_id, &epoch, &sequence))
-        return NULL;
+PyObject *build_keyed_batch(PyObject *pairs, int64_t timestamp, int attributes, int64_t producer_id, int epoch,
+                            int sequence) {
     Py_ssize_t room = room_for(pairs);
     if (room < 0) Py_RETURN_NONE;
     PyObject *batch = PyByteArray_FromStringAndSize(NULL, room);
@@ -78,6 +74,17 @@ static PyObject *keyed_batch(PyObject *module, PyObject *args) {
     put32(header + BATCH_CRC_AT, crc32c(header + BATCH_ATTRIBUTES_AT, (size_t)(end - header - BATCH_ATTRIBUTES_AT)));
     if (PyByteArray_Resize(batch, end - header) < 0) Py_CLEAR(batch);
     return batch;
+}
+
+static PyObject *keyed_batch(PyObject *module, PyObject *args) {
+    (void)module;
+    PyObject *pairs;
+    long long timestamp, producer_id;
+    short attributes, epoch;
+    int sequence;
+    if (!PyArg_ParseTuple(args, "OLhLhi", &pairs, &timestamp, &attributes, &producer_id, &epoch, &sequence))
+        return NULL;
+    return build_keyed_batch(pairs, timestamp, attributes, producer_id, epoch, sequence);
 }
 
 static PyMethodDef methods[] = {

@@ -130,6 +130,7 @@ def commit_randomly(directory, monkeypatch, seed, *, is_native):
     rng, history = random.Random(seed), []
     cluster = ReplicaCluster(directory, seed, min_insync_replicas=2, segment_bytes=20_000)
     monkeypatch.setattr(journal, "asyncio", SimpleNamespace(get_running_loop=lambda: cluster.loop))
+    monkeypatch.setattr(journal, "_native", NATIVE if is_native else None)
     cluster.start(1, 2)
     cluster.brokers[1].lead(1, 0, [1], replicas=[1], topic=OFFSETS)
     server = Server(cluster, is_native=is_native)

@@ -11,12 +11,13 @@ from corral.kafka.replication.journal import JournalLoader, TopicJournal
 from corral.system.clock import Clock
 
 
-def test_a_write_that_is_not_replicated_in_time_has_failed() -> None:
+def test_a_write_that_is_not_replicated_in_time_has_failed(monkeypatch) -> None:
+    monkeypatch.setattr("corral.kafka.replication.journal._native", None)
     waiting: list[Any] = []
     replica = SimpleNamespace(
         is_leader=True,
         has_enough_replicas=True,
-        high_watermark=7,
+        log=SimpleNamespace(high_watermark=7),
         append=lambda *_: SimpleNamespace(last_offset=7),
         when_replicated=lambda offset, done: waiting.append((offset, done)),
     )

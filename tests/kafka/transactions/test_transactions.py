@@ -345,3 +345,18 @@ def test_each_transaction_is_whole_or_absent(seed: int) -> None:
             assert (producer_id, epoch, commit) in world.markers["t", index]
             if is_new:
                 assert (producer_id, epoch, not commit) not in world.markers["t", index]
+
+
+def test_values_that_are_packed_by_hand_are_the_declared_ones() -> None:
+    rng = random.Random(0)
+    for _ in range(500):
+        partitions = frozenset(
+            (rng.choice(("a", "b" * 200)), rng.randrange(300)) for _ in range(rng.choice((0, 3, 200)))
+        )
+        times = rng.randrange(2**41), rng.randrange(-1, 2**41)
+        other_ids = rng.choices((-1, 5), (9, 1), k=2)
+        identity = rng.randrange(2**40), rng.randrange(-1, 2**15)
+        value = Transaction(
+            *identity, 60_000, rng.choice(list(State)), *times, partitions, *other_ids, rng.randrange(3)
+        )
+        assert value.encode() == value._encode_declared()

@@ -19,6 +19,7 @@ from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import BatchHeader, Record, read_records
 from corral.kafka.records.keyed import keyed_batch
 from corral.system.errors import StorageError
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -37,8 +38,8 @@ _REPLICATION_POLL_S: Final = 0.01
 
 WRITE_TIMEOUT_MS: Final = 5000
 
-_COORDINATOR: Final = Origin.COORDINATOR
-_NO_ERROR: Final = ErrorCode.NONE
+_native: Final = NATIVE
+"""See ``native/broker/journal.c``."""
 
 _COORDINATOR_ERRORS: Final = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -112,14 +113,20 @@ class TopicJournal:
     ) -> None:
         """See :class:`Journal`."""
         now_ms = self._clock.wall_ms()
-        self._write(partition, keyed_batch(records, now_ms), now_ms, done)
+        replica = self._replicas.find(self._topic, partition)
+        end_offset = 0 if _native is None or replica is None else _native.append_records(replica, records, now_ms)
+        if replica is None or not end_offset:
+            self._write(replica, keyed_batch(records, now_ms), now_ms, done)
+        else:
+            self.when_replicated(replica, end_offset, done)
 
     def append_batch(self, partition: int, batch: bytes, done: Callable[[ErrorCode], None]) -> None:
         """See :class:`Journal`."""
-        self._write(partition, bytearray(batch), self._clock.wall_ms(), done)
+        self._write(self._replicas.find(self._topic, partition), bytearray(batch), self._clock.wall_ms(), done)
 
-    def _write(self, partition: int, batch: bytearray, now_ms: int, done: Callable[[ErrorCode], None]) -> None:
-        replica = self._replicas.find(self._topic, partition)
+    def _write(
+        self, replica: Partition | None, batch: bytearray, now_ms: int, done: Callable[[ErrorCode], None]
+    ) -> None:
         if replica is None:
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         elif not replica.is_leader:
@@ -128,21 +135,21 @@ class TopicJournal:
             code = ErrorCode.NOT_ENOUGH_REPLICAS
         else:
             try:
-                end_offset = replica.append(batch, now_ms, _COORDINATOR).last_offset + 1
+                end_offset = replica.append(batch, now_ms, Origin.COORDINATOR).last_offset + 1
             except (AppendError, StorageError) as error:
                 log.warning("cannot write to %r: %s", replica, error)
                 code = error.code if isinstance(error, AppendError) else ErrorCode.KAFKA_STORAGE_ERROR
             else:
-                if replica.high_watermark >= end_offset:
-                    done(_NO_ERROR)
-                else:
-                    self.when_replicated(replica, end_offset, done)
+                self.when_replicated(replica, end_offset, done)
                 return
         done(_COORDINATOR_ERRORS.get(code, code))
 
     def when_replicated(self, replica: Partition, end_offset: int, done: Callable[[ErrorCode], None]) -> None:
         """Call ``done`` as :meth:`append` does, for a batch that was written just now."""
-        replica.when_replicated(end_offset, _once(done, self._timeout_ms))
+        if replica.log.high_watermark >= end_offset:
+            done(ErrorCode.NONE)
+        else:
+            replica.when_replicated(end_offset, _once(done, self._timeout_ms))
 
     def end_offset(self, partition: int) -> int:
         """See :class:`Journal`."""

@@ -24,6 +24,7 @@ from corral.kafka.replication.journal import Journal
 from corral.kafka.transactions import transitions
 from corral.kafka.transactions.markers import MarkerSender
 from corral.kafka.transactions.transaction import (
+    ENDING,
     NO_EPOCH,
     NO_PRODUCER,
     SECOND_PROTOCOL,
@@ -73,10 +74,12 @@ class ProducerIds(Protocol):
 class Entry:
     """A transactional id: its state, and the change that is being written."""
 
-    __slots__ = ("cancel_markers", "current", "following", "partition", "transactional_id")
+    __slots__ = ("cancel_markers", "current", "following", "key", "partition", "transactional_id")
 
-    def __init__(self, transactional_id: str, partition: int, current: Transaction) -> None:
+    def __init__(self, transactional_id: str, key: bytes, partition: int, current: Transaction) -> None:
         self.transactional_id = transactional_id
+        self.key = key
+        """The key of its records."""
         self.partition = partition
         self.current = current
         self.following: Transaction | None = None
@@ -140,7 +143,7 @@ class TransactionCoordinator:
             except (ProtocolError, ValueError) as error:
                 log.warning("the state of transactional id %s is not readable: %s", transactional_id, error)
             else:
-                entries[transactional_id] = Entry(transactional_id, partition, transaction)
+                entries[transactional_id] = Entry(transactional_id, bytes(record.key or b""), partition, transaction)
 
     def finish_loading(self, partition: int, now_ms: int) -> None:
         """Serve the transactional ids of a partition, and complete transactions whose result was decided."""
@@ -148,7 +151,7 @@ class TransactionCoordinator:
         if not self._timers.is_running(_EXPIRY):
             self._schedule_expiry(now_ms)
         for entry in tuple(self._partitions[partition].values()):
-            if entry.current.state.is_ending:
+            if entry.current.state in ENDING:
                 self._write_markers(entry, now_ms)
             elif entry.current.state is State.ONGOING:
                 self._watch_timeout(entry, now_ms)
@@ -238,7 +241,8 @@ class TransactionCoordinator:
             known = self._partitions[partition].get(transactional_id)
             if known is None:
                 unused = Transaction(producer_id, NO_EPOCH, timeout_ms, State.EMPTY, self._wall_ms())
-                known = self._partitions[partition][transactional_id] = Entry(transactional_id, partition, unused)
+                known = Entry(transactional_id, encode_key(transactional_id), partition, unused)
+                self._partitions[partition][transactional_id] = known
             self._initialize(known, timeout_ms, expected, producer_id, reply, now_ms)
 
         self._producer_ids.take(with_new_id)
@@ -317,7 +321,7 @@ class TransactionCoordinator:
             transitions.check_producer(entry.current, *producer)
         except RefusedError as error:
             return error.code
-        if entry.current.state.is_ending:
+        if entry.current.state in ENDING:
             return ErrorCode.CONCURRENT_TRANSACTIONS
         return ErrorCode.NONE if partition in entry.current.partitions else ErrorCode.TRANSACTION_ABORTABLE
 
@@ -404,15 +408,14 @@ class TransactionCoordinator:
             entry.following = None
             if not code:
                 entry.current = following
-                if following.state.is_ending:
+                if following.state in ENDING:
                     self._timers.cancel(entry)
                     self._write_markers(entry, now_ms)
                 elif following.state is State.ONGOING and not self._timers.is_running(entry):
                     self._watch_timeout(entry, now_ms)
             done(code)
 
-        record = encode_key(entry.transactional_id), following.encode()
-        self._journal.append(entry.partition, [record], stored)
+        self._journal.append(entry.partition, [(entry.key, following.encode())], stored)
 
     def _write_markers(self, entry: Entry, now_ms: int) -> None:
         transaction = entry.current
@@ -443,7 +446,7 @@ class TransactionCoordinator:
             if code and code != ErrorCode.NOT_COORDINATOR:
                 self._timers.start(entry, now_ms + WRITE_RETRY_MS, lambda later_ms: self._complete(entry, later_ms))
 
-        if self._is_owned(entry) and entry.current.state.is_ending:
+        if self._is_owned(entry) and entry.current.state in ENDING:
             self._store(entry, transitions.complete(entry.current, self._wall_ms()), stored, now_ms)
 
     def _is_owned(self, entry: Entry) -> bool:
@@ -509,4 +512,4 @@ class TransactionCoordinator:
                 if not code:
                     self._partitions[partition].pop(entry.transactional_id, None)
 
-        self._journal.append(partition, [(encode_key(entry.transactional_id), None)], stored)
+        self._journal.append(partition, [(entry.key, None)], stored)

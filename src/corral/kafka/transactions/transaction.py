@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import enum
+import struct
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from corral.kafka.protocol.partitions import PartitionKey
@@ -17,6 +19,12 @@ SECOND_PROTOCOL: Final = 2
 """Clients of this transaction version get a new epoch after every transaction, and add partitions by producing."""
 
 _KEY_VERSION: Final = 0
+_VALUE_HEAD: Final = struct.Struct(">hqhib")
+"""Version, producer id, epoch, timeout and state. The partitions follow."""
+_VALUE_TIMES: Final = struct.Struct(">qq")
+_TAGGED_CLIENT_VERSION: Final = struct.Struct(">BBBh")
+"""One tagged field: their number, its tag, its size and its value."""
+_CACHED_PARTITIONS_MAX: Final = 200
 
 
 class State(enum.IntEnum):
@@ -37,14 +45,13 @@ class State(enum.IntEnum):
         return self.name.title().replace("_", "")
 
     @property
-    def is_ending(self) -> bool:
-        """Whether the result is decided, but not all partitions know it."""
-        return self in (State.PREPARE_COMMIT, State.PREPARE_ABORT)
-
-    @property
     def is_idle(self) -> bool:
         """Whether a new transaction can begin."""
         return self in (State.EMPTY, State.COMPLETE_COMMIT, State.COMPLETE_ABORT)
+
+
+ENDING: Final = frozenset((State.PREPARE_COMMIT, State.PREPARE_ABORT))
+"""The result is decided, but not all partitions know it."""
 
 
 class Transaction(NamedTuple):
@@ -80,6 +87,24 @@ class Transaction(NamedTuple):
 
     def encode(self) -> bytes:
         """The value of the record. It has the form of Kafka 3.9 unless it needs fields that are newer."""
+        producer_id, epoch, timeout_ms, state, updated_ms, started_ms, partitions, previous_id, next_id = self[:9]
+        is_new = self.client_version >= SECOND_PROTOCOL
+        if (
+            previous_id != NO_PRODUCER
+            or next_id != NO_PRODUCER
+            or len(partitions) > _CACHED_PARTITIONS_MAX
+            or state is State.EMPTY
+        ):
+            return self._encode_declared()
+        # Each transaction writes three of these, so the usual ones are packed by hand.
+        return (
+            _VALUE_HEAD.pack(is_new, producer_id, epoch, timeout_ms, state)
+            + _encode_partitions(partitions, is_new)
+            + _VALUE_TIMES.pack(updated_ms, started_ms)
+            + (_TAGGED_CLIENT_VERSION.pack(1, 2, 2, self.client_version) if is_new else b"")
+        )
+
+    def _encode_declared(self) -> bytes:
         is_new = self.client_version >= SECOND_PROTOCOL or self.previous_producer_id != NO_PRODUCER
         value = TransactionLogValue(
             producer_id=self.producer_id,
@@ -117,6 +142,14 @@ class Transaction(NamedTuple):
             value.next_producer_id,
             value.client_transaction_version,
         )
+
+
+@lru_cache(maxsize=128)
+def _encode_partitions(partitions: frozenset[PartitionKey], version: int) -> bytes:
+    """The partitions as they are in a value. Most transactions of a producer have the same ones."""
+    value = TransactionLogValue(transaction_partitions=_by_topic(partitions)).encode(version)
+    end = len(value) - _VALUE_TIMES.size - (version in TransactionLogValue.FLEXIBLE)
+    return bytes(value[_VALUE_HEAD.size - 2 : end])
 
 
 def _by_topic(partitions: Iterable[PartitionKey]) -> list[PartitionsSchema]:

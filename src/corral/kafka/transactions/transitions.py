@@ -8,7 +8,15 @@ from __future__ import annotations
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import PartitionKey
-from corral.kafka.transactions.transaction import EPOCH_MAX, NO_EPOCH, NO_PRODUCER, SECOND_PROTOCOL, State, Transaction
+from corral.kafka.transactions.transaction import (
+    ENDING,
+    EPOCH_MAX,
+    NO_EPOCH,
+    NO_PRODUCER,
+    SECOND_PROTOCOL,
+    State,
+    Transaction,
+)
 
 
 class RefusedError(Exception):
@@ -67,7 +75,7 @@ def add_partitions(
 ) -> Transaction | None:
     """The producer is going to write to partitions. The first ones begin the transaction."""
     check_producer(transaction, producer_id, epoch)
-    if transaction.state.is_ending:
+    if transaction.state in ENDING:
         raise RefusedError(ErrorCode.CONCURRENT_TRANSACTIONS)
     if transaction.state is State.ONGOING:
         if partitions <= transaction.partitions:
@@ -122,7 +130,7 @@ def end_and_raise_epoch(
     check_producer(transaction, producer_id, epoch)
     prepared, _ = _states(is_commit=is_commit)
     state = transaction.state
-    if state.is_ending:
+    if state in ENDING:
         raise RefusedError(ErrorCode.PRODUCER_FENCED)
     if state is not State.ONGOING:
         if is_commit:
@@ -153,7 +161,7 @@ def _check_repetition(transaction: Transaction, *, is_commit: bool) -> None:
         return
     if state is prepared:
         raise RefusedError(ErrorCode.CONCURRENT_TRANSACTIONS)
-    has_ended = state.is_ending or state in (State.COMPLETE_COMMIT, State.COMPLETE_ABORT)
+    has_ended = state in ENDING or state in (State.COMPLETE_COMMIT, State.COMPLETE_ABORT)
     raise RefusedError(ErrorCode.INVALID_TXN_STATE if has_ended else ErrorCode.PRODUCER_FENCED)
 
 

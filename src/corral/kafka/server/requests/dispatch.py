@@ -34,7 +34,7 @@ from corral.kafka.server.requests.authorization import admit
 from corral.kafka.server.requests.limits import CONTROL_REQUESTS, check_request, elements_max
 from corral.kafka.server.requests.request import Request
 from corral.kafka.server.requests.responding import Responder
-from corral.kafka.server.requests.splitting import find_split, handle_in_pieces
+from corral.kafka.server.requests.splitting import SPLITS, find_split, handle_in_pieces
 from corral.system.turns import Turn
 
 if TYPE_CHECKING:
@@ -230,7 +230,7 @@ class Dispatcher:
     def _call(self, responder: Responder, message: Message) -> Awaitable[None] | None:
         """Handle a decoded request. Returns what is left to await."""
         check_request(message)
-        split = find_split(message)
+        split = find_split(message) if type(message) in SPLITS else None
         if split is None:
             return self._call_handler(_request(responder, message, responder.send))
 
@@ -253,7 +253,7 @@ class Dispatcher:
         authorizer = self._authorizer
         if authorizer is not None and not admit(self._metadata, authorizer, request):
             return None
-        return self._table[request.api_key](request)
+        return self._table[request.message.API_KEY](request)
 
     def _start(self, responder: Responder, work: Awaitable[None]) -> None:
         """Go on with a request in a task."""

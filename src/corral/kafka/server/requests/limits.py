@@ -35,6 +35,9 @@ _IN_TURNS: Final = frozenset(
 """Requests that are split, or whose handlers take turns."""
 
 
+_WITH_TOPIC_STATES: Final = (brokers.LeaderAndIsrRequest, brokers.StopReplicaRequest, brokers.UpdateMetadataRequest)
+
+
 def elements_max(request: type[Message]) -> int:
     """The limit on array elements and tagged fields in a request of a client."""
     return limits.REQUEST_ELEMENTS_MAX if request in _IN_TURNS else limits.ATOMIC_ELEMENTS_MAX
@@ -44,7 +47,7 @@ def check_request(message: Message) -> None:
     """Raise LimitError if a decoded request exceeds a limit of its kind."""
     if isinstance(message, StreamsGroupHeartbeatRequest) and message.topology is not None:
         _check_topology(message.topology)
-    elif isinstance(message, brokers.LeaderAndIsrRequest | brokers.StopReplicaRequest | brokers.UpdateMetadataRequest):
+    elif isinstance(message, _WITH_TOPIC_STATES):
         # These names become names of directories.
         for topic in message.topic_states:
             try:

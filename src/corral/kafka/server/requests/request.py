@@ -76,7 +76,8 @@ class Request:
 
         To be called once, at once or later; an answer to a closed connection is dropped.
         """
-        self.apply_amendments(response)
+        if self._amendments:
+            self.apply_amendments(response)
         self._send(response)
 
     def apply_amendments(self, response: Message | bytes) -> None:

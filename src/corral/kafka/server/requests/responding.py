@@ -48,14 +48,14 @@ class Responder:
 
     def send(self, response: Message | bytes) -> None:
         """Send a response, or its encoded bytes. A large response is encoded in turns."""
-        if isinstance(response, bytes):
-            self._answer.send((_SIZE.pack(len(self._head) + len(response)) + self._head + response,))
-            return
         out = Chunk(_SIZE.size)
         out += self._head
-        response.write(out, self.version)
-        if (code := getattr(response, "error_code", 0)) and self._answer.times is not None:
-            self._answer.times.failed(code)
+        if isinstance(response, bytes):
+            out += response
+        else:
+            response.write(out, self.version)
+            if (code := getattr(response, "error_code", 0)) and self._answer.times is not None:
+                self._answer.times.failed(code)
         if out.gaps:
             self._start(self, self._send_in_turns(out))
         else:

@@ -88,6 +88,8 @@ GROUP_KEYS: Final = {
     COPY_DEAD_LETTERS: GroupKey("", "false"),
 }
 """All settings of groups by their key."""
+_SWITCHES: Final = ("share.renew.acknowledge.enable", COPY_DEAD_LETTERS)
+"""Kafka takes their values in any case."""
 
 
 def parse_duration(text: str) -> int:
@@ -116,8 +118,8 @@ def check_group_setting(config: GroupConfig, key: str, value: str) -> None:
     elif key == DEAD_LETTER_TOPIC:
         if value.startswith("__") or not _TOPIC_NAME.fullmatch(value):
             raise ValueError(f"{key} is {value}, but must be the name of a topic that does not begin with __")
-    elif key in ("share.renew.acknowledge.enable", COPY_DEAD_LETTERS):
-        if value not in ("true", "false"):
+    elif key in _SWITCHES:
+        if value.lower() not in ("true", "false"):
             raise ValueError(f"{key} is {value}, but must be true or false")
     else:
         least, most = _limit(config, setting.minimum), _limit(config, setting.maximum)
@@ -143,7 +145,8 @@ class GroupSettings:
 
     def text(self, group_id: str, key: str) -> str:
         """A setting that is a word."""
-        return self._overrides(group_id).get(key, GROUP_KEYS[key].default)
+        text = self._overrides(group_id).get(key, GROUP_KEYS[key].default)
+        return text.lower() if key in _SWITCHES else text
 
     def share_limits(self, group_id: str) -> Limits:
         """The limits of a share group in one partition."""

@@ -44,6 +44,8 @@ _RETENTION = {
     "log.segment.bytes": str(2**27),
     "log.retention.check.interval.ms": "2000",
 }
+_QUICK_COMMITS = ("--innodb-flush-log-at-trx-commit=0", "--performance-schema=OFF")
+"""Only writing the backlog gets faster, which is not measured."""
 _CONNECT_JVM = ("-Xms256m", "-Xmx2g", "-XX:+UseG1GC")
 """The defaults of Kafka Connect."""
 _DEBEZIUM_TUNING = ("poll.interval.ms=10", "max.batch.size=8192", "max.queue.size=32768")
@@ -131,7 +133,7 @@ def beside_debezium(source: Database, broker: Broker, directory: Path, rows: int
         for title, size, total in (
             ("transactions of 1000 rows", 1000, rows),
             ("of 10 rows", 10, rows // 2),
-            ("of 1 row", 1, rows // 10),
+            ("of 1 row", 1, rows // 4),
         ):
             results = []
             for turn in range(rounds + 1):
@@ -184,13 +186,13 @@ def memory(source: Database, broker: Broker, directory: Path, rows: int) -> Tabl
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("parts", nargs="*", default=["debezium", "memory"])
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--rows", type=int, default=500_000, help="in each round beside Debezium")
+    parser.add_argument("--rounds", type=int, default=2)
+    parser.add_argument("--rows", type=int, default=200_000, help="in each round beside Debezium")
     parser.add_argument("--backlog", type=int, default=10_000_000, help="rows for the part on memory")
     arguments = parser.parse_args()
     with ExitStack() as opened:
         directory = Path(opened.enter_context(tempfile.TemporaryDirectory(prefix="corral-bench-")))
-        source = opened.enter_context(Database("mysql-8.4", directory / "source", 1))
+        source = opened.enter_context(Database("mysql-8.4", directory / "source", 1, _QUICK_COMMITS))
         broker = opened.enter_context(Broker(properties=_RETENTION))
         tables = []
         if "debezium" in arguments.parts:

@@ -21,16 +21,16 @@ _SIZES: Final = {252: 2, 253: 3, 254: 8}
 """How many bytes the length of a value has, by the byte before it."""
 
 
-def read_rows(connection: Any, statement: str) -> list[tuple[bytes | None, ...]]:
-    """Run a statement that gives rows. Raises pymysql.Error."""
+def read_rows(connection: Any, statement: str, parsers: tuple[Callable[[bytes], Any], ...]) -> list[tuple[Any, ...]]:
+    """Run a statement that gives rows. Each column has a parser for what is not NULL. Raises pymysql.Error."""
     send_command(connection, COMMAND.COM_QUERY, statement)
     columns = read_packet(connection).read_length_encoded_integer()
     assert columns is not None, "only LOAD DATA LOCAL has no count of columns"
     for _ in range(columns + 1):
         # The descriptions of the columns, and their end.
         read_packet(connection)
-    read = _reader(columns)
-    rows: list[tuple[bytes | None, ...]] = []
+    read = _reader(parsers)
+    rows: list[tuple[Any, ...]] = []
     data, at = b"", 0
     large: list[bytes] = []
     while True:
@@ -49,27 +49,29 @@ def read_rows(connection: Any, statement: str) -> list[tuple[bytes | None, ...]]
             return rows
         if packet[0] == 0xFF:
             MysqlPacket(packet, "utf8").raise_for_error()
-        rows.append(_values(packet))
+        values = zip(parsers, _values(packet), strict=True)
+        rows.append(tuple(None if value is None else parse(value) for parse, value in values))
 
 
 @lru_cache(64)
-def _reader(columns: int) -> Callable[[bytes, int, Callable[[Any], None]], int]:
+def _reader(parsers: tuple[Callable[[bytes], Any], ...]) -> Callable[[bytes, int, Callable[[Any], None]], int]:
     """A function that takes the rows from an offset on, as long as they are whole and have no value of 64 KiB.
 
     It returns the offset after them. It is generated, as in ``binlog.rows``.
     """
     lines = ["def read(d, p, append):", " last = len(d) - 4", " while p < last:"]
     lines += ["  q = p + 4", "  end = q + d[p] + d[p + 1] * 256", "  if d[p + 2] or end > last + 4: break"]
-    for index in range(columns):
+    for index, parse in enumerate(parsers):
+        value = "d[s:q]" if parse is bytes else f"parse{index}(d[s:q])"
         lines += [
             "  n = d[q]",
-            f"  if n < {_NULL}: s = q + 1; q = s + n; v{index} = d[s:q]",
+            f"  if n < {_NULL}: s = q + 1; q = s + n; v{index} = {value}",
             f"  elif n == {_NULL}: q += 1; v{index} = None",
-            f"  elif n == {_NULL + 1}: s = q + 3; q = s + d[q + 1] + d[q + 2] * 256; v{index} = d[s:q]",
+            f"  elif n == {_NULL + 1}: s = q + 3; q = s + d[q + 1] + d[q + 2] * 256; v{index} = {value}",
             "  else: break",
         ]
-    lines += [f"  append(({''.join(f'v{index}, ' for index in range(columns))}))", "  p = end", " return p"]
-    names: dict[str, Any] = {}
+    lines += [f"  append(({''.join(f'v{index}, ' for index in range(len(parsers)))}))", "  p = end", " return p"]
+    names: dict[str, Any] = {f"parse{index}": parse for index, parse in enumerate(parsers)}
     exec("\n".join(lines), names)
     return names["read"]  # type: ignore[no-any-return]
 

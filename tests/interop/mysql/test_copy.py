@@ -7,6 +7,7 @@ import os
 import random
 import signal
 import time
+from collections import Counter
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
@@ -438,6 +439,10 @@ def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
         "USE typed",
         "CREATE TABLE j (id INT PRIMARY KEY, d JSON, e ENUM('ok', '👍'))",
         f"INSERT INTO j VALUES (1, {document}, 2)",
+        "CREATE TABLE heap (d JSON, n INT, e JSON)",
+        f"INSERT INTO heap VALUES ({document}, 1, CAST(CAST(7 AS DECIMAL) AS JSON)), (NULL, 2, '[1.5]')"
+        if not source.is_mariadb
+        else "DO 0",
         *([] if target.is_mariadb and not source.is_mariadb else [generated, "INSERT INTO g (n) VALUES (1), (2)"]),
     )
     if source.kind == "mysql-9":
@@ -464,7 +469,9 @@ def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
         types = ", ".join(f"JSON_TYPE(JSON_EXTRACT(d, '$.\"a b\"[{n}]'))" for n in range(6))
         assert target.run(f"SELECT {types} FROM typed.j WHERE id < 3") == (tuple(typed),) * 2
         assert target.run("SELECT JSON_TYPE(d->'$[0]') FROM typed.j WHERE id = 3") == (("DATE",),)
-    tables = [f"typed.{name}" for (name,) in source.run("SHOW TABLES FROM typed") if name != "j"]
+        if source.kind != "mysql-5.7":
+            assert target.run(f"SELECT {types}, JSON_TYPE(e) FROM typed.heap WHERE n = 1") == ((*typed, "DECIMAL"),)
+    tables = [f"typed.{name}" for (name,) in source.run("SHOW TABLES FROM typed") if name not in ("j", "heap")]
     assert difference(source, target, *tables) == []
 
 
@@ -525,7 +532,8 @@ def test_the_copy_equals_the_servers_own_replica(pair: tuple[Database, Database]
     assert workload.accepted > 200
     for table in TABLES:
         oracle = content(target if has_replica else source, f"{name}.{table}")
-        assert content(target, f"{name}_copy.{table}") == oracle, table
+        copy = content(target, f"{name}_copy.{table}")
+        assert copy == oracle, (table, Counter(copy[1]) - Counter(oracle[1]), Counter(oracle[1]) - Counter(copy[1]))
         assert content(source, f"{name}.{table}") == oracle, table
 
 

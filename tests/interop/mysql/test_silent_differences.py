@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 
 import pymysql
@@ -15,10 +14,13 @@ from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
+from corral.mysql.schema.selection import TableName
 from corral.mysql.settings import Topics, read_task
+from corral.mysql.sinks.database.triggers import check_triggers
+from corral.mysql.source.database import Source
 from corral.testing import Broker
 from tests.support.interop.databases import Database
-from tests.support.interop.replicated import LIMIT_S, Task, difference
+from tests.support.interop.replicated import LIMIT_S, Task, address, difference
 from tests.support.kafka.random_cluster import delete_records
 from tests.support.waiting import wait_until
 
@@ -91,16 +93,13 @@ def test_a_filter_that_would_select_other_rows_is_refused(mariadb, mysql):
             task.fail()
 
 
-def reset_log(source):
-    """Begin a new log, in a later second than the old one."""
-    now = int(time.time())
-    wait_until(lambda: time.time() > now + 1.1)
+def reset_log(source, options=""):
     for number, user, _, _, command, *_ in source.run("SHOW PROCESSLIST"):
         if user == "corral" and command.startswith("Binlog Dump"):
             with suppress(pymysql.MySQLError):
                 source.run(f"KILL {number}")
     wait_until(lambda: "Binlog Dump" not in str(source.run("SHOW PROCESSLIST")), limit_s=LIMIT_S)
-    source.run("RESET MASTER" if source.is_mariadb else "RESET BINARY LOGS AND GTIDS")
+    source.run(f"RESET {'MASTER' if source.is_mariadb else 'BINARY LOGS AND GTIDS'} {options}")
 
 
 @pytest.mark.parametrize(
@@ -133,6 +132,44 @@ def test_a_binlog_that_was_reset_is_not_continued(request, kind, other, rotates)
     assert difference(source, target, f"{name}.t") == []
 
 
+@pytest.mark.parametrize(("kind", "other"), [("mysql_with_gtids", "mariadb"), ("mariadb", "mysql")])
+@pytest.mark.parametrize("is_failover", [False, True], ids=["higher_files", "failover"])
+def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, other, is_failover):
+    source, target = map(request.getfixturevalue, (kind, other))
+    name = f"gone_{kind}_{is_failover:d}"
+    inserts = [f"INSERT INTO {name}.t VALUES ({each})" for each in range(6)]
+
+    def fail_over():
+        for table, column, key in (("tasks", "position", "name"), ("binlogs", "identity", "task")):
+            ((server,),) = source.run("SELECT @@server_id" if source.is_mariadb else "SELECT @@server_uuid")
+            old, new = (f'"{server}"', '"old"') if table == "tasks" else (f"{server}/binlog", "old/binlog")
+            change = f"{column} = REPLACE({column}, '{old}', '{new}')"
+            target.run(f"UPDATE corral_replicator.{table} SET {change} WHERE {key} = '{name}'")
+
+    source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
+    reset_log(source)
+    with Task(source, target, name, include=(name,)) as task:
+        task.catch_up()
+        source.run(inserts[0])
+        task.catch_up()
+    if is_failover:
+        fail_over()
+    else:
+        source.run("FLUSH BINARY LOGS")
+        wait_until(
+            lambda: len(source.run("PURGE BINARY LOGS TO 'binlog.000002'", "SHOW BINARY LOGS")) == 1, limit_s=LIMIT_S
+        )
+    with task:
+        source.run(inserts[1])
+        task.catch_up()
+    if is_failover:
+        fail_over()
+    reset_log(source, "" if is_failover else "TO 50")
+    source.run("SET timestamp = UNIX_TIMESTAMP() + 1", *inserts[2:])
+    with task, pytest.raises(ReplicationError, match="as after RESET MASTER"):
+        task.fail()
+
+
 @pytest.mark.parametrize(
     ("body", "is_refused"),
     [
@@ -141,14 +178,74 @@ def test_a_binlog_that_was_reset_is_not_continued(request, kind, other, rotates)
         ("BEGIN IF @corral_replicator IS NULL THEN DO 1; END IF; SET NEW.v = 1; END", True),
         ("BEGIN IF @corral_replicator IS NULL THEN IF NEW.v THEN DO 1; END IF; SET NEW.v = 1; END IF; END", False),
         ("SET NEW.v = IF(@corral_replicator, NEW.v, 1)", False),
+        ("IF @corral_replicator IS NULL THEN DO IF(1, 2, 3); ELSE SET NEW.v = 1; END IF", True),
+        ("BEGIN IF @corral_replicator IS NULL THEN DO 1; END IF; IF (NEW.v) THEN SET NEW.v = 1; END IF; END", True),
+        ("DO writes()", True),
+        ("SET @x = ABS(`fired`.calls_writes())", True),
+        ("DO unseen()", True),
+        ("CALL anything()", True),
+        ("INSERT INTO forwarding VALUES (1)", True),
+        ("INSERT INTO a_view VALUES (1)", True),
+        (
+            "BEGIN DECLARE d DATETIME(3) DEFAULT NOW(3); INSERT INTO own (v) VALUE (IF(keeps(), COUNT(1), 0)); END",
+            False,
+        ),
     ],
 )
-def test_a_trigger_is_not_guarded_by_naming_the_variable(mysql, mariadb, body, is_refused):
+@pytest.mark.parametrize("kind", ["mariadb", "mysql"])
+def test_a_trigger_that_can_change_copied_rows_is_refused(with_programs, request, kind, body, is_refused):
+    target = request.getfixturevalue(kind)
+    target.run(
+        "DROP TRIGGER IF EXISTS fired.one", f"CREATE TRIGGER fired.one BEFORE INSERT ON fired.t FOR EACH ROW {body}"
+    )
+    table = TableName("fired", "t")
+    with closing(Source(address(target))) as server:
+        assert any(finding.is_error for finding in check_triggers(server.query, table, table.__eq__)) == is_refused
+
+
+@pytest.fixture(scope="module")
+def with_programs(mysql, mariadb):
+    function = "CREATE FUNCTION {}() RETURNS INT DETERMINISTIC BEGIN {}; RETURN (1); END".format
     for server in (mysql, mariadb):
-        server.run("CREATE DATABASE IF NOT EXISTS fired", "CREATE TABLE IF NOT EXISTS fired.t (v INT PRIMARY KEY)")
-    mariadb.run(f"CREATE OR REPLACE TRIGGER fired.one BEFORE INSERT ON fired.t FOR EACH ROW {body}")
-    errors = errors_of(Task(mysql, mariadb, "fired", include=("fired",)))
-    assert ["once more" in error for error in errors] == [True] * is_refused
+        server.run(
+            "CREATE DATABASE fired",
+            "USE fired",
+            *(f"CREATE TABLE {name} (v INT PRIMARY KEY)" for name in ("t", "own", "forwarding")),
+            "CREATE VIEW a_view AS SELECT * FROM t",
+            "CREATE TRIGGER forward AFTER INSERT ON forwarding FOR EACH ROW DELETE FROM t",
+            function("writes", "UPDATE t SET v = 1"),
+            function("calls_writes", "DO writes()"),
+            function("keeps", "INSERT INTO fired.own (v) VALUES (1)"),
+        )
+
+
+@pytest.mark.parametrize("engine", ["InnoDB", "MyISAM"])
+def test_a_table_without_a_key_is_read_as_it_was_at_its_position(mariadb, engine):
+    table = TableName("whole", engine)
+    mariadb.run("CREATE DATABASE IF NOT EXISTS whole", f"CREATE TABLE {table} ENGINE={engine} SELECT 1 AS v")
+    with closing(Source(address(mariadb))) as source:
+        _, _, batches = source.read_whole(source.schema(table))
+        mariadb.run(f"INSERT INTO {table} VALUES (2)")
+        assert list(batches) == [[(1,)]]
+
+
+def test_times_in_the_format_of_mariadb_5_are_refused(mariadb, mysql):
+    mariadb.run("CREATE DATABASE aged", "CREATE TABLE aged.t (id INT PRIMARY KEY)")
+    with Task(mariadb, mysql, "aged", include=("aged",)) as task:
+        task.catch_up()
+        mariadb.run(
+            "SET GLOBAL mysql56_temporal_format = OFF",
+            "CREATE TABLE aged.whole (id INT PRIMARY KEY, at DATETIME)",
+            "CREATE TABLE aged.fine (id INT PRIMARY KEY, at DATETIME(6))",
+            "SET GLOBAL mysql56_temporal_format = ON",
+            "INSERT INTO aged.whole VALUES (1, NOW())",
+        )
+        task.catch_up()
+        mariadb.run("INSERT INTO aged.fine VALUES (1, NOW(6))")
+        with pytest.raises(ReplicationError, match=r"ALTER TABLE aged\.fine FORCE"):
+            task.fail()
+    assert difference(mariadb, mysql, "aged.whole") == []
+    assert ["aged.fine" in error for error in errors_of(task)] == [True]
 
 
 class FromTopic(Task):

@@ -201,9 +201,13 @@ class Decoder:
         if header.type == _COMPRESSED_QUERY:
             text = _inflated(text)
         if self._describe is not None and not text.startswith((b"BEGIN", b"COMMIT", b"SAVEPOINT")):
-            self._known.clear()
+            self._forget_tables()
         database = data[schema : schema + schema_size].decode()
         return Query(header, database, text, read_session(data[variables:schema]), thread)
+
+    def _forget_tables(self) -> None:
+        for cache in (self._layouts, self._known, self._unnamed):
+            cache.clear()
 
     def _map_table(self, data: bytes) -> None:
         body = data[self._map_start :]
@@ -213,8 +217,7 @@ class Decoder:
         if body in self._known:
             return self._known[body]
         if max(len(self._layouts), len(self._known), len(self._unnamed)) >= _CACHED:
-            for cache in (self._layouts, self._known, self._unnamed):
-                cache.clear()
+            self._forget_tables()
         table = self._unnamed.get(body)
         if table is not None and self._describe is not None:
             self._describe(table)

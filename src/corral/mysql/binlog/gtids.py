@@ -44,6 +44,19 @@ class GtidSet:
         key, _, number = first.rpartition(":")
         self._add_range(key, int(number), int(last.rpartition(":")[2]))
 
+    def last_ids(self) -> list[str]:
+        """The highest GTID of each server and tag."""
+        return [f"{key}:{ranges[-1][1]}" for key, ranges in self._ranges.items()]
+
+    def remove(self, gtid: str) -> None:
+        """Take one transaction out."""
+        key, _, text = gtid.rpartition(":")
+        number = int(text)
+        for first, last in self._ranges.pop(key, []):
+            for start, end in ((first, min(last, number - 1)), (max(first, number + 1), last)):
+                if start <= end:
+                    self._add_range(key, start, end)
+
     def _add_range(self, key: str, first: int, last: int) -> None:
         merged: list[tuple[int, int]] = []
         for start, end in sorted([*self._ranges.get(key, []), (first, last)]):
@@ -123,6 +136,15 @@ class MariadbPosition:
     def add_all(self, first: str, last: str) -> None:
         """Move over consecutive transactions of one domain."""
         self.add(last)
+
+    def last_ids(self) -> list[str]:
+        """The last GTID of each domain."""
+        return list(self._last.values())
+
+    def remove(self, gtid: str) -> None:
+        """Move back before a transaction. No transaction need have the resulting GTID."""
+        origin, _, number = gtid.rpartition("-")
+        self.add(f"{origin}-{max(int(number) - 1, 0)}")
 
     def __le__(self, other: object) -> bool:
         """Whether ``other`` is at least as far in all domains."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
 from corral.mysql.binlog.gtids import parse_position
@@ -30,11 +30,13 @@ class Position:
     """A schema change that comes next in the log, and is already where the changes go: it has come from there."""
     file_created: int = 0
     """When the server began the file, in seconds since 1970; 0 if unknown. RESET MASTER uses names and GTIDs again."""
+    latest_s: int = field(default=0, compare=False)
+    """No transaction up to here has a later timestamp; 0 if unknown. It reveals RESET MASTER on other servers, too."""
 
     @classmethod
-    def without_gtids(cls, file: str, offset: int, server: str, file_created: int = 0) -> Position:
+    def without_gtids(cls, file: str, offset: int, server: str) -> Position:
         """A position that is bound to one server."""
-        return cls(file, offset, f"{file}:{offset}", server, file_created=file_created)
+        return cls(file, offset, f"{file}:{offset}", server)
 
     def __str__(self) -> str:
         return f"{self.gtids} ({self.file}:{self.offset})" if self.file and self.has_gtids else self.gtids
@@ -59,17 +61,20 @@ class Position:
 
     @property
     def file_identity(self) -> str:
-        """What tells the file from one with the same name; empty if unknown. Sinks store it beside :meth:`to_json`."""
-        return f"{self.server}/{self.file}/{self.file_created}" if self.file_created else ""
+        """What tells the log from one with the same names; empty if unknown. Sinks store it beside :meth:`to_json`."""
+        return f"{self.server}/{self.file}/{self.file_created}/{self.latest_s}" if self.latest_s else ""
 
     def with_file_identity(self, identity: str) -> Position:
         """Add a stored :attr:`file_identity`. It is of another file if an older worker has moved the position."""
-        file, _, created = identity.rpartition("/")
-        return replace(self, file_created=int(created)) if file == f"{self.server}/{self.file}" else self
+        file, *times = identity.rsplit("/", 2)
+        if file != f"{self.server}/{self.file}":
+            return self
+        return replace(self, file_created=int(times[0]), latest_s=int(times[1]))
 
     def to_json(self) -> str:
         """The position as text."""
         fields = asdict(self)
+        del fields["latest_s"]
         if self.has_gtids or not self.file_created:
             # Older workers refuse another field. They cannot run tasks without GTIDs anyway.
             del fields["file_created"]

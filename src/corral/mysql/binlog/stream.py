@@ -54,6 +54,8 @@ class Stream:
         start: Position,
         server_id: int,
         describe: Callable[[Table], None] | None = None,
+        *,
+        is_strict: bool = True,
     ) -> None:
         """Connect and ask for the log.
 
@@ -62,6 +64,7 @@ class Stream:
             server_id: the number of this reader among all replicas of the server. A second reader with the same number
                 ends the connection of the first one.
             describe: completes the description of tables that the log gives without names.
+            is_strict: whether MariaDB refuses a GTID that it has passed without having it.
         """
         self._connection = connect(address, read_timeout=_SILENCE_S)
         self.received_bytes = 0
@@ -80,6 +83,7 @@ class Stream:
             query(self._connection, f"SET SESSION net_write_timeout = {_BUSY_S}")
             self._register(server_id)
             if server.is_mariadb:
+                query(self._connection, f"SET @slave_gtid_strict_mode={is_strict:d}")
                 self._ask_mariadb(start, server_id, server.identity)
             elif start.has_gtids:
                 self._ask_mysql(start, server_id)
@@ -105,7 +109,6 @@ class Stream:
             self._ask_by_offset(start, server_id, identity)
             return
         query(self._connection, f"SET @slave_connect_state={text_literal(start.gtids)}")
-        query(self._connection, "SET @slave_gtid_strict_mode=1")
         query(self._connection, "SET @slave_gtid_ignore_duplicates=0")
         send_command(self._connection, _DUMP, struct.pack("<IHI", 4, 0, server_id))
 

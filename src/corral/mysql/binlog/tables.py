@@ -117,6 +117,8 @@ class Table:
     """What the event says about the table."""
     readers: dict[tuple[int, ...], Callable[[bytes, int, int], list[Any]]] = field(default_factory=dict, repr=False)
     """The functions that read the rows of this table, by what an event contains."""
+    old_times: tuple[int, ...] = ()
+    """The positions of TIME, DATETIME and TIMESTAMP columns in the format from before MySQL 5.6."""
 
     @property
     def is_named(self) -> bool:
@@ -146,7 +148,8 @@ def parse_table(body: bytes, *, is_mariadb: bool) -> Table:
             key = tuple(_numbers(value)[::2])
         else:
             _add(kind, value, columns, is_mariadb=is_mariadb)
-    return Table(schema, name, columns, key, body)
+    old_times = tuple(index for index, column in enumerate(columns) if column.type in (7, 11, 12))
+    return Table(schema, name, columns, key, body, old_times=old_times)
 
 
 def _column(type_: int, metadata: Fields, table: str) -> Column:

@@ -46,6 +46,7 @@ class Tracker:
         self._gtids = parse_position(start.gtids, is_mariadb=server.is_mariadb) if start.has_gtids else None
         self._file, self._offset = start.file, start.offset
         self._file_created = start.file_created if start.server == server.identity else 0
+        self._latest_s = start.latest_s
         self._stands_alone = False
         self.transaction = Transaction("", start.file)
         """The one that has begun last."""
@@ -55,9 +56,8 @@ class Tracker:
     @property
     def position(self) -> Position:
         """The end of the last event that was followed. Valid between transactions."""
-        if self._gtids is None:
-            return Position.without_gtids(self._file, self._offset, self._server, self._file_created)
-        return Position(self._file, self._offset, str(self._gtids), self._server, "", self._file_created)
+        gtids = f"{self._file}:{self._offset}" if self._gtids is None else str(self._gtids)
+        return Position(self._file, self._offset, gtids, self._server, "", self._file_created, self._latest_s)
 
     def follow(self, event: Event) -> bool:
         """Note an event. Returns whether it ends a transaction. Raises ReplicationError."""
@@ -88,6 +88,7 @@ class Tracker:
         """Note whole transactions."""
         self.transaction, self.is_in_transaction, self._stands_alone = batch.transactions[-1][0], False, False
         self._offset = batch.offset or self._offset
+        self._latest_s = max(self._latest_s, batch.latest_s)
         if self._gtids is not None:
             self._gtids.add_all(batch.transactions[0][0].id, self.transaction.id)
 
@@ -105,6 +106,7 @@ class Tracker:
                 f" {self._file}:{event.header.start}"
             )
         self.transaction = Transaction(name, self._file, event.gtid, event.committed_at_us)
+        self._latest_s = max(self._latest_s, event.header.timestamp)
         self._stands_alone = event.stands_alone
         # MySQL says BEGIN afterwards.
         self.is_in_transaction = self._is_mariadb and not event.stands_alone

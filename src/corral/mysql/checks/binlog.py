@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -10,8 +11,9 @@ import pymysql
 from corral.mysql.findings import Finding, some
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
+    from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import Source
 
@@ -20,6 +22,7 @@ _GTID_STEPS: Final = (
     " SET GLOBAL gtid_mode=ON_PERMISSIVE; SET GLOBAL gtid_mode=ON; and set both in its my.cnf"
 )
 _DENIED: Final = 1227
+_WITH_FRACTION: Final = re.compile(r"(datetime|timestamp|time)\([1-6]")
 
 
 def check_binlog(settings: TaskSettings, source: Source) -> Iterator[Finding]:
@@ -56,6 +59,19 @@ def check_replica(source: Source) -> Iterator[Finding]:
             f"the source is a replica with {name}=OFF, so its log lacks the changes of its primary",
             f"set {name}=ON in its my.cnf and restart it, or use the primary as the source",
         )
+
+
+def check_time_format(source: Source, name: TableName, logged: Sequence[int] = ()) -> Iterator[Finding]:
+    """MariaDB logs times of its version 5.3 as if they had no fractions. ``logged`` are those of an event."""
+    schema = source.cached_schema(name) if source.server.is_mariadb else None
+    for index, column in enumerate(schema.columns if schema else ()):
+        is_old = index in logged or "mariadb-5.3" in column.full_type
+        if is_old and _WITH_FRACTION.match(column.full_type):
+            yield Finding(
+                True,
+                f"{name}.{column.name} has the format of MariaDB 5.3, whose fractions the log does not describe",
+                f"ALTER TABLE {name} FORCE; then `rewind` a task that has stopped to after it, and take new snapshots",
+            )
 
 
 def _is_replica(source: Source) -> bool:

@@ -13,7 +13,7 @@ import pymysql
 
 from corral.mysql.binlog.events import Heartbeat, TransactionStart
 from corral.mysql.binlog.stream import Stream
-from corral.mysql.checks.binlog import check_binlog
+from corral.mysql.checks.binlog import check_binlog, check_time_format
 from corral.mysql.errors import HopelessError, ReplicationError
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE
@@ -116,6 +116,8 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     if source.variable("log_bin") != "OFF":
         yield from _check_log_rights(settings, source, connection)
     yield from _check_tables(settings, source, connection, names)
+    for name in names:
+        yield from check_time_format(source, name)
     yield from _check_letter_case(settings.selection, source)
     yield from _check_column_names(settings.selection, source, names)
     yield from _check_hidden(settings.selection, source, names)

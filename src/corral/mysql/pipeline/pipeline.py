@@ -11,12 +11,14 @@ from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.events import Change, Heartbeat, Query, Rows, TransactionStart
 from corral.mysql.binlog.tracker import Tracker
+from corral.mysql.checks.binlog import check_time_format
 from corral.mysql.errors import ReplicationError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.status import Reporter, Status
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.history import without_history
-from corral.mysql.source.log_identity import check_log_identity
+from corral.mysql.source.log_identity import identify_log
 from corral.mysql.source.logged_statements import LoggedStatements
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
@@ -86,15 +88,16 @@ class Pipeline:
             self._requested_tables += [name for name in tables if before(name) != self._condition(name)]
         for name, state in stored.tables.items():
             self._snapshot.update(name, state)
-        self._position = start or stored.position or self._first_position()
-        self.read_from = start or stored.read_from or self._position
-        """Where the binlog must be read from."""
-        self._is_replaying = self.read_from != self._position
+        position = start or stored.position or self._first_position()
+        read_from = start or stored.read_from or position
+        self._is_replaying = read_from != position
         """Whether the binlog is before the checkpoint, and is read only for its prepared transactions."""
+        self.read_from = identify_log(source, settings.source, read_from, settings.replica_id)
+        """Where the binlog must be read from."""
+        self._position = position if self._is_replaying else self.read_from
         self._is_known = False
         """Whether the sink has this transaction already."""
         self._tracker = Tracker(self.read_from, source.server)
-        check_log_identity(source, settings.source, self.read_from, settings.replica_id)
         source.check_log(self.read_from)
         self._log_kept_s = source.log_kept_s()
         sink.start(self._position, is_new=start is None and stored.position is None)
@@ -223,6 +226,8 @@ class Pipeline:
             sink.follow_cascades(event, name)
         if not is_selected or not sink.wants_rows(name):
             return None
+        if event.table.old_times:
+            raise_for_errors(check_time_format(self._source, name, event.table.old_times))
         schema, condition = sink.schema(name), self._condition(name)
         row_end = None if schema is None else schema.row_end
         for rows in (event,) if row_end is None else without_history(event, row_end):

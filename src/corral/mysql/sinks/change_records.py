@@ -129,7 +129,7 @@ class RecordEncoder:
     def _compile(self, indexes: Iterable[int], suffix: str = "") -> Any:
         """A function that writes these columns of a row as an object. It is generated, as in ``binlog.rows``."""
         names: dict[str, object] = {}
-        parts = []
+        parts: list[str] = []
         for index in indexes:
             # Names are data here, never source text.
             names[f"name{index}"] = f"{',' if parts else ''}{json_string(str(self.labels[index]))}:"

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pickle
 import re
+import tempfile
 import time
+from dataclasses import replace
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,7 +26,7 @@ from corral.mysql.schema.tables import read_collations, read_schema, read_variab
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from pymysql.connections import Connection
 
@@ -102,17 +105,21 @@ class Source:
 
     def position(self) -> Position:
         """The end of the log at this moment."""
+        end = self.log_end()
+        if not self.server.is_mariadb:
+            return end
+        ((gtids,),) = query(self._connection, f"SELECT BINLOG_GTID_POS({text_literal(end.file)}, {end.offset})")
+        return replace(end, gtids=gtids.decode())
+
+    def log_end(self) -> Position:
+        """As :meth:`position`, but without MariaDB's GTIDs, for which the server reads the whole file."""
         status = self.binlog_status()
         if not status:
             raise ReplicationError("the source writes no binary log: start it with log_bin")
         file, offset = status[0][0].decode(), int(status[0][1])
-        if not self.has_gtids:
+        if self.server.is_mariadb or not self.has_gtids:
             return Position.without_gtids(file, offset, self.server.identity)
-        if self.server.is_mariadb:
-            ((gtids,),) = query(self._connection, f"SELECT BINLOG_GTID_POS({text_literal(file)}, {offset})")
-        else:
-            gtids = status[0][4]
-        return Position(file, offset, str(gtids.decode()).replace("\n", ""), self.server.identity)
+        return Position(file, offset, status[0][4].decode().replace("\n", ""), self.server.identity)
 
     def settled_position(self) -> Position:
         """The end of the log, while no other task changes a table here. See ``loop_prevention``."""
@@ -159,12 +166,18 @@ class Source:
             raise ReplicationError(f"the source lacks transactions that were copied already: {unknown.decode()}")
 
     def _check_file(self, position: Position) -> None:
-        if self.position().place < position.place:
+        if self.log_end().place < position.place:
             raise ReplicationError(
                 f"the source lacks transactions that were copied already: its log ends before {position}"
             )
         if position.file not in self.log_files():
             raise PurgedError(f"the source has deleted {position.file} before it was copied")
+
+    def purged_gtids(self) -> str:
+        """The transactions before the oldest file of the log."""
+        is_mariadb = self.server.is_mariadb
+        value = f"BINLOG_GTID_POS({text_literal(next(iter(self.log_files())))}, 4)" if is_mariadb else "@@gtid_purged"
+        return str((self.query(f"SELECT {value}")[0][0] or b"").decode())
 
     def log_files(self) -> dict[str, int]:
         """The size of each file of the log."""
@@ -259,23 +272,50 @@ class Source:
         return TableReader(self._connection, schema, self.collations, with_generated=with_generated)
 
     def read_whole(
-        self, schema: TableSchema, *, with_generated: bool = False
+        self, schema: TableSchema, expressions: Sequence[str] = (), *, with_generated: bool = False
     ) -> tuple[Position, TableReader, Iterator[list[tuple[Any, ...]]]]:
-        """All rows of a table as they are at a position. Nobody can change the table for a moment."""
+        """All rows of a table as they are at a position. Nobody can change the table for a moment.
+
+        A table without transactions has no consistent reads, so it stays locked until it is read.
+        The values of ``expressions`` follow those of the columns, as bytes.
+        """
+        where = "table_schema = {} AND table_name = {}".format(*map(text_literal, schema.name))
+        is_innodb = self.query(f"SELECT 1 FROM information_schema.tables WHERE {where} AND engine = 'InnoDB'")
         connection = self._connect()
         try:
+            reader = TableReader(connection, schema, self.collations, with_generated=with_generated)
+            if not is_innodb:
+                query(connection, f"LOCK TABLES {quoted(*schema.name)} READ")
+                return self.log_end(), reader, _spooled(reader.read_all(expressions))
             query(self._connection, f"LOCK TABLES {quoted(*schema.name)} READ")
             try:
                 query(connection, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
                 query(connection, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
-                position = self.position()
+                return self.log_end(), reader, reader.read_all(expressions)
             finally:
                 query(self._connection, "UNLOCK TABLES")
         except BaseException:
             disconnect(connection)
             raise
-        reader = TableReader(connection, schema, self.collations, with_generated=with_generated)
-        return position, reader, reader.read_all()
+
+
+def _spooled(batches: Iterable[list[tuple[Any, ...]]]) -> Iterator[list[tuple[Any, ...]]]:
+    """Take all batches now, and keep them in a temporary file."""
+
+    def read() -> Iterator[Any]:
+        with tempfile.TemporaryFile(prefix="corral-table-") as file:
+            count = 0
+            for rows in batches:
+                pickle.dump(rows, file)
+                count += 1
+            file.seek(0)
+            yield
+            for _ in range(count):
+                yield pickle.load(file)
+
+    spooled = read()
+    next(spooled)
+    return spooled
 
 
 class TableReader:
@@ -297,7 +337,7 @@ class TableReader:
             for column in schema.columns
             if with_generated or not column.is_generated or column.depends_on_time_zone or column.name in schema.key
         ]
-        self._parsers = [_PARSERS[column.kind] for column in self._columns]
+        self._parsers = tuple(_PARSERS[column.kind] for column in self._columns)
         self._expressions = ", ".join(_expression(column) for column in self._columns)
         self._key = [[column.name for column in self._columns].index(name) for name in schema.key]
         numbers = {charset: number for number, (_, charset) in collations.items()}
@@ -336,7 +376,7 @@ class TableReader:
         if locks:
             query(self._connection, "SET SESSION innodb_lock_wait_timeout = 1")
             select += " LOCK IN SHARE MODE"
-        return self._parsed(read_rows(self._connection, select))
+        return read_rows(self._connection, select, self._parsers)
 
     def read_where(self, condition: str) -> list[tuple[Any, ...]]:
         """The rows that fulfil a condition."""
@@ -374,11 +414,11 @@ class TableReader:
             equal += f"{name} = {value} AND "
         return " OR ".join(alternatives)
 
-    def read_all(self) -> Iterator[list[tuple[Any, ...]]]:
+    def read_all(self, expressions: Sequence[str]) -> Iterator[list[tuple[Any, ...]]]:
         """All rows, some at a time. Closes the connection."""
         try:
             with self._connection.cursor(pymysql.cursors.SSCursor) as cursor:
-                cursor.execute(f"SELECT {self._expressions} FROM {self._name}")
+                cursor.execute(f"SELECT {', '.join([self._expressions, *expressions])} FROM {self._name}")
                 while rows := cursor.fetchmany(1000):
                     yield self._parsed(rows)
         finally:

@@ -1,22 +1,25 @@
 """The types inside JSON values that the snapshot has read.
 
 A SELECT gives only text, in which a date is a string and a DECIMAL is any number. So the source is asked for the types
-of those members that look like one.
+of those members that look like one. A row without a key cannot be found again, so its SELECT lists all types.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.json_documents import MARK, Number, TypedJson, parse_json, write_json
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.errors import ReplicationError
 from corral.mysql.servers import quoted, text_literal
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.mysql.binlog.rows import Row
+    from corral.mysql.binlog.tables import Table
     from corral.mysql.source.database import Source, TableReader
 
 _DATE_OR_TIME: Final = r"\d{4}-\d\d-\d\d(?: \d\d:\d\d:\d\d\.\d{6})?|-?\d+:\d\d:\d\d\.\d{6}"
@@ -48,13 +51,63 @@ def _add_types(source: Source, reader: TableReader, rows: list[Row], index: int,
     # A row that has changed meanwhile comes from the binlog.
     for (text,) in source.query(" UNION ALL ".join(selects)):
         first, *names = text.decode().split(",")
-        number, is_typed = int(first), False
-        for (parent, key, _), name in zip(members[number], names, strict=True):
-            if name in _TYPES and (name == "DECIMAL") == isinstance(parent[key], Number):
-                parent[key], is_typed = f"{MARK}{_TYPES[name]} {parent[key]}", True
-        if is_typed:
+        number = int(first)
+        typed = [_mark(parent, key, name) for (parent, key, _), name in zip(members[number], names, strict=True)]
+        if any(typed):
             row = rows[number]
             rows[number] = (*row[:index], TypedJson(write_json(roots[number][0])), *row[index + 1 :])
+
+
+def _mark(parent: Any, key: int | str, name: str) -> bool:
+    """Give a member its type, if it looks like a value of that type."""
+    value = parent[key]
+    is_number = isinstance(value, Number) or type(value) is int
+    fits = is_number if name == "DECIMAL" else name in _TYPES and bool(_MAY_BE_DATE.fullmatch(str(value)))
+    if fits:
+        parent[key] = f"{MARK}{_TYPES[name]} {value}"
+    return fits
+
+
+def types_expression(column: str) -> str:
+    """SQL for MySQL 8 that gives the number and the type of each member of a JSON column that needs its type."""
+    members = f"JSON_EXTRACT(JSON_ARRAY({quoted(column)}), '$**[*]', '$**.*')"
+    types = ", ".join(f"'{name}'" for name in _TYPES)
+    return (
+        f"(SELECT JSON_OBJECTAGG(`#n`, JSON_TYPE(`#v`)) FROM JSON_TABLE({members}, '$[*]'"
+        f" COLUMNS (`#n` FOR ORDINALITY, `#v` JSON PATH '$')) AS `#members` WHERE JSON_TYPE(`#v`) IN ({types}))"
+    )
+
+
+def with_listed_types(table: Table, columns: list[str], rows: list[Row]) -> list[Row]:
+    """As :func:`with_json_types`, for rows that end with a :func:`types_expression` for each of these columns."""
+    indexes = [index for index, column in enumerate(table.columns) if column.name in columns]
+    result = []
+    for row in rows:
+        values = list(row[: -len(indexes)])
+        for index, listed in zip(indexes, row[-len(indexes) :], strict=True):
+            if listed is None:
+                continue
+            root = [parse_json(values[index])]
+            parents = list(_containers(root))
+            members: list[tuple[Any, int | str]] = [
+                *((each, at) for each in parents if isinstance(each, list) for at in range(len(each))),
+                *((each, name) for each in parents if isinstance(each, dict) for name in each),
+            ]
+            if not all(_mark(*members[int(number) - 1], name) for number, name in json.loads(listed).items()):
+                raise ReplicationError(
+                    f"the types inside a JSON value of {table.schema}.{table.name} cannot be read: add a primary key"
+                )
+            values[index] = TypedJson(write_json(root[0]))
+        result.append(tuple(values))
+    return result
+
+
+def _containers(value: Any) -> Iterator[Any]:
+    """The arrays and objects in the order in which the path ``$**`` visits them."""
+    if isinstance(value, list | dict):
+        yield value
+        for member in value.values() if isinstance(value, dict) else value:
+            yield from _containers(member)
 
 
 def _candidates(parent: Any, key: int | str, path: str) -> Iterator[tuple[Any, int | str, str]]:

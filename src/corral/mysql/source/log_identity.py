@@ -6,9 +6,14 @@ and leave out the new transactions before it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 
-from corral.mysql.binlog.events import Format
+import pymysql
+
+from corral.mysql.binlog.events import Format, Heartbeat, TransactionStart
+from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.binlog.tracker import log_was_reset
@@ -17,17 +22,65 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
     from corral.mysql.source.database import Source
 
+_NOT_IN_LOG: Final = 1236
 
-def check_log_identity(source: Source, address: Address, position: Position, replica_id: int) -> None:
-    """Raises ReplicationError. After a failover only the GTIDs count, because the new source has its own files."""
-    if not position.file_created or position.server != source.server.identity:
-        return
-    if position.file in source.log_files():
-        # A dump by GTIDs may begin in another file.
-        with Stream(address, Position.without_gtids(position.file, 4, position.server), replica_id) as stream:
-            created = next(event.header.timestamp for event in stream if isinstance(event, Format))
-        is_reset = created != position.file_created
+
+def identify_log(source: Source, address: Address, position: Position, replica_id: int) -> Position:
+    """Check a position, and add what lets the next run check it. Raises ReplicationError."""
+    now_s = float(source.query("SELECT UNIX_TIMESTAMP(SYSDATE(6))")[0][0])
+    created = position.file_created
+    if position.server != source.server.identity:
+        # After a failover the files are others, but replicas keep the timestamps of statements.
+        is_mariadb = source.server.is_mariadb
+        is_known = position.latest_s and position.has_gtids and source.has_gtids
+        last = parse_position(position.gtids, is_mariadb=is_mariadb).last_ids() if is_known else []
+        is_reset = any(_timestamp(source, address, gtid, replica_id) > position.latest_s for gtid in last)
+    elif position.file in source.log_files():
+        created = _creation_time(address, position, replica_id)
+        if created == int(now_s):
+            # A reset within this second would make a file with the same time.
+            time.sleep(1.05 - now_s % 1)
+            created = _creation_time(address, position, replica_id)
+        is_reset = position.file_created not in (0, created)
     else:
-        is_reset = source.position().place < position.place
+        is_reset = bool(created) and not _was_purged(source, position)
     if is_reset:
         raise log_was_reset(position.file)
+    return replace(position, file_created=created, latest_s=max(position.latest_s, int(now_s)))
+
+
+def _creation_time(address: Address, position: Position, replica_id: int) -> int:
+    """That of the position's file. A dump by GTIDs may begin in another one."""
+    with Stream(address, Position.without_gtids(position.file, 4, position.server), replica_id) as stream:
+        return next(event.header.timestamp for event in stream if isinstance(event, Format))
+
+
+def _was_purged(source: Source, position: Position) -> bool:
+    """Whether the files that the source has continue the missing file of a position."""
+    if source.log_end().place < position.place:
+        return False
+    if not (position.has_gtids and source.has_gtids):
+        # Such a position cannot be continued anyway.
+        return True
+    return Position("", 0, source.purged_gtids()).has(position.gtids, is_mariadb=source.server.is_mariadb)
+
+
+def _timestamp(source: Source, address: Address, gtid: str, replica_id: int) -> int:
+    """When a transaction began on its first server; 0 if the log does not have it."""
+    end = source.position()
+    if not end.has(gtid, is_mariadb=source.server.is_mariadb):
+        return 0
+    others = parse_position(end.gtids, is_mariadb=source.server.is_mariadb)
+    others.remove(gtid)
+    with Stream(address, Position("", 4, str(others)), replica_id, is_strict=False) as stream:
+        events = iter(stream)
+        try:
+            for event in events:
+                if isinstance(event, TransactionStart):
+                    return min(event.header.timestamp, next(events).header.timestamp) if event.gtid == gtid else 0
+                if isinstance(event, Heartbeat) and Position(event.file, event.position, "").place >= end.place:
+                    break
+        except pymysql.MySQLError as error:
+            if error.args[0] != _NOT_IN_LOG:
+                raise
+    return 0

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.binlog.tables import Kind
-from corral.mysql.source.json_types import with_json_types
+from corral.mysql.source.json_types import types_expression, with_json_types, with_listed_types
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -193,7 +193,7 @@ class Snapshot:
             if isinstance(step, SnapshotStep):
                 yield step
             elif time.monotonic() - step.since_s < _MISSING_S:
-                self._step = replace(step, end=self._source.position())
+                self._step = replace(step, end=self._source.log_end())
                 return
             elif step.names.isdisjoint(self._source.tables(self._selection)):
                 yield from (SnapshotStep(name, step.end, None) for name in sorted(step.names & self.pending.keys()))
@@ -204,7 +204,7 @@ class Snapshot:
             return self._begin_table()
         schema = self._source.schema(name)
         if schema is None:
-            return _Missing({name}, self._source.position())
+            return _Missing({name}, self._source.log_end())
         # A table without a key has lost it in DDL that is still ahead in the binlog.
         if not schema.key or (position.has_gtids and not self._source.shows_all_before(position)):
             return None
@@ -222,18 +222,25 @@ class Snapshot:
             self._order = self._source.tables(self._selection)
         name = next((name for name in self._order if name in self.pending), None)
         if name is None:
-            return _Missing(set(self.pending), self._source.position())
+            return _Missing(set(self.pending), self._source.log_end())
         schema = self._source.schema(name)
         definition = None if schema is None or self._for_records else self._source.definition(schema)
         if schema is None or not schema.is_table or (definition is None and not self._for_records):
             self._order = []
             return None
         if self._is_chunked(schema):
-            return SnapshotStep(name, self._source.position(), TableState(Phase.COPYING), definition)
+            return SnapshotStep(name, self._source.log_end(), TableState(Phase.COPYING), definition)
         if not schema.key:
             log.warning("%s has no key, so its snapshot is one step that cannot be resumed", name)
-        end, reader, batches = self._source.read_whole(schema, with_generated=self._for_records)
-        if self.reads_json_types and schema.key:
+        # MySQL 5.7 lacks JSON_TABLE, and MariaDB has no types inside JSON.
+        lists_types = self.reads_json_types and not schema.key and self._source.server.number >= (8, 0, 14)
+        columns = schema.columns if lists_types else ()
+        documents = [column.name for column in columns if column.kind is Kind.JSON and not column.is_generated]
+        types = list(map(types_expression, documents))
+        end, reader, batches = self._source.read_whole(schema, types, with_generated=self._for_records)
+        if types:
+            batches = (with_listed_types(reader.table, documents, rows) for rows in batches)
+        elif self.reads_json_types and schema.key:
             batches = (with_json_types(self._source, reader, rows) for rows in batches)
         return SnapshotStep(name, end, TableState(Phase.DONE), definition, self._table(schema, reader), batches)
 
@@ -257,7 +264,7 @@ class Snapshot:
         rows = reader.read(self.pending[schema.name].rest, self._limit, locks=locks)
         if self.reads_json_types:
             rows = with_json_types(self._source, reader, rows)
-        end = self._source.position()
+        end = self._source.log_end()
         is_last = len(rows) < self._limit
         result = TableState(Phase.DONE) if is_last else TableState(Phase.COPYING, reader.rest_after(rows[-1]))
         step = max(1, len(rows) // 100)

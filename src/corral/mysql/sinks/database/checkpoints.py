@@ -146,7 +146,7 @@ class CheckpointStore:
         ).encode()
 
     def file_statements(self, position: Position) -> list[bytes]:
-        """What must commit with a position if it is in another file than the one before."""
+        """What must commit with a position if its identity differs from that of the one before."""
         if position.file_identity == self._file_identity:
             return []
         self._file_identity = position.file_identity

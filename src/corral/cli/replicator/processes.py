@@ -2,31 +2,29 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
 import os
 import socket
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corral.cli.replicator.service import Service, explained, zookeeper_options
+from corral.cli.replicator.service import explained, zookeeper_options
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.mysql.tasks.secrets import Vault
+from corral.ops.replicator import ReplicatorProcess, Service
 from corral.system import program
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Callable, Coroutine
 
     from corral import client
 
 _SESSION_S: Final = 10.0
 """So long after the end of a process, another one takes its tasks over."""
 
-log = logging.getLogger("corral.replicator")
 
 _key_option = click.option(
     "--key-file",
@@ -45,44 +43,13 @@ def service_options(function: Callable[..., None]) -> Callable[..., None]:
     return zookeeper_options(_key_option(function))
 
 
-class _Process:
-    """A program that works with a session of the coordination service until it is stopped."""
-
-    def __init__(self, service: Service, work: Callable[[client.Client], Awaitable[None]]) -> None:
-        self.stopped = asyncio.Event()
-        self.failed: Exception | None = None
-        self._zk, self._acl = service.connect(session_timeout=_SESSION_S)
-        self._work = work
-        self._running: list[asyncio.Task[None]] = []
-
-    async def start(self) -> None:
-        """Return once the service answers."""
-        await self._zk.start()
-        await self._acl.read(self._zk)
-        self._running = [asyncio.create_task(self._run()), asyncio.create_task(self._acl.follow(self._zk))]
-
-    async def _run(self) -> None:
-        try:
-            await self._work(self._zk)
-        except Exception as error:
-            log.exception("the process ends")
-            self.failed = error
-        finally:
-            self.stopped.set()
-
-    async def stop(self) -> None:
-        """Give everything back and close the session."""
-        for each in self._running:
-            each.cancel()
-        await asyncio.gather(*self._running, return_exceptions=True)
-        await self._zk.close()
-
-
-def _run(service: Service, work: Callable[[client.Client], Awaitable[None]], ready: str) -> None:
+def _run(service: Service, work: Callable[[client.Client], Coroutine[Any, Any, None]], ready: str) -> None:
     """Run a process until it gets SIGTERM or SIGINT."""
     try:
         with explained():
-            status = program.run(lambda: _Process(service, work), lambda _: click.echo(ready))
+            status = program.run(
+                lambda: ReplicatorProcess(service, work, session_timeout=_SESSION_S), lambda _: click.echo(ready)
+            )
     except (ValueError, OSError) as error:
         raise click.ClickException(str(error)) from error
     sys.exit(status)

@@ -2,93 +2,26 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import os
 import socket
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
 import click
 
 from corral import client
-from corral.cli.replicator.service import Service, client_configuration_option, explained
+from corral.cli.replicator.service import client_configuration_option, explained
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.cli.servers.foreground import LEVELS, log_to_stderr, own_command
 from corral.mysql.pipeline.from_task import make_run
 from corral.mysql.tasks.core import Core
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.secrets import Vault
+from corral.ops.replicator import ReplicatorProcess, Service
 from corral.system import program
 from corral.zookeeper.server.config import ServerConfig
 from corral.zookeeper.server.server import Server
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-
-class Replicator:
-    """Runs the tasks of a file. The coordination service runs beside them if there is no other."""
-
-    def __init__(
-        self, tasks: Mapping[str, dict[str, Any]], vault: Vault, coordination: Server | None, service: Service
-    ) -> None:
-        self.stopped = asyncio.Event()
-        self.failed: Exception | None = None
-        self.tasks = tasks
-        self.service = service
-        self._vault = vault
-        self._coordination = coordination
-        self._client: client.Client | None = None
-        self._running: list[asyncio.Task[Any]] = []
-
-    async def start(self) -> None:
-        """Return when the tasks are registered. Raises StorageError, OSError, ConnectionLoss."""
-        if self._coordination is not None:
-            await self._coordination.start()
-            self.service = Service(f"127.0.0.1:{self._coordination.port}")
-            self._running.append(asyncio.create_task(self._coordination.stopped.wait()))
-        self._client, acl = self.service.connect()
-        await self._client.start()
-        await acl.read(self._client)
-        self._running.append(asyncio.create_task(acl.follow(self._client)))
-        registry = Registry(self._client, self._vault, "corral replicator run")
-        for name, settings in self.tasks.items():
-            try:
-                await registry.change(name, settings)
-            except UnknownTaskError:
-                await registry.create(name, settings)
-        worker = f"{socket.gethostname()}:{os.getpid()}"
-        core = Core(self._client, self._vault, worker, make_run, names=list(self.tasks))
-        self._running.append(asyncio.create_task(core.run(), name="tasks"))
-        for each in self._running:
-            each.add_done_callback(self._ended)
-
-    def _ended(self, task: asyncio.Task[Any]) -> None:
-        """Neither part is of use without the other."""
-        error = None if task.cancelled() else task.exception()
-        if self._coordination is not None and self._coordination.failed is not None:
-            error = self._coordination.failed
-        if isinstance(error, Exception):
-            self.failed = self.failed or error
-        self.stopped.set()
-
-    async def stop(self) -> None:
-        """Give the tasks back, and end the coordination service last."""
-        for each in self._running:
-            each.cancel()
-        if self._running:
-            await asyncio.wait(self._running)
-        if self._client is not None:
-            await self._client.close()
-        if self._coordination is not None:
-            await self._coordination.stop()
-
-
-def _announce(running: Replicator) -> None:
-    click.echo(f"Copying {', '.join(running.tasks)}. To look at the tasks, in another terminal:")
-    click.echo(f"    {own_command()} replicator task list --zookeeper {running.service.address}")
 
 
 @click.command()
@@ -122,15 +55,33 @@ def run(
     tables = read_tasks(tasks)
     data_dir.mkdir(parents=True, exist_ok=True)
 
-    def make() -> Replicator:
-        own = None
-        if zookeeper is None:
-            own = Server(ServerConfig(data_dir=data_dir, client_port=zookeeper_port, client_port_address="127.0.0.1"))
-        return Replicator(tables, Vault.open(data_dir / "key"), own, Service(zookeeper or "", client_configuration))
+    with explained():
+        vault = Vault.open(data_dir / "key")
+
+    async def register(zk: client.Client) -> None:
+        registry = Registry(zk, vault, "corral replicator run")
+        for name, settings in tables.items():
+            try:
+                await registry.change(name, settings)
+            except UnknownTaskError:
+                await registry.create(name, settings)
+
+    async def work(zk: client.Client) -> None:
+        await Core(zk, vault, f"{socket.gethostname()}:{os.getpid()}", make_run, names=list(tables)).run()
+
+    def make() -> ReplicatorProcess:
+        if zookeeper is not None:
+            return ReplicatorProcess(Service(zookeeper, client_configuration), work, register)
+        config = ServerConfig(data_dir=data_dir, client_port=zookeeper_port, client_port_address="127.0.0.1")
+        return ReplicatorProcess(Server(config), work, register)
+
+    def announce(running: ReplicatorProcess) -> None:
+        click.echo(f"Copying {', '.join(tables)}. To look at the tasks, in another terminal:")
+        click.echo(f"    {own_command()} replicator task list --zookeeper {running.service.address}")
 
     try:
         with explained():
-            status = program.run(make, _announce)
+            status = program.run(make, announce)
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
             raise

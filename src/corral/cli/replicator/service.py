@@ -5,29 +5,17 @@ from __future__ import annotations
 import functools
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from corral import client
-from corral.mysql.tasks.acls import InheritedAcl
 from corral.mysql.tasks.paths import ROOT
+from corral.ops.replicator import Service
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-
-
-class Service(NamedTuple):
-    """A coordination service, and the file with the settings for TLS and the login."""
-
-    address: str
-    client_configuration: Path | None = None
-
-    def connect(self, **options: Any) -> tuple[client.Client, InheritedAcl]:
-        """A client that is not started, and the ACL of its new znodes, which must be read after the start."""
-        acl = InheritedAcl(has_credentials=self.client_configuration is not None)
-        return client.connect(self.address, properties=self.client_configuration, default_acl=acl, **options), acl
 
 
 client_configuration_option = click.option(

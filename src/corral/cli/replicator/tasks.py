@@ -18,7 +18,7 @@ from corral import client
 from corral.cli.files.options import print_json
 from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.replicator.processes import service_options
-from corral.cli.replicator.service import Service, explained
+from corral.cli.replicator.service import explained
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.cli.replicator.verify import comparison_options, verify_task
 from corral.mysql.settings import read_task
@@ -26,6 +26,7 @@ from corral.mysql.tasks.acls import set_acl
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.secrets import Vault
 from corral.mysql.tasks.states import State, Wanted
+from corral.ops.replicator import Service
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterator

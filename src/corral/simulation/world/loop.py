@@ -13,12 +13,11 @@ import inspect
 import itertools
 from collections import deque
 from contextvars import Context
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from corral.simulation.world.network import Host
 
 STEPS_PER_INSTANT_MAX: Final = 200_000
 """With more steps at one instant, the programs are in an endless loop."""
@@ -119,6 +118,15 @@ class Future(asyncio.Future[Any]):
 
     def __hash__(self) -> int:
         return self._number
+
+
+class Host(Protocol):
+    """The computer that a loop runs on, in the simulated network."""
+
+    name: str
+
+    def bind(self, port: int) -> Any: ...
+    async def connect(self, factory: Any, address: str, port: int) -> Any: ...
 
 
 class Loop(asyncio.BaseEventLoop):

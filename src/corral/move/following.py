@@ -1,4 +1,4 @@
-"""Keeps settings, access rules and quotas of the target as those of the source.
+"""Keeps configs, ACLs and quotas of the target as those of the source.
 
 Only changes are copied: what was set at the target on purpose stays until the source changes it. To know what is a
 change, also after a restart, the progress topic keeps what was copied last.

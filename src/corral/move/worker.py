@@ -132,7 +132,7 @@ class Worker:
     def stop(self) -> None:
         """End after the open transactions."""
         self._stopped.set()
-        self._tell()
+        self._restart_changed_copiers()
 
     async def run(self, zk: Client | None = None, *, is_private: bool = False) -> None:
         """Copy until this is stopped or, with ``once``, everything is there.
@@ -154,11 +154,13 @@ class Worker:
                 *(self._name, self._source, self._target, source_id, LoopPrevention(source, target_id), self._pace),
                 *(self._copied_ends, self._identities, self._max_bytes, self._time_rules.topics),
             )
-            shared = None if zk is None else Shared(zk, self._name, self._tell, is_private=is_private)
+            shared = (
+                None if zk is None else Shared(zk, self._name, self._restart_changed_copiers, is_private=is_private)
+            )
             # The worker registers first, so that one that ends meanwhile leaves the timestamp rules suspended.
             async with shared or nullcontext():
                 self._sharing = shared or self._sharing
-                await self._look(source, target, is_first=True)
+                await self._refresh(source, target, is_first=True)
                 self._copier = SameOffsetsCopier if self._keeps_offsets else Copier
                 await self._work(context, source, target)
             if shared is None or not await shared.has_workers():
@@ -176,7 +178,7 @@ class Worker:
         if self._once:
             ending.append(asyncio.create_task(self._wait_for_end(target)))
         else:
-            others.append(asyncio.create_task(self._keep_looking(source, target)))
+            others.append(asyncio.create_task(self._keep_refreshing(source, target)))
         try:
             done, _ = await asyncio.wait([*serving, *others, *ending], return_when=asyncio.FIRST_COMPLETED)
             for task in done:
@@ -195,7 +197,7 @@ class Worker:
 
     # Copying
 
-    def _tell(self) -> None:
+    def _restart_changed_copiers(self) -> None:
         """Let copiers end whose work has changed, and others begin."""
         for slot, news in enumerate(self._news):
             copier = self._copiers.get(slot)
@@ -263,7 +265,7 @@ class Worker:
 
     # Topics and settings
 
-    async def _look(self, source: MoveClient, target: MoveClient, *, is_first: bool = False) -> None:
+    async def _refresh(self, source: MoveClient, target: MoveClient, *, is_first: bool = False) -> None:
         """Prepare the target for what the source has now. Raises MoveError, ClientError."""
         maps = await fetch_progress(target, self._name, range(SLOTS)) if is_first else {}
         is_begun = not is_first or bool(maps)
@@ -309,7 +311,7 @@ class Worker:
             self._until = {place: end for place, (_, end) in ends.items()}
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
             self._unread += describe_absent(self._source, self._patterns, plan.topics)
-        self._place(plan)
+        self._assign_slots(plan)
 
     async def _update_target(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:
         if not self._keeps_offsets:
@@ -325,7 +327,7 @@ class Worker:
             slot: {place: first for place, first in places.items() if place.topic not in topics}
             for slot, places in self._places.items()
         }
-        self._tell()
+        self._restart_changed_copiers()
 
     def _prepare(self, plan: Plan) -> None:
         try:
@@ -337,7 +339,7 @@ class Worker:
                 ) from error
             raise
 
-    def _place(self, plan: Plan) -> None:
+    def _assign_slots(self, plan: Plan) -> None:
         places: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
         for place, (first, _) in plan.ends.items():
             if place.topic not in plan.obstacles:
@@ -352,15 +354,15 @@ class Worker:
         if places != self._places:
             log.info("partitions to copy: %d", sum(map(len, places.values())))
         self._places = places
-        self._tell()
+        self._restart_changed_copiers()
 
-    async def _keep_looking(self, source: MoveClient, target: MoveClient) -> None:
+    async def _keep_refreshing(self, source: MoveClient, target: MoveClient) -> None:
         looks = 0
         while True:
             await asyncio.sleep(self._refresh_s)
             looks += 1
             try:
-                await self._look(source, target)
+                await self._refresh(source, target)
                 self._problem = None
             except (ClientError, MoveError) as error:
                 self._problem = str(error)

@@ -333,7 +333,7 @@ def test_a_follower_reads_what_a_leader_writes(
 
 
 @given(st.sampled_from(data.FetchRequest.VERSIONS), st.binary(max_size=60))
-def test_garbage_is_refused_as_such(version: int, garbage: bytes) -> None:
+def test_garbage_raises_nothing_but_protocol_errors(version: int, garbage: bytes) -> None:
     for read in (fetch_codec.read_request, produce_codec.read_request, fetch_messages.read_response):
         try:
             read(memoryview(garbage), 0, version)

@@ -61,7 +61,7 @@ def test_snappy_without_blocks_is_read() -> None:
 
 
 @pytest.mark.parametrize("codec", Codec)
-def test_garbage_is_refused(codec: Codec) -> None:
+def test_garbage_raises_nothing_but_protocol_errors(codec: Codec) -> None:
     chance = random.Random(codec)
     whole = build_batch([Record(n, n, b"k" * n, b"v", (("h", None),)) for n in range(20)], codec=codec)
     for _ in range(300):

@@ -1,4 +1,4 @@
-"""Copies the records of partitions that another broker leads, and cuts off what that leader does not have."""
+"""Copies the records of partitions that another broker leads, and truncates what that leader does not have."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Access rights in ``/kafka-acl`` and ``/kafka-acl-extended``, where all brokers of a cluster find them.
+"""ACLs in ``/kafka-acl`` and ``/kafka-acl-extended``, where all brokers of a cluster find them.
 
 A znode has the entries of one pattern: of a resource with this name, or of all whose names begin with it. Brokers of
 Apache Kafka read a znode again when a notification names its pattern, so each change leaves one for them.
@@ -113,7 +113,7 @@ async def notify(zookeeper: Client, prefix: str, data: bytes, clock: Clock) -> N
 
 
 class AclStore:
-    """Keeps ``table`` up to date, and changes the access rights of the cluster."""
+    """Keeps ``table`` up to date, and changes the ACLs of the cluster."""
 
     def __init__(self, zookeeper: Client, clock: Clock) -> None:
         self._zookeeper = zookeeper

@@ -1,4 +1,4 @@
-"""Access rights (ACLs): who may do what with which resources. Only computes; ``acl_store.py`` keeps them."""
+"""ACLs: which principal may do what with which resources. This has no I/O; ``acl_store.py`` keeps them."""
 
 from __future__ import annotations
 

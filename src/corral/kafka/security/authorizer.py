@@ -1,4 +1,4 @@
-"""Decides what a client may do, by the access rights of the cluster.
+"""Decides what a client may do, by the ACLs of the cluster.
 
 As in Kafka: a denial is stronger than any right; without a right nothing is allowed; super users may do everything.
 Until the ACLs are loaded, only super users may do anything.
@@ -100,7 +100,7 @@ class _Users(Value[frozenset[str]]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuthorizerSettings:
-    """Who decides about access rights, and who needs none."""
+    """Who decides about ACLs, and who needs none."""
 
     authorizer_class_name: str | None = setting("authorizer.class.name", _AuthorizerName(), None)
     """None allows everything to everybody."""
@@ -124,7 +124,7 @@ class Subject(Protocol):
 
 
 class Authorizer:
-    """See the module. A decision is remembered until the access rights change."""
+    """See the module. A decision is remembered until the ACLs change."""
 
     def __init__(self, settings: AuthorizerSettings, acls: AclTable) -> None:
         self._acls = acls

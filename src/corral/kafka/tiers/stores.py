@@ -1,4 +1,4 @@
-"""Where old segments are kept: a folder, or a bucket of an object store that speaks S3's protocol.
+"""Where remote segments are kept: a folder, or a bucket of an object store that speaks S3's protocol.
 
 An object is there completely or not at all. All calls block, so they belong into threads.
 """

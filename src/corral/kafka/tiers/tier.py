@@ -1,4 +1,4 @@
-"""The part of one partition's log that is in the store.
+"""A remote log: the part of one partition's log that is in the store (KIP-405).
 
 Every replica lists and reads it. Only the leader changes it: see :mod:`~corral.kafka.tiers.leader`.
 """

@@ -65,7 +65,7 @@ class Tiers:
         self._announced: dict[str, bytes] = {}
         """Names and ids of the tiered topics that the controller has announced as deleted."""
         copiers = Threads(machine, loop, "copies of segments", settings.copiers)
-        readers = Threads(machine, loop, "reads of old segments", settings.remote_log_reader_threads)
+        readers = Threads(machine, loop, "reads of remote segments", settings.remote_log_reader_threads)
         self.settings = settings
         self.context = TierContext(
             store,
@@ -117,7 +117,7 @@ class Tiers:
         self.context.downloads.configure(settings)
 
     def find(self, partition: Partition) -> Tier | None:
-        """The old records of a partition, if its topic has tiered storage."""
+        """The remote log of a partition, if its topic has tiered storage."""
         leader = self._leaders.get((partition.topic, partition.index))
         return leader.tier if leader and leader.partition is partition and not leader.tier.is_closed else None
 
@@ -163,7 +163,7 @@ class Tiers:
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("work on old segments has failed", exc_info=error)
+            log.error("work on remote segments has failed", exc_info=error)
 
     def _delete_below(self, prefix: str, reason: str) -> Coroutine[Any, Any, None]:
         """Delete what nothing needs any more."""

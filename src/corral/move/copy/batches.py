@@ -1,4 +1,4 @@
-"""Takes record batches from one cluster, and makes them ready for another. This only computes.
+"""Takes record batches from one cluster, and makes them ready for another. This has no I/O.
 
 Most batches stay as they are, compressed: only the fields of their producer change. So a copy costs little more than
 its checksum. Batches that a broker would refuse are written again: those with gaps that compaction has left, and those
@@ -73,7 +73,7 @@ class Copied(NamedTuple):
 
 
 class Selection(NamedTuple):
-    """What one answer of the source brings."""
+    """What one Fetch response of the source brings."""
 
     batches: list[Copied]
     position: int
@@ -81,7 +81,7 @@ class Selection(NamedTuple):
 
 
 def whole_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
-    """Where each whole batch begins, and its header. The last batch of an answer may be cut off."""
+    """Where each whole batch begins, and its header. The last batch of a response may be incomplete."""
     start, size = 0, len(data)
     while size - start >= HEADER_BYTES:
         header = make_header(HEADER.unpack_from(data, start))
@@ -108,7 +108,7 @@ def select(
     stop: int | None = None,
     max_bytes: int = NO_LIMIT,
 ) -> Selection:
-    """The committed records in an answer, from an offset on.
+    """The committed records in a response, from an offset on.
 
     Args:
         data: record batches as a source sends them to a consumer of committed records.

@@ -1,4 +1,4 @@
-"""Requests about authentication, access rights, users and tokens."""
+"""Requests about authentication, ACLs, users and tokens."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class SaslAuthenticateResponse(Message, key=36, versions="0-2", flexible="2+"):
 
 
 class DescribeAclsRequest(Message, key=29, versions="0-3", flexible="2+"):
-    """Asks for access rights."""
+    """Asks for ACLs."""
 
     resource_type_filter: int = int8()
     resource_name_filter: str | None = string(nullable="0+")
@@ -60,7 +60,7 @@ class DescribeAclsResource(Struct):
 
 
 class DescribeAclsResponse(Message, key=29, versions="0-3", flexible="2+"):
-    """The access rights that match."""
+    """The ACLs that match."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()
@@ -107,7 +107,7 @@ class DeleteAclsFilter(Struct):
 
 
 class DeleteAclsRequest(Message, key=31, versions="0-3", flexible="2+"):
-    """Removes all access rights that match."""
+    """Removes all ACLs that match."""
 
     filters: list[DeleteAclsFilter] = array(DeleteAclsFilter)
 
@@ -131,7 +131,7 @@ class DeleteAclsFilterResult(Struct):
 
 
 class DeleteAclsResponse(Message, key=31, versions="0-3", flexible="2+"):
-    """The access rights that were removed."""
+    """The ACLs that were removed."""
 
     throttle_time_ms: int = int32()
     filter_results: list[DeleteAclsFilterResult] = array(DeleteAclsFilterResult)

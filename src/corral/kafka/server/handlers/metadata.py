@@ -1,4 +1,4 @@
-"""Questions about the cluster, its topics and their leaders, answered from the metadata cache."""
+"""Requests about the cluster, its topics and their leaders, served from the metadata cache."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers to requests that a client may not make: the error stands wherever the response has a place for one."""
+"""Responses to unauthorized requests: the error code goes into each field that the response has for one."""
 
 from __future__ import annotations
 

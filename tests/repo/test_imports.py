@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 import re
 import subprocess
 import sys
 import tomllib
+
+import grimp
 
 from tests.support.paths import REPOSITORY
 
@@ -47,6 +50,36 @@ def test_the_core_computes_and_touches_nothing() -> None:
         if name.split(".")[0] in forbidden
     }
     assert found == set()
+
+
+KNOWN_CYCLES = {
+    "client.client": "its methods return recipes and streams that take the client",
+    "sync.portal": "it wraps results in twins, which call back through it",
+    "cli.shell.shell": "it runs commands, which take the shell",
+    "system.tls.revocation": "OCSP and CRLs are fetched over HTTP, which can use TLS",
+    "kafka.log.partition_log": "appending and syncing are functions of the log",
+    "kafka.server.network.connection": "its authentication takes the connection",
+    "zookeeper.server.server": "its parts take the server",
+    "zookeeper.quorum.learner_server": "its forwarded writes take the server",
+    "timeline.expressions.language": "expressions and their functions are recursive",
+    "timeline.sql.expressions": "the same in SQL",
+    "timeline.native_queries.source": "the source of a query can be a query",
+}
+"""One module of each import cycle. Do not add to this: a Protocol or a move usually avoids a cycle."""
+
+
+def test_there_is_no_new_import_cycle() -> None:
+    graph = grimp.build_graph("corral", cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+    known = [f"corral.{name}" for name in KNOWN_CYCLES]
+    for module in known:
+        assert any(graph.chain_exists(other, module) for other in imports[module]), f"{module} is in no cycle any more"
+    allowed = {
+        member
+        for module in known
+        for member in graph.find_upstream_modules(module) & graph.find_downstream_modules(module)
+    }
+    graphlib.TopologicalSorter({module: imports[module] for module in imports.keys() - allowed - set(known)}).prepare()
 
 
 def _imported(module: ast.Module) -> set[str]:

@@ -290,3 +290,20 @@ def test_what_was_not_synced_before_a_crash_can_be_read_after_the_start(tmp_path
         manager.close()
 
     asyncio.run(test())
+
+
+def test_flush_ms_takes_effect_on_a_log_that_is_open(tmp_path: Path) -> None:
+    clock = HandClock()
+
+    async def run() -> None:
+        manager = opened(tmp_path, machine=Machine(clock=clock))
+        manager.start(asyncio.get_running_loop())
+        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+        log.append(batch(b"a"), leader_epoch=0, now_ms=clock.now_ms)
+        log.config = LogConfig(flush_ms=1)
+        clock.now_ms += 1001
+        manager.advance()
+        await until(lambda: log.synced.recovery_point == 1)
+        manager.close()
+
+    asyncio.run(run())

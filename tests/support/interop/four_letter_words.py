@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    pass
+from typing import Final
 
 NUMBER: Final = re.compile(r"(?<![\w.])-?\d+(?:\.\d+)?")
 VARYING: Final = (

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    pass
 
 NUMBER: Final = re.compile(r"(?<![\w.])-?\d+(?:\.\d+)?")
 VARYING: Final = (

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from tests.support.interop.peers import APACHE_JARS, HERE, QUIET_JVM, class_path
+
+if TYPE_CHECKING:
+    pass
 
 SHELL: Final = ("java", *QUIET_JVM, "-cp", class_path(APACHE_JARS, HERE / "java"), "org.apache.zookeeper.ZooKeeperMain")

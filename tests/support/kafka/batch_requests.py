@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from corral.kafka.protocol.messages import data
 from tests.support.kafka.running_broker import (
     KafkaConnection,
 )
+
+if TYPE_CHECKING:
+    pass
 
 
 def request_of(*batches: bytes, topic: str = "t", **fields: Any) -> data.ProduceRequest:

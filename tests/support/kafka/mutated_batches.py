@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import random
+from typing import TYPE_CHECKING
 
 from corral.kafka.records.compression import Codec
 from tests.support.kafka.odd_batches import NOW_MS, framed, packed, sized, varint
+
+if TYPE_CHECKING:
+    pass
 
 EDGES = (0, 1, -1, -2, 63, 64, 2**31 - 1, 2**31, -(2**31), -(2**31) - 1, 2**63 - 1, -(2**63), 2**63, 2**68)
 

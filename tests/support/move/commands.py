@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer
@@ -12,6 +12,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.cli.move.command import move
 from corral.testing import Broker
+
+if TYPE_CHECKING:
+    pass
 
 LIMIT_S: Final = 120
 NOW_MS: Final = time.time_ns() // 1_000_000

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from corral.zookeeper.program import make_peer
 from corral.zookeeper.server.config import from_properties
 from tests.support.quorum.members import Members
+
+if TYPE_CHECKING:
+    pass
 
 LOGINS = """
 QuorumServer {{ org.apache.zookeeper.server.auth.DigestLoginModule required user_member="m-secret"; }};

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import socket
 import ssl
+from typing import TYPE_CHECKING
 
 from tests.support.zookeeper.client_peer import PATIENCE_S
+
+if TYPE_CHECKING:
+    pass
 
 
 def word(port: int, name: str, context: ssl.SSLContext | None = None) -> str:

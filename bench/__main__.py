@@ -93,7 +93,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--warm-up", type=_positive, default=10, help="seconds of the same load before")
     add("--works", default="", help="only these loads, with commas: see bench/README.md")
     add("--brokers", default=",".join(brokers.SIDES), help="which of Kafka's brokers to run")
-    add("--jvm-warm-up", type=int, default=60, help="for messaging: seconds of load for a new JVM broker")
+    add("--jvm-warm-up", type=int, default=60, help="for messaging and applications: seconds of load for a new JVM")
     add("--churn-seconds", type=_positive, default=1200, help="for churn")
     add("--save", action="store_true", help="merge the figures into bench/results.json and update the pages")
     add("--znodes", type=_positive, default=1_000_000, help="for memory, restart, children, snapshot")

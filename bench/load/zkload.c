@@ -32,6 +32,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "secured.h"
+#include "zkcpu.h"
 
 enum { GET = 4, SET = 5, CREATE = 1, DELETE = 2, EXISTS = 3, CHILDREN = 8, PING = 11, CLOSE = -11 };
 enum { BUF = 1 << 20, MAXP = 4096 };
@@ -146,17 +147,6 @@ static void drain(Conn *c) {
     memmove(c->in, c->in + o, c->inlen - o); c->inlen -= o;
 }
 
-static double cpu_us(const char *pids) {
-    if (!pids) return 0;
-    char b[256]; snprintf(b, sizeof b, "%s", pids); double s = 0;
-    for (char *t = strtok(b, ","); t; t = strtok(NULL, ",")) {
-        char f[64]; snprintf(f, sizeof f, "/proc/%s/stat", t); FILE *fp = fopen(f, "r"); if (!fp) continue;
-        char l[2048]; if (fgets(l, sizeof l, fp)) { char *q = strrchr(l, ')'); unsigned long u, k, cu, ck; /* its ended children's time is its own */
-            if (q && sscanf(q + 2, "%*c %*d %*d %*d %*d %*d %*u %*u %*u %*u %*u %lu %lu %lu %lu", &u, &k, &cu, &ck) == 4) s += (u + k + cu + ck) * 1e6 / sysconf(_SC_CLK_TCK); }
-        fclose(fp);
-    }
-    return s;
-}
 static uint64_t pct(double p) { uint64_t want = (uint64_t)(nlat * p), s = 0; for (int i = 0; i < HMAX; i++) { s += hist[i]; if (s >= want && s) return i; } return maxlat; }
 
 int main(int argc, char **argv) {

@@ -1,10 +1,12 @@
 """Operations a second, CPU per operation and latency of three servers as one, the load spread over all of them."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from bench.harness.bench import Bench
-from bench.harness.programs import Figures
 from bench.harness.report import Section
 from bench.harness.sides import Side
-from bench.zookeeper.throughput import Work, compare, load
+from bench.zookeeper.throughput import Target, Work, compare_all
 
 MEMBERS = 3
 WORKS = (
@@ -16,9 +18,9 @@ WORKS = (
 
 
 def measure(bench: Bench) -> list[Section]:
-    return [compare(bench, "ensemble", WORKS, lambda side, work: _one(bench, side, work))]
+    @contextmanager
+    def start(side: Side) -> Iterator[Target]:
+        with bench.ensemble(side, MEMBERS) as members:
+            yield members.addresses, members.pids
 
-
-def _one(bench: Bench, side: Side, work: Work) -> Figures:
-    with bench.ensemble(side, MEMBERS) as members:
-        return load(bench, members.addresses, work, members.pids)
+    return [compare_all(bench, "ensemble", WORKS, start)]

@@ -1,6 +1,7 @@
-"""Operations a second, CPU per operation and latency under the loads of zkload."""
+"""Operations a second, CPU per operation and latency under the loads of zkload and zkapps."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 
 from bench.harness import results
@@ -9,16 +10,16 @@ from bench.harness.errors import BenchError
 from bench.harness.programs import Figures, run
 from bench.harness.report import Section
 from bench.harness.results import Result
-from bench.harness.sides import Side
+from bench.harness.sides import Apache, Side
 
 
 @dataclass(frozen=True)
 class Work:
-    """A load of zkload."""
+    """A load of zkload, or of zkapps if it has no options."""
 
     name: str
     title: str
-    options: str
+    options: str = ""
 
 
 WORKS = (
@@ -32,11 +33,63 @@ WORKS = (
     Work("ephemerals-30x8", "ephemeral create and delete, 30 x 8", "-c 30 -p 8 -r 0 -w"),
 )
 
+APPLICATIONS = (
+    Work("multi-clickhouse", "ClickHouse's multi: check, 2 creates, setData, 2 deletes"),
+    Work("multi-failed", "ClickHouse's multi of 4 that fails with NodeExists"),
+    Work("multi-curator", "Curator transaction: create, setData, delete"),
+    Work("watch-data", "setData, and 3 watchers set their watch again"),
+    Work("watch-children", "create or delete, and 3 watchers list the children again"),
+    Work("watch-recursive", "setData, and 3 CuratorCaches read the znode"),
+    Work("digest-reads", "getData with a digest ACL"),
+    Work("digest-writes", "create, setData and delete with a digest ACL"),
+    Work("children-10", "getChildren, 10 children"),
+    Work("children-1000", "getChildren, 1,000 children"),
+    Work("exists", "exists, half of them of a missing znode"),
+    Work("lock", "lock: ephemeral sequential create, getChildren, delete"),
+)
+"""What Curator and ClickHouse send, with 30 connections x 8 in flight."""
+
+Target = tuple[str, Sequence[int]]
+"""The addresses and the process ids of a side's servers."""
+
 _SET = ("-n", 1000, "-b", 1024)
 
 
 def measure(bench: Bench) -> list[Section]:
-    return [compare(bench, "throughput", WORKS, lambda side, work: _measure_one(bench, side, work))]
+    @contextmanager
+    def start(side: Side) -> Iterator[Target]:
+        with bench.server(side) as server:
+            yield server.address, [server.pid]
+
+    return [compare_all(bench, "throughput", WORKS, start)]
+
+
+def compare_all(
+    bench: Bench, measurement: str, works: Sequence[Work], start: Callable[[Side], AbstractContextManager[Target]]
+) -> Section:
+    """As :func:`compare`, with the loads of applications too. These share their servers, so a JVM warms up once."""
+    shared: dict[Side, Target] = {}
+    works = (*works, *APPLICATIONS)
+
+    def measure_one(side: Side, work: Work) -> Figures:
+        if work.options:
+            with start(side) as (addresses, pids):
+                return load(bench, addresses, work, pids)
+        if side not in shared:
+            shared[side] = running.enter_context(start(side))
+            if isinstance(side, Apache):
+                wanted = [each for each in _wanted(bench.works, works) if each in APPLICATIONS]
+                for each in wanted:
+                    _run_application(each, shared[side], bench.jvm_warm_up_s // len(wanted))
+        return _run_application(work, shared[side], bench.measure_s)
+
+    with ExitStack() as running:
+        return compare(bench, measurement, works, measure_one)
+
+
+def _run_application(work: Work, target: Target, seconds: int) -> Figures:
+    addresses, pids = target
+    return run("zkapps", addresses, work.name, seconds, ",".join(map(str, pids)))[-1]
 
 
 def compare(
@@ -60,17 +113,14 @@ def compare(
 
 
 def _wanted(names: tuple[str, ...], works: Sequence[Work]) -> list[Work]:
+    if "applications" in names:
+        names = (*(set(names) - {"applications"}), *(work.name for work in APPLICATIONS))
     unknown = set(names) - {work.name for work in works}
     if unknown:
         raise BenchError(
             f"no such work: {', '.join(sorted(unknown))}; there are {', '.join(work.name for work in works)}"
         )
     return [work for work in works if not names or work.name in names]
-
-
-def _measure_one(bench: Bench, side: Side, work: Work) -> Figures:
-    with bench.server(side) as server:
-        return load(bench, server.address, work, [server.pid])
 
 
 def load(bench: Bench, addresses: str, work: Work, pids: Sequence[int], program: str = "zkload") -> Figures:

@@ -79,6 +79,7 @@ static inline int set_number(PyObject *object, Slot slot, int64_t value) {
 PyObject *take_tuple(PyObject **items, Py_ssize_t count);
 
 /* Add the functions of the files to the module. */
+int add_acl(PyObject *module);
 int add_answers(PyObject *module);
 int add_append(PyObject *module);
 int add_broker_objects(PyObject *module);
@@ -114,5 +115,6 @@ int add_scan(PyObject *module);
 int add_serving(PyObject *module);
 int add_traffic(PyObject *module);
 int add_tree(PyObject *module);
+int add_watches(PyObject *module);
 
 #endif

@@ -174,11 +174,11 @@ static int serve_plain(WakeUp *w, Client *client, PyObject *connection, Py_ssize
         Py_XSETREF(w->latest, Py_NewRef(connection));
     }
     Py_ssize_t waiting = PyObject_Size(SLOT(connection, in_connection.waiting));
-    int64_t outstanding = w->outstanding + count_written(&w->writing);
     Requests r = {.data = w->received,
                   .end = size,
                   .budget = REPLY_BUDGET_BYTES,
-                  .room = (Py_ssize_t)(w->limit - (outstanding > waiting ? outstanding : waiting)),
+                  .limit = w->limit,
+                  .outstanding = w->outstanding + count_written(&w->writing),
                   .longest = w->longest_frame};
     if (serve_requests(&r, &w->writing, connection) < 0 || (r.served && note(w, connection, &r, waiting) < 0)) {
         drop_output(&r.replies);
@@ -187,7 +187,7 @@ static int serve_plain(WakeUp *w, Client *client, PyObject *connection, Py_ssize
     w->bytes += r.position;
     if (r.position < r.end) {
         if (hand_over(&r.replies, SLOT(connection, in_connection.out)) < 0) return -1;
-        bool must_wait = r.served && (r.budget < 0 || r.room < 0);
+        bool must_wait = r.budget < 0 || r.must_wait;
         return serve_in_python(w, connection, must_wait ? "keep" : "serve", w->received + r.position,
                                r.end - r.position);
     }

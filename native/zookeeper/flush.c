@@ -2,7 +2,7 @@
 
 #include "zookeeper/serving.h"
 
-enum { LENGTH_BYTES = 4, EVENT_XID = -1, PIECES_MAX = 128 };
+enum { LENGTH_BYTES = 4, PIECES_MAX = 128 };
 
 static struct {
     Slot count, total, minimum, maximum;
@@ -169,7 +169,8 @@ static int flush_each(Sending *s, PyObject *connections) {
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(connections); i++) {
         PyObject *connection = PyList_GET_ITEM(connections, i);
         int result = 0;
-        // A pipeline also works without the class of connections, which then is not loaded.
+        // A pipeline also works without the class of connections, which then is not
+        // loaded.
         if (connection_type && PyObject_TypeCheck(connection, connection_type)) {
             if (!s->stats && begin_sending(s, SLOT(connection, in_connection.server)) < 0) return -1;
             result = flush_one(s, connection);

@@ -20,10 +20,8 @@ bool is_forwarding(PyObject *pipeline) { return writes_type && Py_IS_TYPE(pipeli
 
 /* The encoded identities of a client. */
 static PyObject *identities_of(PyObject *connection) {
-    PyObject *identities = PyObject_GetAttrString(connection, "identities");
-    PyObject *tuple = identities ? PySequence_Tuple(identities) : NULL;
+    PyObject *tuple = PySequence_Tuple(SLOT(connection, in_connection.identities));
     PyObject *encoded = tuple ? PyObject_CallOneArg(encode_identities, tuple) : NULL;
-    Py_XDECREF(identities);
     Py_XDECREF(tuple);
     return encoded;
 }
@@ -141,7 +139,7 @@ int answer_awaited(Answers *answers, PyObject *writes, PyObject *session_id, int
     if (result == 0) result = increase(writes, in_writes.outstanding, -1);
     if (result == 0)
         result = answer(answers, SLOT(waits, in_awaited.connection), (uint32_t)number_in(waits, in_awaited.xid, 0),
-                        zxid, bytes_of(reply), PyBytes_GET_SIZE(reply), latency_ms);
+                        zxid, reply, latency_ms);
     Py_DECREF(waits);
     return result;
 }

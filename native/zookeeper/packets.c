@@ -1,7 +1,7 @@
 /* The packets between the members of an ensemble: see `PacketReader.packets` and `Learner._check`. */
-#include "native.h"
+#include "zookeeper/writes.h"
 
-enum { HEAD_BYTES = 16, BARE_BYTES = 20, SET_DATA = 5, ENTRY_HEADER = 32 };
+enum { HEAD_BYTES = 16, BARE_BYTES = 20 };
 
 /* Type, zxid, data and identities as a tuple. Takes the reference to `data`. */
 static int add_packet(PyObject *packets, const uint8_t *head, PyObject *data, PyObject *identities) {
@@ -41,13 +41,14 @@ static PyObject *split_packets(PyObject *module, PyObject *args) {
     return PyLong_FromSsize_t(at - start);
 }
 
-/* Whether an entry of a log is a whole setData with this zxid. */
-static bool is_whole_set(const uint8_t *entry, Py_ssize_t size, int64_t zxid) {
-    if (size < ENTRY_HEADER + 8 || (int64_t)get64(entry + 12) != zxid || get32(entry + 28) != SET_DATA) return false;
-    Py_ssize_t path = (int32_t)get32(entry + ENTRY_HEADER), left = size - ENTRY_HEADER - 4;
-    if (path < 1 || path > left - 8 || entry[ENTRY_HEADER + 4] != '/') return false;
-    Py_ssize_t length = (int32_t)get32(entry + ENTRY_HEADER + 4 + path);
-    return (length > 0 ? length : 0) <= left - path - 8;
+/* Whether an entry of a log is a whole, plain write with this zxid. A negative session id may not be a valid owner. */
+static bool is_whole(const uint8_t *entry, Py_ssize_t size, int64_t zxid) {
+    if (size < TXN_HEADER_BYTES || (int64_t)get64(entry + 12) != zxid) return false;
+    int32_t op = (int32_t)get32(entry + 28);
+    if (!is_plain_write(op) || (op != SET_DATA && (int64_t)get64(entry) < 0)) return false;
+    Write write;
+    const uint8_t *record = entry + TXN_HEADER_BYTES, *end = entry + size;
+    return op == MULTI ? outcome_of_multi(record, end) != NOT_PLAIN : decode_record(&write, op, record, end);
 }
 
 static PyObject *count_whole(PyObject *module, PyObject *args) {
@@ -60,7 +61,7 @@ static PyObject *count_whole(PyObject *module, PyObject *args) {
         PyObject *proposal = PyList_GET_ITEM(proposals, index), *entry = PyTuple_GET_ITEM(proposal, 1);
         long long zxid = int_of(PyTuple_GET_ITEM(proposal, 0));
         if (zxid != last + 1 || !PyBytes_Check(entry) ||
-            !is_whole_set((const uint8_t *)PyBytes_AS_STRING(entry), PyBytes_GET_SIZE(entry), zxid))
+            !is_whole((const uint8_t *)PyBytes_AS_STRING(entry), PyBytes_GET_SIZE(entry), zxid))
             break;
     }
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(index);
@@ -158,7 +159,8 @@ static PyMethodDef methods[] = {
      "Add to a list the packets that are complete, up to the first with other identities than those given. Returns its "
      "position."},
     {"count_whole", count_whole, METH_VARARGS,
-     "The index of the first proposal, from an index on, that is not a whole setData which follows the one before."},
+     "The index of the first proposal, from an index on, that is not a whole plain write which follows the one "
+     "before."},
     {NULL},
 };
 

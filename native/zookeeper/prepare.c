@@ -1,20 +1,20 @@
 /* Prepares plain writes as `Preparer` does, against the tree and the transactions that are not applied yet.
  *
- * Plain is: setData, create and delete of znodes that everybody may change, outside of `/zookeeper`, while quotas are
- * not enforced. Refused requests are not plain.
- */
+ * Plain is: setData, create, delete, and a multi of these and check, outside of `/zookeeper`, while quotas are not
+ * enforced. Of the errors, only NoNode, NodeExists, BadVersion and NotEmpty are. */
 #include "zookeeper/prepare.h"
 
+#include "zookeeper/acl.h"
 #include "zookeeper/digest.h"
-#include "zookeeper/tree.h"
+#include "zookeeper/writes.h"
 
 enum { EPHEMERAL = 1, SEQUENTIAL = 2, SEQUENCE_DIGITS = 10 };
 #define CONTAINER_OWNER INT64_MIN
-enum { TXN_HEADER_BYTES = 32, TXN_DIGEST_BYTES = 12, DIGEST_VERSION = 2 };
+enum { TXN_DIGEST_BYTES = 12, DIGEST_VERSION = 2 };
 
 static struct {
-    Slot states, enforce_quota, closing, new_ephemerals, tree;
-} in_preparer = {{"states"}, {"enforce_quota"}, {"closing"}, {"_new_ephemerals"}, {"tree"}};
+    Slot states, enforce_quota, closing, new_ephemerals, tree, access;
+} in_preparer = {{"states"}, {"enforce_quota"}, {"closing"}, {"_new_ephemerals"}, {"tree"}, {"access"}};
 
 static struct {
     Slot gathered, under_way, settled, before_multi, digest, digests;
@@ -25,12 +25,6 @@ static struct {
 } in_pending = {{"acl"}, {"body"}, {"child_count"}, {"crc"}, {"cversion"}, {"digest"}, {"owner"}, {"pzxid"}};
 
 static PyTypeObject *pending_type;
-static PyObject *open_acl, *open_acl_bytes;
-
-bool is_open_acl(PyObject *encoded) {
-    Py_ssize_t size = PyBytes_GET_SIZE(open_acl_bytes);
-    return PyBytes_GET_SIZE(encoded) == size && !memcmp(bytes_of(encoded), bytes_of(open_acl_bytes), (size_t)size);
-}
 
 int begin_preparing(Preparing *p, PyObject *preparer) {
     p->preparer = preparer;
@@ -39,6 +33,7 @@ int begin_preparing(Preparing *p, PyObject *preparer) {
     if (SLOT(preparer, in_preparer.enforce_quota) != Py_False ||
         PyDict_GET_SIZE(SLOT(p->states, in_states.before_multi)))
         return 0;
+    p->gathered = SLOT(p->states, in_states.gathered);
     p->has_digests = SLOT(p->states, in_states.digests) == Py_True;
     p->digest = (uint64_t)int_of(SLOT(p->states, in_states.digest));
     p->under_way = PyErr_Occurred() ? NULL : PySequence_Tuple(SLOT(p->states, in_states.under_way));
@@ -57,6 +52,7 @@ int prepare_for(Preparing *p, PyObject *session_id) {
 
 int end_preparing(Preparing *p) {
     Py_CLEAR(p->under_way);
+    drop_output(&p->record);
     return set_slot(p->states, in_states.digest, PyLong_FromUnsignedLongLong(p->digest));
 }
 
@@ -77,7 +73,10 @@ static PyObject *load(Preparing *p, PyObject *path, PyObject *node) {
     const uint8_t *stat = stat_of(body);
     int64_t owner = owner_of(p->tree, path, body);
     SLOT(state, in_pending.body) = Py_NewRef(body);
-    SLOT(state, in_pending.acl) = Py_NewRef(open_acl);
+    if (set_slot(state, in_pending.acl, acl_of(p->tree, node)) < 0) {
+        Py_DECREF(state);
+        return NULL;
+    }
     SLOT(state, in_pending.owner) = PyLong_FromLongLong(owner);
     if (children == Py_None) {
         SLOT(state, in_pending.cversion) = PyLong_FromLong(0);
@@ -114,10 +113,15 @@ static PyObject *load(Preparing *p, PyObject *path, PyObject *node) {
     return state;
 }
 
-/* Returns 1 if the state of a path is known here, 0 if Python has to find it, -1 with an exception. */
+/* Returns 1 if the znode will exist, 0 if not, -1 with an exception. */
 static int look(Preparing *p, PyObject *path, Coming *found) {
     found->place = GATHERED;
-    PyObject *state = PyDict_GetItemWithError(SLOT(p->states, in_states.gathered), path);
+    PyObject *state = PyDict_GetItemWithError(p->gathered, path);
+    if (!state && p->before_multi) {
+        /* The multi may be rolled back, so this state must be copied, too. */
+        found->place = UNDER_WAY;
+        state = PyDict_GetItemWithError(p->before_multi, path);
+    }
     for (Py_ssize_t i = 0; !state && i < PyTuple_GET_SIZE(p->under_way); i++) {
         found->place = UNDER_WAY;
         state = PyDict_GetItemWithError(PyTuple_GET_ITEM(p->under_way, i), path);
@@ -129,15 +133,45 @@ static int look(Preparing *p, PyObject *path, Coming *found) {
     if (state) {
         bool is_gone = SLOT(state, in_pending.body) == Py_None;
         found->state = is_gone ? NULL : Py_NewRef(state);
-        return is_gone || SLOT(state, in_pending.acl) == open_acl;
+        return !is_gone;
     }
     found->place = APPLIED;
     found->state = NULL;
-    PyObject *node = PyDict_GetItemWithError(SLOT(p->tree, in_tree.nodes), path);
-    if (!node) return PyErr_Occurred() ? -1 : 1;
-    if (number_in(node, in_node.acl, 0) != OPEN_ACL_ID) return 0;
+    PyObject *node = find_node(p->tree, path);
+    if (!node) return 0;
     found->state = load(p, path, node);
     return found->state ? 1 : -1;
+}
+
+/* Whether a name is valid beyond doubt: printable ASCII without a dot at its beginning. */
+static bool is_plain_name(const uint8_t *name, Py_ssize_t size) {
+    if (size < 1 || name[0] == '.') return false;
+    for (Py_ssize_t i = 0; i < size; i++)
+        if (name[i] <= ' ' || name[i] > '~' || name[i] == '/') return false;
+    return true;
+}
+
+static bool is_plain_path(const uint8_t *path, Py_ssize_t size) {
+    while (size > 0) {
+        Py_ssize_t slash = last_slash(path, size);
+        if (slash < 0 || !is_plain_name(path + slash + 1, size - slash - 1)) return false;
+        size = slash;
+    }
+    return true;
+}
+
+/* As `look`, for a znode that a write needs. Python checks a doubtful path before it says that there is none. */
+static int look_needed(Preparing *p, PyObject *path, Coming *found) {
+    int result = look(p, path, found);
+    if (result == 0 && is_plain_path(bytes_of(path), PyBytes_GET_SIZE(path))) p->error = NO_NODE;
+    return result;
+}
+
+/* The same, but 0 also if the znode's ACL refuses the permission. */
+static int look_permitted(Preparing *p, const Head *head, PyObject *path, int wanted, Coming *found) {
+    int result = look_needed(p, path, found);
+    if (result <= 0) return result;
+    return permits(SLOT(p->preparer, in_preparer.access), SLOT(found->state, in_pending.acl), wanted, head->identities);
 }
 
 /* Makes sure that the state may be changed, and that it is in the gathered generation. */
@@ -156,7 +190,7 @@ static int own(Preparing *p, PyObject *path, Coming *found) {
         return -1;
     }
     found->place = GATHERED;
-    return PyDict_SetItem(SLOT(p->states, in_states.gathered), path, found->state);
+    return PyDict_SetItem(p->gathered, path, found->state);
 }
 
 /* Notes the digest that a changed state has now. */
@@ -165,11 +199,28 @@ static int change_digest(Preparing *p, PyObject *state, uint32_t digest) {
     return set_slot(state, in_pending.digest, PyLong_FromUnsignedLong(digest));
 }
 
-/* The entry for the log: header, the pieces of the record, and the digest. */
-static PyObject *make_entry(Preparing *p, const Head *head, const uint8_t *record, Py_ssize_t record_size,
-                            const uint8_t *tail, Py_ssize_t tail_size) {
-    Py_ssize_t size = TXN_HEADER_BYTES + record_size + tail_size + (p->has_digests ? TXN_DIGEST_BYTES : 0);
-    PyObject *entry = PyBytes_FromStringAndSize(NULL, size);
+/* These add to the record of the transaction. */
+
+static int add_bytes(Preparing *p, const uint8_t *bytes, Py_ssize_t size) {
+    uint8_t *at = reserve(&p->record, size);
+    if (at) memcpy(at, bytes, (size_t)size);
+    return at ? 0 : -1;
+}
+
+static int add_int(Preparing *p, int64_t value) {
+    uint8_t *at = reserve(&p->record, 4);
+    if (at) put32(at, (uint32_t)value);
+    return at ? 0 : -1;
+}
+
+/* The request without its tail. */
+static int add_request(Preparing *p, const Write *w) { return add_bytes(p, w->path - 4, w->tail - w->path + 4); }
+
+/* The entry for the log: header, record and digest. */
+static PyObject *make_entry(Preparing *p, const Head *head) {
+    bool has_digest = p->has_digests && head->op != ERROR;
+    PyObject *entry =
+        PyBytes_FromStringAndSize(NULL, TXN_HEADER_BYTES + p->record.size + (has_digest ? TXN_DIGEST_BYTES : 0));
     if (!entry) return NULL;
     uint8_t *at = bytes_of(entry);
     put64(at, (uint64_t)p->session);
@@ -178,83 +229,65 @@ static PyObject *make_entry(Preparing *p, const Head *head, const uint8_t *recor
     put64(at + 20, (uint64_t)head->time_ms);
     put32(at + 28, (uint32_t)head->op);
     at += TXN_HEADER_BYTES;
-    memcpy(at, record, (size_t)record_size);
-    memcpy(at + record_size, tail, (size_t)tail_size);
-    at += record_size + tail_size;
-    if (p->has_digests) {
+    memcpy(at, p->record.data, (size_t)p->record.size);
+    at += p->record.size;
+    if (has_digest) {
         put32(at, DIGEST_VERSION);
         put64(at + 4, p->digest);
     }
     return entry;
 }
 
-/* Returns 1 if there are both, else -1 and neither. */
-static int finish(PyObject **entry, PyObject **effect) {
-    if (*entry && *effect) return 1;
-    Py_CLEAR(*entry);
-    Py_CLEAR(*effect);
-    return -1;
+/* The version after a write; 0 if it expects another one, or if versions wrap around. */
+static int32_t next_version(Preparing *p, const Write *w, PyObject *state) {
+    int32_t expected = (int32_t)get32(w->tail),
+            version = (int32_t)get32(stat_of(SLOT(state, in_pending.body)) + VERSION_AT);
+    if (expected != -1 && expected != version) p->error = BAD_VERSION;
+    return !p->error && version >= 0 && version < INT32_MAX ? version + 1 : 0;
 }
 
-static int set_data(Preparing *p, const Head *head, const uint8_t *body, Py_ssize_t size, PyObject **effect,
-                    PyObject **entry) {
-    int64_t path_size = (int32_t)get32(body);
-    if (path_size < 2 || path_size > size - 12 || is_special(body + 4, path_size)) return 0;
-    Py_ssize_t at = 4 + (Py_ssize_t)path_size;
-    int64_t length = (int32_t)get32(body + at), data_size = length > 0 ? length : 0;
-    if (length < -1 || size != at + 8 + data_size) return 0;
-    int32_t expected = (int32_t)get32(body + size - 4);
+static PyObject *path_of(const Write *w, Py_ssize_t size) {
+    return PyBytes_FromStringAndSize((const char *)w->path, size);
+}
 
-    PyObject *path = PyBytes_FromStringAndSize((const char *)body + 4, (Py_ssize_t)path_size);
-    if (!path) return -1;
+/* Each operation adds its record and returns its effect; NULL without an exception if it is refused with `error`, or
+ * else if Python has to prepare it. */
+
+static PyObject *set_data(Preparing *p, const Head *head, const Write *w) {
     Coming coming = {NULL, NOWHERE};
-    PyObject *new = NULL;
-    int result = look(p, path, &coming);
-    if (result <= 0) goto end;
-    result = 0;
-    if (!coming.state) goto end;
-    const uint8_t *old = stat_of(SLOT(coming.state, in_pending.body));
-    int32_t version = (int32_t)get32(old + VERSION_AT);
-    if (version < 0 || version == INT32_MAX || (expected != -1 && expected != version)) goto end;
-
-    result = -1;
-    new = PyBytes_FromStringAndSize(NULL, 4 + (Py_ssize_t)data_size + STAT_BYTES);
-    if (!new) goto end;
-    memcpy(bytes_of(new), body + at, 4 + (size_t)data_size);
-    uint8_t *stat = stat_of(new), next[4];
-    memcpy(stat, old, STAT_BYTES);
-    put64(stat + MZXID, (uint64_t)head->zxid);
-    put64(stat + MTIME_AT, (uint64_t)head->time_ms);
-    put32(next, (uint32_t)version + 1);
-    memcpy(stat + VERSION_AT, next, 4);
-    put32(stat + DATA_LENGTH, (uint32_t)data_size);
-    if (own(p, path, &coming) < 0) goto end;
+    PyObject *path = path_of(w, w->path_size), *new = NULL, *effect = NULL;
+    if (!path || look_permitted(p, head, path, MAY_WRITE, &coming) <= 0) goto end;
+    int32_t version = next_version(p, w, coming.state);
+    if (!version || !(new = make_body(w->data, w->data_size)) || own(p, path, &coming) < 0) goto end;
     PyObject *state = coming.state;
+    update_stat(new, SLOT(state, in_pending.body), head->zxid, head->time_ms, (uint32_t)version);
     if (p->has_digests) {
         uint32_t crc;
-        if (content_crc(path, body + at + 4, (Py_ssize_t)data_size, &crc) < 0) goto end;
-        uint32_t digest = digest_of(stat, number_in(state, in_pending.cversion, 0),
+        if (content_crc(path, w->data, w->data_size, &crc) < 0) goto end;
+        uint32_t digest = digest_of(stat_of(new), number_in(state, in_pending.cversion, 0),
                                     number_in(state, in_pending.pzxid, 0), number_in(state, in_pending.owner, 0), crc);
         if (change_digest(p, state, digest) < 0 || set_slot(state, in_pending.crc, PyLong_FromUnsignedLong(crc)) < 0)
             goto end;
     }
     set_slot(state, in_pending.body, Py_NewRef(new));
-    *entry = make_entry(p, head, body, size - 4, next, 4);
-    *effect = PyTuple_Pack(2, path, new);
-    result = finish(entry, effect);
+    if (add_request(p, w) == 0 && add_int(p, version) == 0) effect = PyTuple_Pack(2, path, new);
 end:
     Py_XDECREF(new);
     Py_XDECREF(coming.state);
-    Py_DECREF(path);
-    return result;
+    Py_XDECREF(path);
+    return effect;
 }
 
-/* Whether a name is valid beyond doubt: printable ASCII without a dot at its beginning. */
-static bool is_plain_name(const uint8_t *name, Py_ssize_t size) {
-    if (size < 1 || name[0] == '.') return false;
-    for (Py_ssize_t i = 0; i < size; i++)
-        if (name[i] <= ' ' || name[i] > '~' || name[i] == '/') return false;
-    return true;
+/* A check has no effect: None. */
+static PyObject *check(Preparing *p, const Head *head, const Write *w) {
+    if (!is_plain_path(w->path, w->path_size)) return NULL;
+    Coming coming = {NULL, NOWHERE};
+    PyObject *path = path_of(w, w->path_size);
+    int32_t version =
+        path && look_permitted(p, head, path, MAY_READ, &coming) > 0 ? next_version(p, w, coming.state) : 0;
+    Py_XDECREF(coming.state);
+    Py_XDECREF(path);
+    return version && add_request(p, w) == 0 && add_int(p, version) == 0 ? Py_NewRef(Py_None) : NULL;
 }
 
 /* Notes a child more or less in the state of a parent. */
@@ -273,7 +306,7 @@ static int change_parent(Preparing *p, const Head *head, PyObject *path, Coming 
 }
 
 /* The state of a new znode, with all that follows from its body. */
-static int add_state(Preparing *p, PyObject *path, PyObject *body, int64_t owner, int64_t zxid) {
+static int add_state(Preparing *p, PyObject *path, PyObject *body, PyObject *acl, int64_t owner, int64_t zxid) {
     PyObject *state = pending_type->tp_alloc(pending_type, 0);
     if (!state) return -1;
     uint32_t crc = 0, digest = 0;
@@ -284,19 +317,22 @@ static int add_state(Preparing *p, PyObject *path, PyObject *body, int64_t owner
         p->digest += digest;
     }
     SLOT(state, in_pending.body) = Py_NewRef(body);
-    SLOT(state, in_pending.acl) = Py_NewRef(open_acl);
+    SLOT(state, in_pending.acl) = Py_NewRef(acl);
     SLOT(state, in_pending.owner) = PyLong_FromLongLong(owner);
     SLOT(state, in_pending.cversion) = PyLong_FromLong(0);
     SLOT(state, in_pending.child_count) = PyLong_FromLong(0);
     SLOT(state, in_pending.pzxid) = PyLong_FromLongLong(zxid);
     SLOT(state, in_pending.crc) = PyLong_FromUnsignedLong(crc);
     SLOT(state, in_pending.digest) = PyLong_FromUnsignedLong(digest);
-    if (result == 0) result = PyDict_SetItem(SLOT(p->states, in_states.gathered), path, state);
+    if (result == 0) result = PyDict_SetItem(p->gathered, path, state);
     Py_DECREF(state);
     return result;
 }
 
-static int note_ephemeral(Preparing *p, PyObject *path) {
+/* Remembers the znode that an effect creates, if it is ephemeral. */
+static int note_ephemeral(Preparing *p, PyObject *effect) {
+    if (!int_of(PyTuple_GET_ITEM(effect, 4))) return 0;
+    PyObject *path = PyTuple_GET_ITEM(effect, 0);
     PyObject *all = SLOT(p->preparer, in_preparer.new_ephemerals);
     PyObject *own = PyDict_GetItemWithError(all, p->session_id);
     if (own) return PyDict_SetItem(own, path, Py_None);
@@ -306,116 +342,77 @@ static int note_ephemeral(Preparing *p, PyObject *path) {
     return result;
 }
 
-static int create(Preparing *p, const Head *head, const uint8_t *body, Py_ssize_t size, PyObject **effect,
-                  PyObject **entry) {
-    int64_t given_size = (int32_t)get32(body);
-    Py_ssize_t acl_size = PyBytes_GET_SIZE(open_acl_bytes);
-    if (given_size < 2 || given_size > size - 12 - acl_size || is_special(body + 4, given_size)) return 0;
-    Py_ssize_t at = 4 + (Py_ssize_t)given_size;
-    int64_t length = (int32_t)get32(body + at), data_size = length > 0 ? length : 0;
-    if (length < -1 || size != at + 8 + data_size + acl_size) return 0;
-    if (memcmp(body + size - 4 - acl_size, bytes_of(open_acl_bytes), (size_t)acl_size)) return 0;
-    uint32_t flags = get32(body + size - 4);
-    if (flags > (EPHEMERAL | SEQUENTIAL)) return 0;
-    const uint8_t *given = body + 4;
-    Py_ssize_t slash = last_slash(given, given_size);
-    if (slash < 0 || slash == 1 || !is_ascii(given, slash)) return 0;
-    bool is_sequential = flags & SEQUENTIAL;
-    if (!is_plain_name(given + slash + 1, given_size - slash - 1) && !(is_sequential && slash == given_size - 1))
-        return 0;
+/* The path of a sequential znode. */
+static PyObject *numbered_path(const Write *w, int64_t number) {
+    PyObject *path = PyBytes_FromStringAndSize(NULL, w->path_size + SEQUENCE_DIGITS);
+    if (!path) return NULL;
+    memcpy(bytes_of(path), w->path, (size_t)w->path_size);
+    uint8_t *digits = bytes_of(path) + w->path_size;
+    for (int i = SEQUENCE_DIGITS - 1; i >= 0; i--, number /= 10) digits[i] = (uint8_t)('0' + number % 10);
+    return path;
+}
 
-    int result = -1;
+static PyObject *create(Preparing *p, const Head *head, const Write *w) {
+    uint32_t flags = get32(w->tail);
+    Py_ssize_t slash = last_slash(w->path, w->path_size), name_size = w->path_size - slash - 1;
+    if (!is_ascii(w->path, slash)) return NULL;
+    if (!is_plain_name(w->path + slash + 1, name_size) && !(flags & SEQUENTIAL && !name_size)) return NULL;
+
     Coming parent = {NULL, NOWHERE}, existing = {NULL, NOWHERE};
-    PyObject *path = NULL, *new = NULL;
-    PyObject *parent_path = PyBytes_FromStringAndSize((const char *)given, slash);
-    if (!parent_path || (result = look(p, parent_path, &parent)) <= 0) goto end;
-    result = 0;
-    if (!parent.state) goto end;
+    PyObject *parent_path = path_of(w, slash), *path = NULL, *acl = NULL, *new = NULL, *effect = NULL;
+    if (parent_path) acl = complete_acl(SLOT(p->preparer, in_preparer.access), w->acl, w->acl_size, head->identities);
+    if (!acl || acl == Py_None || look_permitted(p, head, parent_path, MAY_CREATE, &parent) <= 0) goto end;
     int64_t parent_owner = number_in(parent.state, in_pending.owner, -1);
-    if (parent_owner && parent_owner != CONTAINER_OWNER) goto end;
     int64_t cversion = number_in(parent.state, in_pending.cversion, -1) + 1;
-    if (cversion < 1 || cversion > INT32_MAX) goto end;
+    if ((parent_owner && parent_owner != CONTAINER_OWNER) || cversion < 1 || cversion > INT32_MAX) goto end;
+    path = flags & SEQUENTIAL ? numbered_path(w, cversion - 1) : path_of(w, w->path_size);
+    int exists = path ? look(p, path, &existing) : -1;
+    if (exists > 0) p->error = NODE_EXISTS;
+    if (exists || !(new = make_body(w->data, w->data_size))) goto end;
 
-    result = -1;
-    path = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)given_size + (is_sequential ? SEQUENCE_DIGITS : 0));
-    if (!path) goto end;
-    memcpy(bytes_of(path), given, (size_t)given_size);
-    if (is_sequential) {
-        int64_t number = cversion - 1;
-        uint8_t *digits = bytes_of(path) + given_size;
-        for (int i = SEQUENCE_DIGITS - 1; i >= 0; i--, number /= 10) digits[i] = (uint8_t)('0' + number % 10);
-    }
-    if ((result = look(p, path, &existing)) <= 0) goto end;
-    result = 0;
-    if (existing.state) goto end;
-
-    result = -1;
     int64_t owner = flags & EPHEMERAL ? p->session : 0;
-    new = PyBytes_FromStringAndSize(NULL, 4 + (Py_ssize_t)data_size + STAT_BYTES);
-    if (!new) goto end;
-    memcpy(bytes_of(new), body + at, 4 + (size_t)data_size);
-    make_stat(stat_of(new), head->zxid, head->time_ms, owner, (uint32_t)data_size);
+    make_stat(stat_of(new), head->zxid, head->time_ms, owner, (uint32_t)w->data_size);
     if (change_parent(p, head, parent_path, &parent, 1, cversion) < 0 ||
-        add_state(p, path, new, owner, head->zxid) < 0 || (owner && note_ephemeral(p, path) < 0))
+        add_state(p, path, new, PyTuple_GET_ITEM(acl, 0), owner, head->zxid) < 0)
         goto end;
-
-    uint8_t tail[5] = {owner != 0};
-    put32(tail + 1, (uint32_t)cversion);
-    if (is_sequential) {
-        /* The record has the path with its number. */
-        Py_ssize_t path_size = PyBytes_GET_SIZE(path), rest = size - 4 - at;
-        uint8_t *record = PyMem_Malloc((size_t)(4 + path_size + rest));
-        if (!record) {
-            PyErr_NoMemory();
-            goto end;
-        }
-        put32(record, (uint32_t)path_size);
-        memcpy(record + 4, bytes_of(path), (size_t)path_size);
-        memcpy(record + 4 + path_size, body + at, (size_t)rest);
-        *entry = make_entry(p, head, record, 4 + path_size + rest, tail, sizeof tail);
-        PyMem_Free(record);
-    } else {
-        *entry = make_entry(p, head, body, size - 4, tail, sizeof tail);
-    }
+    PyObject *encoded_acl = PyTuple_GET_ITEM(acl, 1);
+    uint8_t is_ephemeral = owner != 0;
+    if (add_int(p, PyBytes_GET_SIZE(path)) < 0 || add_bytes(p, bytes_of(path), PyBytes_GET_SIZE(path)) < 0 ||
+        add_bytes(p, w->data - 4, 4 + w->data_size) < 0 ||
+        add_bytes(p, bytes_of(encoded_acl), PyBytes_GET_SIZE(encoded_acl)) < 0 || add_bytes(p, &is_ephemeral, 1) < 0 ||
+        add_int(p, cversion) < 0)
+        goto end;
     PyObject *fields[] = {Py_NewRef(path),
                           Py_NewRef(parent_path),
                           Py_NewRef(new),
-                          Py_NewRef(open_acl_bytes),
+                          Py_NewRef(encoded_acl),
                           PyLong_FromLongLong(owner),
                           PyLong_FromLongLong(cversion),
                           PyLong_FromLongLong(head->zxid)};
-    *effect = take_tuple(fields, sizeof fields / sizeof *fields);
-    result = finish(entry, effect);
+    effect = take_tuple(fields, sizeof fields / sizeof *fields);
 end:
     Py_XDECREF(new);
+    Py_XDECREF(acl);
     Py_XDECREF(existing.state);
     Py_XDECREF(path);
     Py_XDECREF(parent.state);
     Py_XDECREF(parent_path);
-    return result;
+    return effect;
 }
 
-static int delete(Preparing *p, const Head *head, const uint8_t *body, Py_ssize_t size, PyObject **effect,
-                  PyObject **entry) {
-    int64_t path_size = (int32_t)get32(body);
-    if (path_size < 2 || path_size != size - 8 || is_special(body + 4, path_size)) return 0;
-    const uint8_t *name = body + 4;
-    Py_ssize_t slash = last_slash(name, path_size);
-    if (slash < 0 || slash == 1 || !is_ascii(name, path_size) || memchr(name, 0, (size_t)path_size)) return 0;
-    int32_t expected = (int32_t)get32(body + size - 4);
-
-    int result = -1;
+static PyObject *delete(Preparing *p, const Head *head, const Write *w) {
+    if (!is_ascii(w->path, w->path_size) || memchr(w->path, 0, (size_t)w->path_size)) return NULL;
     Coming parent = {NULL, NOWHERE}, coming = {NULL, NOWHERE};
-    PyObject *path = PyBytes_FromStringAndSize((const char *)name, (Py_ssize_t)path_size), *gone = NULL;
-    PyObject *parent_path = PyBytes_FromStringAndSize((const char *)name, slash);
-    if (!path || !parent_path || (result = look(p, parent_path, &parent)) <= 0) goto end;
-    if ((result = look(p, path, &coming)) <= 0) goto end;
-    result = 0;
-    if (!parent.state || !coming.state || number_in(coming.state, in_pending.child_count, 1)) goto end;
-    if (expected != -1 && expected != (int32_t)get32(stat_of(SLOT(coming.state, in_pending.body)) + VERSION_AT))
+    PyObject *path = path_of(w, w->path_size), *gone = NULL, *effect = NULL;
+    PyObject *parent_path = path_of(w, last_slash(w->path, w->path_size));
+    if (!path || !parent_path || look_permitted(p, head, parent_path, MAY_DELETE, &parent) <= 0 ||
+        look_needed(p, path, &coming) <= 0 || !next_version(p, w, coming.state))
         goto end;
+    if (number_in(coming.state, in_pending.child_count, 1)) {
+        p->error = NOT_EMPTY;
+        goto end;
+    }
 
-    result = -1;
     gone = pending_type->tp_alloc(pending_type, 0);
     if (!gone || change_parent(p, head, parent_path, &parent, -1, number_in(parent.state, in_pending.cversion, 0)) < 0)
         goto end;
@@ -423,46 +420,114 @@ static int delete(Preparing *p, const Head *head, const uint8_t *body, Py_ssize_
     SLOT(gone, in_pending.body) = Py_NewRef(Py_None);
     SLOT(gone, in_pending.crc) = PyLong_FromLong(0);
     SLOT(gone, in_pending.digest) = PyLong_FromLong(0);
-    if (PyDict_SetItem(SLOT(p->states, in_states.gathered), path, gone) < 0) goto end;
-    *entry = make_entry(p, head, body, size - 4, body, 0);
+    if (PyDict_SetItem(p->gathered, path, gone) < 0 || add_request(p, w) < 0) goto end;
     PyObject *fields[] = {Py_NewRef(path), Py_NewRef(parent_path), PyLong_FromLongLong(head->zxid)};
-    *effect = take_tuple(fields, sizeof fields / sizeof *fields);
-    result = finish(entry, effect);
+    effect = take_tuple(fields, sizeof fields / sizeof *fields);
 end:
     Py_XDECREF(gone);
     Py_XDECREF(coming.state);
     Py_XDECREF(parent.state);
     Py_XDECREF(parent_path);
     Py_XDECREF(path);
-    return result;
+    return effect;
 }
 
-int prepare(Preparing *p, const Head *head, const uint8_t *body, Py_ssize_t size, PyObject **effect, PyObject **entry) {
-    if (size < 8) return 0;
-    switch (head->op) {
-    case SET_DATA: return set_data(p, head, body, size, effect, entry);
-    case CREATE:
-    case CREATE2: return create(p, head, body, size, effect, entry);
-    case DELETE: return delete(p, head, body, size, effect, entry);
-    default: return 0;
+static PyObject *prepare_write(Preparing *p, const Head *head, const Write *w) {
+    return w->op == SET_DATA ? set_data(p, head, w)
+           : w->op == DELETE ? delete(p, head, w)
+           : w->op == CHECK  ? check(p, head, w)
+                             : create(p, head, w);
+}
+
+static bool decode_plain(Write *w, int32_t op, const uint8_t *at, const uint8_t *end) {
+    return decode_request(w, op, at, end) && (!is_create(op) || get32(w->tail) <= (EPHEMERAL | SEQUENTIAL));
+}
+
+static PyObject *single(Preparing *p, Head *head, const uint8_t *at, const uint8_t *end) {
+    Write write;
+    if (!decode_plain(&write, head->op, at, end)) return NULL;
+    PyObject *effect = prepare_write(p, head, &write);
+    if (p->error) {
+        head->op = ERROR;
+        return add_int(p, p->error) < 0 ? NULL : Py_NewRef(Py_None);
     }
+    if (effect && is_create(write.op) && note_ephemeral(p, effect) < 0) Py_CLEAR(effect);
+    return effect;
+}
+
+/* Adds an operation of a multi to its record. Those after a refused one are not tried. */
+static bool prepare_part(Preparing *p, const Head *head, const Write *w, PyObject *creates) {
+    if (!reserve(&p->record, PART_HEADER_BYTES)) return false;
+    Py_ssize_t start = p->record.size;
+    bool is_tried = !p->error;
+    PyObject *effect = is_tried ? prepare_write(p, head, w) : NULL;
+    bool is_done = p->error ? add_int(p, is_tried ? p->error : RUNTIME_INCONSISTENCY) == 0
+                            : effect && (!is_create(w->op) || PyList_Append(creates, effect) == 0);
+    Py_XDECREF(effect);
+    put32(p->record.data + start - PART_HEADER_BYTES, (uint32_t)(p->error ? ERROR : w->op));
+    put32(p->record.data + start - 4, (uint32_t)(p->record.size - start));
+    return is_done;
+}
+
+/* Makes the record of a multi, and lists the effects of its creates. Returns false if Python has to. */
+static bool prepare_parts(Preparing *p, const Head *head, const uint8_t *at, const uint8_t *end, PyObject *creates) {
+    if (add_int(p, 0) < 0) return false;
+    for (uint32_t count = 0; end - at >= MULTI_HEADER_BYTES; count++) {
+        if (at[4]) {
+            put32(p->record.data, count);
+            return true;
+        }
+        Write write;
+        if (!decode_plain(&write, (int32_t)get32(at), at + MULTI_HEADER_BYTES, end) ||
+            !prepare_part(p, head, &write, creates))
+            return false;
+        at = write.tail + REQUEST_TAIL_BYTES;
+    }
+    return false;
+}
+
+/* The changes go into a generation of their own, which is dropped unless all operations succeed. The effect is
+ * None: the record is applied. */
+static PyObject *multi(Preparing *p, Head *head, const uint8_t *at, const uint8_t *end) {
+    PyObject *changed = PyDict_New(), *creates = changed ? PyList_New(0) : NULL;
+    uint64_t digest_before = p->digest;
+    p->before_multi = p->gathered;
+    p->gathered = changed;
+    bool is_done = creates && prepare_parts(p, head, at, end, creates);
+    p->gathered = p->before_multi;
+    p->before_multi = NULL;
+    for (Py_ssize_t i = 0; is_done && i < PyList_GET_SIZE(creates); i++)
+        is_done = note_ephemeral(p, PyList_GET_ITEM(creates, i)) == 0;
+    if (is_done && !p->error) is_done = PyDict_Update(p->gathered, changed) == 0;
+    if (!is_done || p->error) p->digest = digest_before;
+    Py_XDECREF(changed);
+    Py_XDECREF(creates);
+    return is_done ? Py_NewRef(Py_None) : NULL;
+}
+
+int prepare(Preparing *p, Head *head, const uint8_t *body, Py_ssize_t size, PyObject **effect, PyObject **entry) {
+    p->record.size = 0;
+    p->error = 0;
+    *effect = (head->op == MULTI ? multi : single)(p, head, body, body + size);
+    if (!*effect) return PyErr_Occurred() ? -1 : 0;
+    if ((*entry = make_entry(p, head))) return 1;
+    Py_CLEAR(*effect);
+    return -1;
 }
 
 static PyObject *use_preparing_classes(PyObject *module, PyObject *args) {
     (void)module;
-    PyObject *preparer, *states, *pending, *acl, *acl_bytes;
-    if (!PyArg_ParseTuple(args, "OOOOS", &preparer, &states, &pending, &acl, &acl_bytes)) return NULL;
+    PyObject *preparer, *states, *pending;
+    if (!PyArg_ParseTuple(args, "OOO", &preparer, &states, &pending)) return NULL;
     if (FIND_SLOTS(preparer, in_preparer) || FIND_SLOTS(states, in_states) || FIND_SLOTS(pending, in_pending))
         return NULL;
     pending_type = (PyTypeObject *)Py_NewRef(pending);
-    open_acl = Py_NewRef(acl);
-    open_acl_bytes = Py_NewRef(acl_bytes);
     Py_RETURN_NONE;
 }
 
 static PyMethodDef methods[] = {
     {"use_preparing_classes", use_preparing_classes, METH_VARARGS,
-     "Tell the module the classes that prepare transactions, and the open ACL."},
+     "Tell the module the classes that prepare transactions."},
     {NULL},
 };
 

@@ -1,180 +1,188 @@
 /* Applies transactions as they stand in a log, as `apply_entry` does: at the start, and on learners.
  *
- * It takes setData, create and delete that everybody was allowed. All others, and those that the tree already has, are
- * left to Python.
- */
+ * It takes setData, create, delete, and a multi of these and check. All others, and those that the tree already has,
+ * are left to Python. */
+#include "zookeeper/replay.h"
+
 #include "zookeeper/digest.h"
 #include "zookeeper/forwarding.h"
-#include "zookeeper/tree.h"
+#include "zookeeper/watches.h"
 
-enum { HEADER_BYTES = 32 };
-
+/* A write on its way into the tree. */
 typedef struct {
-    PyObject *tree;
-    int64_t session, zxid, time_ms;
-    int32_t op;
-    const uint8_t *record, *end;
+    const Transaction *txn;
+    Write write;
+    PyObject *path, *parent_path;
     bool keeps_digest;
     uint64_t digest;
-} Transaction;
-
-/* Events for watchers, in the order of `use_events`. */
-static struct {
-    PyObject *changed, *created, *deleted, *open_acl, *open_acl_bytes;
-} known;
-
-/* Leaves an event for watchers in `changes`, if there may be some. */
-static int note_change(const Transaction *t, PyObject *event, PyObject *path, PyObject *parent) {
-    if (SLOT(t->tree, in_tree.notes_changes) != Py_True) return 0;
-    PyObject *change = PyTuple_Pack(5, event, path, known.open_acl, parent, known.open_acl);
-    int result = change ? PyList_Append(SLOT(t->tree, in_tree.changes), change) : -1;
-    Py_XDECREF(change);
-    return result;
-}
+} Applying;
 
 /* Adds a znode's share to the digest, or takes it away. */
-static int count_digest(Transaction *t, PyObject *path, PyObject *node, int sign) {
+static int count_digest(Applying *a, PyObject *path, PyObject *node, int sign) {
     uint32_t digest;
-    if (!t->keeps_digest) return 0;
-    if (digest_of_node(t->tree, path, node, &digest) < 0) return -1;
-    t->digest += sign > 0 ? (uint64_t)digest : -(uint64_t)digest;
+    if (!a->keeps_digest) return 0;
+    if (digest_of_node(a->txn->tree, path, node, &digest) < 0) return -1;
+    a->digest += sign > 0 ? (uint64_t)digest : -(uint64_t)digest;
     return 0;
 }
 
-static PyObject *find_open(const Transaction *t, PyObject *path) {
-    PyObject *node = PyDict_GetItemWithError(SLOT(t->tree, in_tree.nodes), path);
-    return node && number_in(node, in_node.acl, 0) == OPEN_ACL_ID ? node : NULL;
-}
+/* These return as `apply_record` does. */
 
-/* The length of data as it stands before them; -1 stands for no data. Returns -2 if it is not valid. */
-static int64_t read_length(const uint8_t *at, const uint8_t *end) {
-    if (end - at < 4) return -2;
-    int64_t length = (int32_t)get32(at);
-    return length >= -1 && length <= end - at - 4 ? length : -2;
-}
-
-/* Each of these returns the reply; NULL without an exception if Python has to apply the transaction. */
-
-static PyObject *set_data(Transaction *t, PyObject *path, const uint8_t *at) {
-    int64_t length = read_length(at, t->end), size = length > 0 ? length : 0;
-    PyObject *node = find_open(t, path);
-    if (!node || length < -1 || t->end - at < 8 + size || count_digest(t, path, node, -1) < 0) return NULL;
-    PyObject *body = PyBytes_FromStringAndSize(NULL, 4 + (Py_ssize_t)size + STAT_BYTES);
-    if (!body) return NULL;
-    memcpy(bytes_of(body), at, 4 + (size_t)size);
-    uint8_t *stat = stat_of(body);
-    memcpy(stat, stat_of(SLOT(node, in_node.body)), STAT_BYTES);
-    put64(stat + MZXID, (uint64_t)t->zxid);
-    put64(stat + MTIME_AT, (uint64_t)t->time_ms);
-    memcpy(stat + VERSION_AT, at + 4 + size, 4);
-    put32(stat + DATA_LENGTH, (uint32_t)size);
-    int result = put_node(t->tree, path, node, body);
-    Py_DECREF(body);
-    if (result < 0 || count_digest(t, path, node, 1) < 0 || note_change(t, known.changed, path, empty_bytes) < 0)
+static PyObject *set_data(Applying *a) {
+    const Transaction *t = a->txn;
+    PyObject *node = find_node(t->tree, a->path), *body;
+    if (!node || count_digest(a, a->path, node, -1) < 0 || !(body = make_body(a->write.data, a->write.data_size)))
         return NULL;
-    PyObject *shown = refreshed(node);
-    return shown ? PyBytes_FromStringAndSize((const char *)stat_of(shown), STAT_BYTES) : NULL;
+    update_stat(body, SLOT(node, in_node.body), t->zxid, t->time_ms, get32(a->write.tail));
+    int result = put_node(t->tree, a->path, node, body);
+    Py_DECREF(body);
+    if (result < 0 || count_digest(a, a->path, node, 1) < 0 || !(body = refreshed(node))) return NULL;
+    return result_of(SET_DATA, a->path, body);
 }
 
-static PyObject *create(Transaction *t, PyObject *path, PyObject *parent_path, const uint8_t *at) {
-    int64_t length = read_length(at, t->end), size = length > 0 ? length : 0;
-    Py_ssize_t acl_size = PyBytes_GET_SIZE(known.open_acl_bytes);
-    const uint8_t *acl = at + 4 + size, *tail = acl + acl_size;
-    if (length < -1 || t->end - at < 4 + size + acl_size + 5) return NULL;
-    if (memcmp(acl, bytes_of(known.open_acl_bytes), (size_t)acl_size)) return NULL;
-    int64_t owner = tail[0] ? t->session : 0, cversion = (int32_t)get32(tail + 1);
-    PyObject *parent = find_open(t, parent_path);
+static PyObject *create(Applying *a) {
+    const Transaction *t = a->txn;
+    const Write *w = &a->write;
+    int64_t owner = w->tail[0] ? t->session : 0, cversion = (int32_t)get32(w->tail + 1);
+    PyObject *parent = find_node(t->tree, a->parent_path), *body;
     /* A negative session id may look like a time to live, and old logs have no cversion. */
-    if (!parent || owner < 0 || cversion < 0 || PyDict_Contains(SLOT(t->tree, in_tree.nodes), path)) return NULL;
-
-    if (count_digest(t, parent_path, parent, -1) < 0) return NULL;
-    PyObject *body = PyBytes_FromStringAndSize(NULL, 4 + (Py_ssize_t)size + STAT_BYTES);
-    if (!body) return NULL;
-    memcpy(bytes_of(body), at, 4 + (size_t)size);
-    make_stat(stat_of(body), t->zxid, t->time_ms, owner, (uint32_t)size);
-    PyObject *effect = Py_BuildValue("OOOOLLL", path, parent_path, body, known.open_acl_bytes, (long long)owner,
-                                     (long long)cversion, (long long)t->zxid);
-    int result = effect ? add_node(t->tree, effect) : -1;
+    if (!parent || owner < 0 || cversion < 0 || find_node(t->tree, a->path) ||
+        count_digest(a, a->parent_path, parent, -1) < 0 || !(body = make_body(w->data, w->data_size)))
+        return NULL;
+    make_stat(stat_of(body), t->zxid, t->time_ms, owner, (uint32_t)w->data_size);
+    PyObject *fields[] = {Py_NewRef(a->path),
+                          Py_NewRef(a->parent_path),
+                          body,
+                          PyBytes_FromStringAndSize((const char *)w->acl, w->acl_size),
+                          PyLong_FromLongLong(owner),
+                          PyLong_FromLongLong(cversion),
+                          PyLong_FromLongLong(t->zxid)};
+    PyObject *effect = take_tuple(fields, sizeof fields / sizeof *fields), *result = NULL;
+    if (effect && add_node(t->tree, effect) == 0 && count_digest(a, a->parent_path, parent, 1) == 0 &&
+        count_digest(a, a->path, find_node(t->tree, a->path), 1) == 0)
+        result = result_of(w->op, a->path, body);
     Py_XDECREF(effect);
-    PyObject *node = result < 0 ? NULL : PyDict_GetItemWithError(SLOT(t->tree, in_tree.nodes), path), *reply = NULL;
-    if (node && count_digest(t, parent_path, parent, 1) == 0 && count_digest(t, path, node, 1) == 0 &&
-        note_change(t, known.created, path, PyBytes_GET_SIZE(parent_path) ? parent_path : root_bytes) == 0) {
-        Py_ssize_t path_size = PyBytes_GET_SIZE(path);
-        reply = PyBytes_FromStringAndSize(NULL, 4 + path_size + (t->op == CREATE2 ? STAT_BYTES : 0));
-        if (reply) {
-            put32(bytes_of(reply), (uint32_t)path_size);
-            memcpy(bytes_of(reply) + 4, bytes_of(path), (size_t)path_size);
-            if (t->op == CREATE2) memcpy(bytes_of(reply) + 4 + path_size, stat_of(body), STAT_BYTES);
-        }
-    }
-    Py_DECREF(body);
-    return reply;
+    return result;
 }
 
-static PyObject *delete_node(Transaction *t, PyObject *path, PyObject *parent_path) {
-    PyObject *parent = find_open(t, parent_path), *node = find_open(t, path);
-    if (!parent || !node || PyDict_Contains(SLOT(t->tree, in_tree.special_owners), path)) return NULL;
-    if (count_digest(t, parent_path, parent, -1) < 0 || count_digest(t, path, node, -1) < 0) return NULL;
-    PyObject *effect = Py_BuildValue("OOL", path, parent_path, (long long)t->zxid);
-    int result = effect ? remove_node(t->tree, effect) : -1;
-    Py_XDECREF(effect);
-    if (result < 0 || count_digest(t, parent_path, parent, 1) < 0 ||
-        note_change(t, known.deleted, path, PyBytes_GET_SIZE(parent_path) ? parent_path : root_bytes) < 0)
+static PyObject *delete_node(Applying *a) {
+    PyObject *tree = a->txn->tree;
+    PyObject *parent = find_node(tree, a->parent_path), *node = find_node(tree, a->path);
+    if (!parent || !node || PyDict_Contains(SLOT(tree, in_tree.special_owners), a->path) ||
+        count_digest(a, a->parent_path, parent, -1) < 0 || count_digest(a, a->path, node, -1) < 0)
         return NULL;
+    PyObject *fields[] = {Py_NewRef(a->path), Py_NewRef(a->parent_path), PyLong_FromLongLong(a->txn->zxid)};
+    PyObject *effect = take_tuple(fields, sizeof fields / sizeof *fields);
+    int result = effect ? remove_node(tree, effect) : -1;
+    Py_XDECREF(effect);
+    if (result < 0 || count_digest(a, a->parent_path, parent, 1) < 0) return NULL;
     return Py_NewRef(empty_bytes);
 }
 
-static PyObject *apply_record(Transaction *t) {
-    int64_t path_size = read_length(t->record, t->end);
-    const uint8_t *name = t->record + 4, *at = name + path_size;
-    if (path_size < 2 || is_special(name, (Py_ssize_t)path_size)) return NULL;
-    Py_ssize_t slash = last_slash(name, (Py_ssize_t)path_size);
-    if (slash < 0 || slash == 1 || (t->op != SET_DATA && !is_ascii(name, (Py_ssize_t)path_size))) return NULL;
-    PyObject *path = PyBytes_FromStringAndSize((const char *)name, (Py_ssize_t)path_size), *reply = NULL;
-    PyObject *parent_path = PyBytes_FromStringAndSize((const char *)name, slash);
-    if (path && parent_path)
-        reply = t->op == SET_DATA ? set_data(t, path, at)
-                : t->op == DELETE ? delete_node(t, path, parent_path)
-                                  : create(t, path, parent_path, at);
-    Py_XDECREF(path);
-    Py_XDECREF(parent_path);
-    return reply;
+static PyObject *apply_write(const Transaction *t, const Write *w) {
+    if (w->op == CHECK) return Py_NewRef(empty_bytes);
+    if (w->op != SET_DATA && !is_ascii(w->path, w->path_size)) return NULL;
+    const char *path = (const char *)w->path;
+    Applying a = {.txn = t,
+                  .write = *w,
+                  .path = PyBytes_FromStringAndSize(path, w->path_size),
+                  .parent_path = PyBytes_FromStringAndSize(path, last_slash(w->path, w->path_size)),
+                  .keeps_digest = SLOT(t->tree, in_tree.keeps_digest) == Py_True};
+    if (a.keeps_digest) a.digest = (uint64_t)int_of(SLOT(t->tree, in_tree.digest));
+    PyObject *result = NULL;
+    if (a.path && a.parent_path)
+        result = w->op == SET_DATA ? set_data(&a) : w->op == DELETE ? delete_node(&a) : create(&a);
+    Py_XDECREF(a.path);
+    Py_XDECREF(a.parent_path);
+    if (result && a.keeps_digest && set_slot(t->tree, in_tree.digest, PyLong_FromUnsignedLongLong(a.digest)) < 0)
+        Py_CLEAR(result);
+    return result;
 }
 
-/* Applies an entry. Returns the reply for the client; NULL without an exception if Python has to do it. */
-static PyObject *apply_bytes(PyObject *tree, PyObject *zxid, PyObject *entry_bytes, Transaction *t) {
+static int add_multi_header(Output *results, int32_t type, bool is_last, int32_t error) {
+    uint8_t *at = reserve(results, MULTI_HEADER_BYTES);
+    if (!at) return -1;
+    put32(at, (uint32_t)type);
+    at[4] = is_last;
+    put32(at + 5, (uint32_t)error);
+    return 0;
+}
+
+/* The result of a part of a failed multi: the latest error, which is 0 before the part that failed. */
+static int add_error(Output *results, const Write *w, int32_t *error) {
+    if (w->op == ERROR) *error = (int32_t)get32(w->tail);
+    uint8_t *at = add_multi_header(results, ERROR, false, *error) < 0 ? NULL : reserve(results, 4);
+    if (at) put32(at, (uint32_t)*error);
+    return at ? 0 : -1;
+}
+
+/* Applies the part of a multi between `at` and `end`, and adds its result. The multi cannot go back to Python any more,
+ * but this part can. */
+static int apply_part(const Transaction *t, const Write *w, const uint8_t *at, const uint8_t *end, Output *results) {
+    PyObject *result = apply_write(t, w);
+    if (result && add_multi_header(results, w->op, false, 0) < 0) Py_CLEAR(result);
+    if (!result && !PyErr_Occurred())
+        result = PyObject_CallMethod(t->tree, "apply_part", "iLLLy#", w->op, (long long)t->zxid, (long long)t->time_ms,
+                                     (long long)t->session, (const char *)at, (Py_ssize_t)(end - at));
+    uint8_t *room = result ? reserve(results, PyBytes_GET_SIZE(result)) : NULL;
+    if (room) memcpy(room, bytes_of(result), (size_t)PyBytes_GET_SIZE(result));
+    Py_XDECREF(result);
+    return room ? 0 : -1;
+}
+
+static PyObject *apply_multi(const Transaction *t, const uint8_t *record, const uint8_t *end) {
+    Outcome outcome = outcome_of_multi(record, end);
+    if (outcome == NOT_PLAIN) return NULL;
+    Output results = {NULL, 0, 0};
+    int32_t error = 0;
+    const uint8_t *at = record + 4;
+    int result = 0;
+    for (uint32_t count = get32(record); result == 0 && count > 0; count--) {
+        Write write;
+        const uint8_t *next = decode_part(&write, at, end);
+        result = outcome == FAILED ? add_error(&results, &write, &error)
+                                   : apply_part(t, &write, at + PART_HEADER_BYTES, next, &results);
+        at = next;
+    }
+    if (result == 0 && add_multi_header(&results, -1, true, -1) == 0) return take_output(&results);
+    drop_output(&results);
+    return NULL;
+}
+
+PyObject *apply_record(const Transaction *t, int32_t op, const uint8_t *record, const uint8_t *end) {
+    Write write;
+    PyObject *result = NULL;
+    if (op == MULTI)
+        result = apply_multi(t, record, end);
+    else if (is_plain_write(op) && decode_record(&write, op, record, end))
+        result = apply_write(t, &write);
+    if (result && t->zxid > number_in(t->tree, in_tree.last_zxid, 0) &&
+        set_number(t->tree, in_tree.last_zxid, t->zxid) < 0)
+        Py_CLEAR(result);
+    return result;
+}
+
+/* Applies an entry of a log. Returns as `apply_record` does. */
+static PyObject *apply_bytes(PyObject *tree, int64_t zxid, PyObject *entry_bytes) {
     const uint8_t *entry = bytes_of(entry_bytes);
     Py_ssize_t size = PyBytes_GET_SIZE(entry_bytes);
-    if (size < HEADER_BYTES) return NULL;
-    *t = (Transaction){.tree = tree,
-                       .session = (int64_t)get64(entry),
-                       .zxid = int_of(zxid),
-                       .time_ms = (int64_t)get64(entry + 20),
-                       .op = (int32_t)get32(entry + 28),
-                       .record = entry + HEADER_BYTES,
-                       .end = entry + size,
-                       .keeps_digest = SLOT(tree, in_tree.keeps_digest) == Py_True};
-    if (t->zxid == -1 && PyErr_Occurred()) return NULL;
-    if (t->op != SET_DATA && t->op != CREATE && t->op != CREATE2 && t->op != DELETE) return NULL;
-    if (t->keeps_digest) t->digest = (uint64_t)int_of(SLOT(tree, in_tree.digest));
-    PyObject *reply = apply_record(t);
-    if (reply &&
-        ((t->keeps_digest && set_slot(tree, in_tree.digest, PyLong_FromUnsignedLongLong(t->digest)) < 0) ||
-         (t->zxid > number_in(tree, in_tree.last_zxid, 0) && set_number(tree, in_tree.last_zxid, t->zxid) < 0)))
-        Py_CLEAR(reply);
-    return reply;
+    if (size < TXN_HEADER_BYTES || (zxid == -1 && PyErr_Occurred())) return NULL;
+    Transaction t = {
+        .tree = tree, .session = (int64_t)get64(entry), .zxid = zxid, .time_ms = (int64_t)get64(entry + 20)};
+    return apply_record(&t, (int32_t)get32(entry + 28), entry + TXN_HEADER_BYTES, entry + size);
 }
 
 static PyObject *apply_entry(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (count != 3 || !is_tree(args[0]) || !PyBytes_Check(args[2]) || !known.open_acl) {
+    if (count != 3 || !is_tree(args[0]) || !PyBytes_Check(args[2])) {
         PyErr_SetString(PyExc_TypeError, "apply_entry needs a tree, a zxid and an entry");
         return NULL;
     }
-    Transaction t;
-    PyObject *reply = apply_bytes(args[0], args[1], args[2], &t);
+    PyObject *reply = apply_bytes(args[0], int_of(args[1]), args[2]);
+    const uint8_t *header = bytes_of(args[2]);
     if (reply)
-        return Py_BuildValue("LiiiN", (long long)t.session, (int32_t)get32(bytes_of(args[2]) + 8), t.op, 0, reply);
+        return Py_BuildValue("LiiiN", (long long)get64(header), (int32_t)get32(header + 8), (int32_t)get32(header + 28),
+                             0, reply);
     if (PyErr_Occurred()) return NULL;
     Py_RETURN_NONE;
 }
@@ -182,15 +190,20 @@ static PyObject *apply_entry(PyObject *module, PyObject *const *args, Py_ssize_t
 /* Applies a transaction, and answers the client if it waits here. Returns 1, 0 if Python has to do it, or -1. */
 static int apply_committed(Answers *answers, PyObject *writes, PyObject *transaction) {
     PyObject *entry = PyTuple_GET_ITEM(transaction, 1);
-    if (!PyBytes_Check(entry) || PyBytes_GET_SIZE(entry) < HEADER_BYTES) return 0;
+    if (!PyBytes_Check(entry) || PyBytes_GET_SIZE(entry) < TXN_HEADER_BYTES) return 0;
     const uint8_t *header = bytes_of(entry);
     PyObject *session_id = PyLong_FromLongLong((int64_t)get64(header));
     if (!session_id) return -1;
     int found = find_awaited(writes, session_id, get32(header + 8), (int32_t)get32(header + 28)), result = 0;
     if (found == 0 || found == 1) {
-        Transaction t;
-        PyObject *reply = apply_bytes(answers->tree, PyTuple_GET_ITEM(transaction, 0), entry, &t);
-        if (reply) result = found && answer_awaited(answers, writes, session_id, t.zxid, reply) < 0 ? -1 : 1;
+        int64_t zxid = int_of(PyTuple_GET_ITEM(transaction, 0));
+        note_changes_if_watched(answers);
+        PyObject *reply = apply_bytes(answers->tree, zxid, entry);
+        if (reply)
+            result = trigger_watches(answers, zxid) < 0 ||
+                             (found && answer_awaited(answers, writes, session_id, zxid, reply) < 0)
+                         ? -1
+                         : 1;
         Py_XDECREF(reply);
     }
     Py_DECREF(session_id);
@@ -199,17 +212,15 @@ static int apply_committed(Answers *answers, PyObject *writes, PyObject *transac
 
 static PyObject *apply_run(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (count != 5 || !is_forwarding(args[0]) || !is_tree(args[1]) || !PyList_Check(args[2]) ||
-        !PyDict_Check(args[4]) || !known.open_acl) {
+    if (count != 5 || !is_forwarding(args[0]) || !is_tree(args[1]) || !PyList_Check(args[2])) {
         PyErr_SetString(PyExc_TypeError,
-                        "apply_run needs forwarded writes, a tree, transactions, an index and the watchers");
+                        "apply_run needs forwarded writes, a tree, transactions, an index and the watch tables");
         return NULL;
     }
     Py_ssize_t index = PyLong_AsSsize_t(args[3]);
-    Answers answers = {.tree = args[1], .dirty = dirty_connections(args[0])};
+    Answers answers = {.tree = args[1], .watches = args[4], .dirty = dirty_connections(args[0])};
     int result = 1;
-    /* An answer may let a read go on that sets a watch. */
-    while (index < PyList_GET_SIZE(args[2]) && !PyDict_GET_SIZE(args[4])) {
+    while (index < PyList_GET_SIZE(args[2])) {
         result = apply_committed(&answers, args[0], PyList_GET_ITEM(args[2], index));
         if (result <= 0) break;
         index++;
@@ -221,25 +232,12 @@ static PyObject *apply_run(PyObject *module, PyObject *const *args, Py_ssize_t c
     return end_answers(&answers) < 0 ? NULL : PyLong_FromSsize_t(index);
 }
 
-static PyObject *use_events(PyObject *module, PyObject *args) {
-    (void)module;
-    PyObject *changed, *created, *deleted, *open_acl, *open_acl_bytes;
-    if (!PyArg_ParseTuple(args, "OOOOS", &changed, &created, &deleted, &open_acl, &open_acl_bytes)) return NULL;
-    known.changed = Py_NewRef(changed);
-    known.created = Py_NewRef(created);
-    known.deleted = Py_NewRef(deleted);
-    known.open_acl = Py_NewRef(open_acl);
-    known.open_acl_bytes = Py_NewRef(open_acl_bytes);
-    Py_RETURN_NONE;
-}
-
 static PyMethodDef methods[] = {
     {"apply_entry", (PyCFunction)(void (*)(void))apply_entry, METH_FASTCALL,
      "Apply an entry of a log. Returns session id, xid, type, 0 and the reply's body, or None if Python has to do it."},
     {"apply_run", (PyCFunction)(void (*)(void))apply_run, METH_FASTCALL,
-     "Apply transactions of a leader, and answer this member's clients, as long as nobody watches and all is plain. "
-     "Returns the index of the next one."},
-    {"use_events", use_events, METH_VARARGS, "Tell the module the events for watchers, and the open ACL."},
+     "Apply transactions of a leader, and answer this member's clients, as long as they are plain. Returns the index "
+     "of the next one."},
     {NULL},
 };
 

@@ -2,7 +2,7 @@
  * ends a run, and Python handles it. */
 #include "zookeeper/requests.h"
 
-#include "zookeeper/answers.h"
+#include "zookeeper/reads.h"
 
 enum { FRAME_HEADER = 12, SHORTEST_FRAME = 16 };
 enum { REQUEST = 1, ACK = 3, REQUEST_HEADER = 16 }; /* of what learners send */
@@ -52,25 +52,26 @@ int write_for(Writing *w, PyObject *connection, PyObject *session) {
     return 1;
 }
 
-int submit(Writing *w, uint32_t xid, int32_t op, const uint8_t *body, Py_ssize_t size) {
+int submit(Writing *w, PyObject *identities, uint32_t xid, int32_t op, const uint8_t *body, Py_ssize_t size) {
     if (w->is_forwarding) return forward_request(&w->forwarding, xid, op, body, size);
     if (w->zxid >= w->zxid_max) return 0;
-    Head head = {w->zxid + 1, w->time_ms, (int32_t)xid, op};
+    Head head = {w->zxid + 1, w->time_ms, (int32_t)xid, op, identities};
     PyObject *effect, *entry;
     int result = prepare(&w->preparing, &head, body, size, &effect, &entry);
     if (result <= 0) return result;
     result = PyList_Append(w->logged, entry);
     Py_DECREF(entry);
-    PyObject *op_number = PyLong_FromLong(op);
-    /* The record is not needed beside the effect. */
+    /* The record is only needed without an effect. */
+    const Output *record = &w->preparing.record;
     PyObject *fields[] = {Py_NewRef(w->connection),
                           PyLong_FromLong(head.xid),
-                          op_number,
-                          Py_XNewRef(op_number),
+                          PyLong_FromLong(op),
+                          PyLong_FromLong(head.op),
                           PyLong_FromLongLong(head.zxid),
                           PyLong_FromLongLong(head.time_ms),
                           Py_NewRef(w->preparing.session_id),
-                          Py_NewRef(empty_bytes),
+                          effect == Py_None ? PyBytes_FromStringAndSize((const char *)record->data, record->size)
+                                            : Py_NewRef(empty_bytes),
                           effect,
                           PyLong_FromUnsignedLongLong(w->preparing.digest)};
     PyObject *proposed = take_tuple(fields, sizeof fields / sizeof *fields);
@@ -130,8 +131,8 @@ void end_failed_writing(Writing *w) {
 
 /* Submits the request in a packet of a learner. Returns 1, 0 if Python has to, or -1 with an exception. */
 static int forward_one(Writing *w, PyObject *sessions, PyObject *packet, PyObject *learner) {
-    PyObject *data = PyTuple_GET_ITEM(packet, 2);
-    if (PyLong_AsLong(PyTuple_GET_ITEM(packet, 0)) != REQUEST || !PyBytes_Check(data) ||
+    PyObject *data = PyTuple_GET_ITEM(packet, 2), *identities = PyTuple_GET_ITEM(packet, 3);
+    if (PyLong_AsLong(PyTuple_GET_ITEM(packet, 0)) != REQUEST || identities == Py_None || !PyBytes_Check(data) ||
         PyBytes_GET_SIZE(data) < REQUEST_HEADER)
         return 0;
     const uint8_t *request = bytes_of(data);
@@ -146,7 +147,8 @@ static int forward_one(Writing *w, PyObject *sessions, PyObject *packet, PyObjec
         int result = SLOT(session, in_session.owner) == learner ? write_for(w, Py_None, session) : 0;
         if (result <= 0) return result;
     }
-    return submit(w, get32(request + 8), op, request + REQUEST_HEADER, PyBytes_GET_SIZE(data) - REQUEST_HEADER);
+    return submit(w, identities, get32(request + 8), op, request + REQUEST_HEADER,
+                  PyBytes_GET_SIZE(data) - REQUEST_HEADER);
 }
 
 static PyObject *forward(PyObject *module, PyObject *const *args, Py_ssize_t count) {
@@ -177,66 +179,57 @@ static PyObject *forward(PyObject *module, PyObject *const *args, Py_ssize_t cou
     return end_writing(&writing) < 0 ? NULL : Py_BuildValue("nL", index, (long long)acknowledged);
 }
 
-static int wait_behind(Requests *r, PyObject *waiting, PyObject *item) {
+static int wait_behind(PyObject *waiting, PyObject *item) {
     PyObject *done = item ? PyObject_CallMethodOneArg(waiting, append_name, item) : NULL;
     Py_XDECREF(done);
-    r->room--;
     return done ? 0 : -1;
 }
 
 /* Lets a read wait behind a write, as `Connection._defer` does. */
-static int defer(Requests *r, PyObject *connection, PyObject *node, uint32_t xid, const uint8_t *body,
-                 Py_ssize_t size) {
-    PyObject *children = SLOT(node, in_node.children);
-    Py_ssize_t weight = size + PyBytes_GET_SIZE(SLOT(node, in_node.body));
+static int defer(PyObject *connection, uint32_t xid, int32_t op, const uint8_t *body, Py_ssize_t size) {
+    PyObject *path = PyBytes_FromStringAndSize((const char *)body + 4, size - 5);
+    if (!path) return -1;
+    PyObject *node = op == EXISTS ? NULL : find_node(SLOT(connection, in_connection.tree), path);
+    Py_DECREF(path);
+    PyObject *children = node ? SLOT(node, in_node.children) : Py_None;
+    Py_ssize_t weight = size + (node ? PyBytes_GET_SIZE(SLOT(node, in_node.body)) : 0);
     if (children != Py_None) weight += NAME_BYTES * PyDict_GET_SIZE(SLOT(children, in_children.paths));
-    PyObject *fields[] = {PyLong_FromLong((int32_t)xid), PyLong_FromLong(GET_DATA),
+    PyObject *fields[] = {PyLong_FromLong((int32_t)xid), PyLong_FromLong(op),
                           PyBytes_FromStringAndSize((const char *)body, size), PyLong_FromSsize_t(weight)};
     PyObject *read = take_tuple(fields, sizeof fields / sizeof *fields);
-    int result = wait_behind(r, SLOT(connection, in_connection.waiting), read);
+    int result = wait_behind(SLOT(connection, in_connection.waiting), read);
     Py_XDECREF(read);
     if (result < 0 || increase(connection, in_connection.waiting_bytes, weight) < 0) return -1;
-    if (number_in(connection, in_connection.waiting_bytes, 0) > WAITING_BYTES_MAX) r->room = -1;
     return 1;
 }
 
-/* Answers a read. Returns 1, 0 if Python has to, or -1 with an exception. */
-static int read_node(Requests *r, PyObject *node, uint32_t xid, int64_t zxid) {
-    PyObject *body = refreshed(node);
-    if (!body) return -1;
-    Py_ssize_t size = PyBytes_GET_SIZE(body);
-    if (size > LONG_BODY) return 0;
-    r->budget -= size + 16;
-    return add_reply(&r->replies, xid, zxid, bytes_of(body), size) < 0 ? -1 : 1;
-}
-
 int serve_requests(Requests *r, Writing *w, PyObject *connection) {
-    PyObject *tree = SLOT(connection, in_connection.tree), *waiting = SLOT(connection, in_connection.waiting);
-    PyObject *nodes = SLOT(tree, in_tree.nodes), *reads = SLOT(tree, in_tree.reads);
-    int64_t zxid = number_in(tree, in_tree.last_zxid, 0);
-    bool is_waiting = PyObject_Size(waiting) > 0;
-    while (r->end - r->position >= SHORTEST_FRAME && r->budget >= 0 && r->room >= 0) {
+    PyObject *waiting = SLOT(connection, in_connection.waiting);
+    Py_ssize_t behind = PyObject_Size(waiting);
+    while (r->end - r->position >= SHORTEST_FRAME && r->budget >= 0 && !r->must_wait) {
         const uint8_t *frame = r->data + r->position, *body = frame + FRAME_HEADER;
         Py_ssize_t length = (int32_t)get32(frame), size = length - 8;
         if (length < FRAME_HEADER || length > r->longest || length > r->end - r->position - 4) break;
         uint32_t xid = get32(frame + 4);
         int32_t op = (int32_t)get32(frame + 8);
         int result = 0;
-        if (op == GET_DATA) {
-            PyObject *node = node_to_read(nodes, body, size);
-            if (node) result = is_waiting ? defer(r, connection, node, xid, body, size) : read_node(r, node, xid, zxid);
-            if (result > 0 && !is_waiting &&
-                count_bytes(reads, body + 4, size - 5, PyBytes_GET_SIZE(SLOT(node, in_node.body)) - 4) < 0)
-                return -1;
+        if (is_plain_read(op, body, size)) {
+            Py_ssize_t before = r->replies.size;
+            result = behind ? defer(connection, xid, op, body, size)
+                            : serve_read(&r->replies, connection, xid, op, body, size);
+            r->budget -= r->replies.size - before;
         } else if (is_plain_write(op)) {
             result = write_for(w, connection, SLOT(connection, in_connection.session));
-            if (result > 0) result = submit(w, xid, op, body, size);
-            if (result > 0 && wait_behind(r, waiting, Py_None) < 0) result = -1;
+            if (result > 0) result = submit(w, SLOT(connection, in_connection.identities), xid, op, body, size);
+            if (result > 0 && wait_behind(waiting, Py_None) < 0) result = -1;
             if (result > 0) r->budget -= 64 + length;
-            is_waiting = true;
         }
         if (result < 0 || PyErr_Occurred()) return -1;
         if (!result) break;
+        r->outstanding += is_plain_write(op);
+        behind += behind || is_plain_write(op);
+        r->must_wait = behind && (r->outstanding > r->limit || behind > r->limit ||
+                                  number_in(connection, in_connection.waiting_bytes, 0) > WAITING_BYTES_MAX);
         r->xid = (int32_t)xid;
         r->op = op;
         r->served++;
@@ -247,9 +240,9 @@ int serve_requests(Requests *r, Writing *w, PyObject *connection) {
 
 static PyObject *serve(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (count != 7 || !PyBytes_Check(args[2])) {
-        PyErr_SetString(PyExc_TypeError,
-                        "serve needs a connection, a pipeline, data, a position, a budget, room and the longest frame");
+    if (count != 8 || !PyBytes_Check(args[2])) {
+        PyErr_SetString(PyExc_TypeError, "serve needs a connection, a pipeline, data, a position, a budget, the "
+                                         "outstanding writes, their limit and the longest frame");
         return NULL;
     }
     if (!pipeline_type) {
@@ -263,8 +256,9 @@ static PyObject *serve(PyObject *module, PyObject *const *args, Py_ssize_t count
         .position = PyLong_AsSsize_t(args[3]),
         .end = PyBytes_GET_SIZE(args[2]),
         .budget = PyLong_AsSsize_t(args[4]),
-        .room = PyLong_AsSsize_t(args[5]),
-        .longest = PyLong_AsSsize_t(args[6]),
+        .outstanding = int_of(args[5]),
+        .limit = int_of(args[6]),
+        .longest = PyLong_AsSsize_t(args[7]),
     };
     if (serve_requests(&requests, &writing, connection) < 0) {
         end_failed_writing(&writing);
@@ -281,8 +275,7 @@ static PyMethodDef methods[] = {
      "the budget."},
     {"forward", (PyCFunction)(void (*)(void))forward, METH_FASTCALL,
      "Submit the writes in packets of a learner as long as they are plain. Returns the index of the next packet, and "
-     "the "
-     "last zxid that was acknowledged before it, or -1."},
+     "the last zxid that was acknowledged before it, or -1."},
     {NULL},
 };
 

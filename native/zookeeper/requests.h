@@ -1,9 +1,9 @@
-/* Requests as long as they are plain: getData without a watch, and the writes that prepare.c knows. */
+/* Requests as long as they are plain: the reads that reads.c knows, and the writes that prepare.c knows. */
 #ifndef CORRAL_REQUESTS_H
 #define CORRAL_REQUESTS_H
 
-#include "zookeeper/forwarding.h"
 #include "common/output.h"
+#include "zookeeper/forwarding.h"
 #include "zookeeper/prepare.h"
 #include "zookeeper/serving.h"
 
@@ -29,7 +29,7 @@ static inline Py_ssize_t count_written(const Writing *writing) {
 int write_for(Writing *writing, PyObject *connection, PyObject *session);
 
 /* Submits a write as `WritePipeline.submit` does. Returns 1, 0 or -1 as `prepare`. */
-int submit(Writing *writing, uint32_t xid, int32_t op, const uint8_t *body, Py_ssize_t size);
+int submit(Writing *writing, PyObject *identities, uint32_t xid, int32_t op, const uint8_t *body, Py_ssize_t size);
 
 /* Brings the pipeline up to date. */
 int end_writing(Writing *writing);
@@ -41,9 +41,11 @@ void end_failed_writing(Writing *writing);
 typedef struct {
     const uint8_t *data;
     Py_ssize_t position, end;
-    Py_ssize_t budget;  /* bytes of replies */
-    Py_ssize_t room;    /* for requests that wait; negative if there is none */
-    Py_ssize_t longest; /* valid frame */
+    Py_ssize_t budget;   /* bytes of replies */
+    int64_t limit;       /* of requests in process */
+    int64_t outstanding; /* writes in process */
+    bool must_wait;      /* see `Connection._must_wait` */
+    Py_ssize_t longest;  /* valid frame */
     Py_ssize_t served;
     int32_t xid, op; /* of the last request served */
     Output replies;

@@ -25,13 +25,15 @@ struct ConnectionSlots in_connection = {
     {"write_latency_ms"},
     {"_answered_at_once"},
     {"_waiting_bytes"},
+    {"identities"},
 };
 struct SessionSlots in_session = {{"id"}, {"local"}, {"owner"}, {"timeout_ms"}, {"bucket_ms"}};
 struct PipelineSlots in_pipeline = {{"zxid"},      {"preparer"},      {"tree"},       {"clock"},
                                     {"dirty"},     {"outstanding"},   {"watches"},    {"_commitment"},
                                     {"_gathered"}, {"_transactions"}, {"_batch_min"}, {"_is_commit_due"}};
 struct StatsSlots in_stats = {{"packets_received"}, {"packets_sent"}, {"bytes_received"}, {"bytes_sent"},
-                              {"latency"},          {"read_latency"}, {"reply_sizes"},    {"answered_at_once"}};
+                              {"latency"},          {"read_latency"}, {"reply_sizes"},    {"answered_at_once"},
+                              {"watch_events"},     {"watch_bytes"}};
 
 PyTypeObject *connection_type, *pipeline_type, *stats_type, *tracker_type;
 

@@ -2,14 +2,14 @@
 #ifndef CORRAL_SERVING_H
 #define CORRAL_SERVING_H
 
-#include "zookeeper/tree.h"
+#include "zookeeper/writes.h"
 
-enum { REPLY_HEADER = 20 };
+enum { REPLY_HEADER = 20, EVENT_XID = -1 };
 
 extern struct ConnectionSlots {
     Slot server, tree, session, transport, out, waiting, closed, close_after_flush, read_paused, write_paused, chunks,
         received, sent, last_op, last_cxid, last_zxid, last_response_ms, last_latency_ms, latency, writes_answered,
-        reads_behind_answered, write_latency_ms, answered_at_once, waiting_bytes;
+        reads_behind_answered, write_latency_ms, answered_at_once, waiting_bytes, identities;
 } in_connection;
 
 extern struct SessionSlots {
@@ -23,7 +23,7 @@ extern struct PipelineSlots {
 
 extern struct StatsSlots {
     Slot packets_received, packets_sent, bytes_received, bytes_sent, latency, read_latency, reply_sizes,
-        answered_at_once;
+        answered_at_once, watch_events, watch_bytes;
 } in_stats;
 
 /* NULL before `use_serving_classes`. */
@@ -33,12 +33,12 @@ static inline int increase(PyObject *object, Slot slot, int64_t by) {
     return set_number(object, slot, number_in(object, slot, 0) + by);
 }
 
-/* Whether an operation is a write that the module knows. */
-static inline bool is_plain_write(int32_t op) {
-    return op == SET_DATA || op == CREATE || op == DELETE || op == CREATE2;
+/* `size` is that of the body. */
+static inline void put_reply_header(uint8_t *at, uint32_t xid, int64_t zxid, int32_t error, Py_ssize_t size) {
+    put32(at, (uint32_t)(REPLY_HEADER - 4 + size));
+    put32(at + 4, xid);
+    put64(at + 8, (uint64_t)zxid);
+    put32(at + 16, (uint32_t)error);
 }
-
-/* Whether Python has to serve a connection, because it has more to do than `Connection`. */
-static inline bool is_plain_connection(PyObject *connection) { return Py_IS_TYPE(connection, connection_type); }
 
 #endif

@@ -1,17 +1,34 @@
 #include "zookeeper/tree.h"
 
+#include "zookeeper/acl.h"
+
 struct NodeSlots in_node = {{"acl"}, {"body"}, {"children"}, {"crc"}, {"digest"}};
 struct ChildrenSlots in_children = {{"cversion"}, {"listing"}, {"paths"}, {"pzxid"}, {"stale"}};
-struct TreeSlots in_tree = {{"nodes"},     {"sessions"}, {"ephemerals"}, {"special_owners"}, {"has_quotas"},
-                            {"last_zxid"}, {"digest"},   {"data_size"},  {"keeps_digest"},   {"notes_changes"},
-                            {"changes"},   {"reads"},    {"writes"}};
+struct TreeSlots in_tree = {
+    {"nodes"},     {"sessions"},     {"ephemerals"},    {"special_owners"}, {"has_quotas"}, {"last_zxid"}, {"digest"},
+    {"data_size"}, {"keeps_digest"}, {"notes_changes"}, {"changes"},        {"reads"},      {"writes"},    {"acls"}};
 
-PyObject *empty_bytes, *root_bytes;
+PyObject *empty_bytes, *root_bytes, *event_types[NODE_CHILDREN_CHANGED + 1];
 
 static PyTypeObject *tree_type, *node_type;
 static PyObject *children_type;
 
 bool is_tree(PyObject *object) { return tree_type && PyObject_TypeCheck(object, tree_type); }
+
+PyObject *make_body(const uint8_t *data, Py_ssize_t size) {
+    PyObject *body = PyBytes_FromStringAndSize(NULL, 4 + size + STAT_BYTES);
+    if (body) memcpy(bytes_of(body), data - 4, 4 + (size_t)size);
+    return body;
+}
+
+void update_stat(PyObject *body, PyObject *old, int64_t zxid, int64_t time_ms, uint32_t version) {
+    uint8_t *stat = stat_of(body);
+    memcpy(stat, stat_of(old), STAT_BYTES);
+    put64(stat + MZXID, (uint64_t)zxid);
+    put64(stat + MTIME_AT, (uint64_t)time_ms);
+    put32(stat + VERSION_AT, version);
+    put32(stat + DATA_LENGTH, (uint32_t)data_bytes(body));
+}
 
 void make_stat(uint8_t *stat, int64_t zxid, int64_t time_ms, int64_t owner, uint32_t data_size) {
     memset(stat, 0, STAT_BYTES);
@@ -89,6 +106,22 @@ static int count_write(PyObject *tree, PyObject *path, Py_ssize_t size) {
     return count_bytes(SLOT(tree, in_tree.writes), bytes_of(path), PyBytes_GET_SIZE(path), size);
 }
 
+/* Leaves an event in `changes`, if there may be watchers. `parent_path` is NULL for a setData. */
+static int note_change(PyObject *tree, int event, PyObject *path, PyObject *node, PyObject *parent_path) {
+    if (SLOT(tree, in_tree.notes_changes) != Py_True) return 0;
+    PyObject *acl = acl_of(tree, node);
+    if (!acl) return -1;
+    PyObject *fields[] = {Py_NewRef(event_types[event]), Py_NewRef(path), acl,
+                          Py_NewRef(!parent_path                    ? empty_bytes
+                                    : PyBytes_GET_SIZE(parent_path) ? parent_path
+                                                                    : root_bytes),
+                          parent_path ? acl_of(tree, find_node(tree, parent_path)) : Py_NewRef(open_acl)};
+    PyObject *change = take_tuple(fields, sizeof fields / sizeof *fields);
+    int result = change ? PyList_Append(SLOT(tree, in_tree.changes), change) : -1;
+    Py_XDECREF(change);
+    return result;
+}
+
 int put_node(PyObject *tree, PyObject *path, PyObject *node, PyObject *body) {
     Py_ssize_t difference = PyBytes_GET_SIZE(body) - PyBytes_GET_SIZE(SLOT(node, in_node.body));
     if (add_to_size(tree, difference) < 0) return -1;
@@ -97,13 +130,14 @@ int put_node(PyObject *tree, PyObject *path, PyObject *node, PyObject *body) {
     set_slot(node, in_node.digest, Py_NewRef(Py_None));
     PyObject *children = SLOT(node, in_node.children);
     if (children != Py_None) set_slot(children, in_children.stale, Py_NewRef(Py_True));
-    if (count_write(tree, path, data_bytes(body)) < 0) return -1;
+    if (count_write(tree, path, data_bytes(body)) < 0 || note_change(tree, NODE_DATA_CHANGED, path, node, NULL) < 0)
+        return -1;
     return count_usage(tree, path, difference, 0);
 }
 
 /* The children of a parent, which has them at the latest now. Notes that they change. NULL with an exception. */
 static PyObject *changing_children(PyObject *tree, PyObject *path) {
-    PyObject *parent = PyDict_GetItemWithError(SLOT(tree, in_tree.nodes), path);
+    PyObject *parent = find_node(tree, path);
     if (!parent) {
         if (!PyErr_Occurred()) PyErr_SetObject(PyExc_KeyError, path);
         return NULL;
@@ -149,15 +183,17 @@ int add_node(PyObject *tree, PyObject *effect) {
     if (int_of(owner) && index_owner(tree, path, owner) < 0) return -1;
     PyObject *node = node_type->tp_alloc(node_type, 0);
     if (!node) return -1;
-    SLOT(node, in_node.acl) = PyLong_FromLong(OPEN_ACL_ID);
+    SLOT(node, in_node.acl) = intern_acl(tree, PyTuple_GET_ITEM(effect, 3));
     SLOT(node, in_node.body) = Py_NewRef(body);
     SLOT(node, in_node.children) = Py_NewRef(Py_None);
     SLOT(node, in_node.crc) = Py_NewRef(Py_None);
     SLOT(node, in_node.digest) = Py_NewRef(Py_None);
-    int result = PyDict_SetItem(SLOT(tree, in_tree.nodes), path, node);
+    int result = SLOT(node, in_node.acl) ? PyDict_SetItem(SLOT(tree, in_tree.nodes), path, node) : -1;
     Py_DECREF(node);
     if (result < 0 || add_to_size(tree, PyBytes_GET_SIZE(path) + data_bytes(body)) < 0) return -1;
-    if (count_write(tree, path, data_bytes(body)) < 0) return -1;
+    if (count_write(tree, path, data_bytes(body)) < 0 ||
+        note_change(tree, NODE_CREATED, path, node, PyTuple_GET_ITEM(effect, 1)) < 0)
+        return -1;
     return count_usage(tree, path, data_bytes(body), 1);
 }
 
@@ -199,14 +235,19 @@ int remove_node(PyObject *tree, PyObject *effect) {
         Py_XDECREF(session_id);
         if (result < 0) return -1;
     }
-    if (count_write(tree, path, 0) < 0 || PyDict_DelItem(nodes, path) < 0) return -1;
+    if (count_write(tree, path, 0) < 0 ||
+        note_change(tree, NODE_DELETED, path, node, PyTuple_GET_ITEM(effect, 1)) < 0 || release_acl(tree, node) < 0 ||
+        PyDict_DelItem(nodes, path) < 0)
+        return -1;
     return count_usage(tree, path, -size, -1);
 }
 
 static PyObject *use_tree_classes(PyObject *module, PyObject *args) {
     (void)module;
-    PyObject *tree, *node, *children;
-    if (!PyArg_ParseTuple(args, "OOO", &tree, &node, &children)) return NULL;
+    PyObject *tree, *node, *children, *event_type;
+    if (!PyArg_ParseTuple(args, "OOOO", &tree, &node, &children, &event_type)) return NULL;
+    for (int code = NODE_CREATED; code <= NODE_CHILDREN_CHANGED; code++)
+        if (!(event_types[code] = PyObject_CallFunction(event_type, "i", code))) return NULL;
     if (FIND_SLOTS(tree, in_tree) || FIND_SLOTS(node, in_node) || FIND_SLOTS(children, in_children)) return NULL;
     tree_type = (PyTypeObject *)Py_NewRef(tree);
     node_type = (PyTypeObject *)Py_NewRef(node);
@@ -215,7 +256,8 @@ static PyObject *use_tree_classes(PyObject *module, PyObject *args) {
 }
 
 static PyMethodDef methods[] = {
-    {"use_tree_classes", use_tree_classes, METH_VARARGS, "Tell the module the classes that the tree consists of."},
+    {"use_tree_classes", use_tree_classes, METH_VARARGS,
+     "Tell the module the classes that the tree consists of, and that of events."},
     {NULL},
 };
 

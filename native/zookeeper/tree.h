@@ -7,7 +7,25 @@
 #include "native.h"
 
 /* Codes of operations, in requests and in transactions. */
-enum { CREATE = 1, DELETE = 2, GET_DATA = 4, SET_DATA = 5, CREATE2 = 15 };
+enum {
+    ERROR = -1,
+    CREATE = 1,
+    DELETE = 2,
+    EXISTS = 3,
+    GET_DATA = 4,
+    SET_DATA = 5,
+    GET_CHILDREN = 8,
+    GET_CHILDREN2 = 12,
+    CHECK = 13,
+    MULTI = 14,
+    CREATE2 = 15,
+};
+
+enum { RUNTIME_INCONSISTENCY = -2, NO_NODE = -101, BAD_VERSION = -103, NODE_EXISTS = -110, NOT_EMPTY = -111 };
+
+/* Watch events, and the members of `EventType` by these codes. */
+enum { NODE_CREATED = 1, NODE_DELETED, NODE_DATA_CHANGED, NODE_CHILDREN_CHANGED };
+extern PyObject *event_types[NODE_CHILDREN_CHANGED + 1];
 
 /* The body of a znode: length of the data, data, stat. Positions in the stat: */
 enum {
@@ -37,7 +55,7 @@ extern struct ChildrenSlots {
 
 extern struct TreeSlots {
     Slot nodes, sessions, ephemerals, special_owners, has_quotas, last_zxid, digest, data_size, keeps_digest,
-        notes_changes, changes, reads, writes;
+        notes_changes, changes, reads, writes, acls;
 } in_tree;
 
 static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_STRING(bytes); }
@@ -46,6 +64,14 @@ static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_
 static inline uint8_t *stat_of(PyObject *body) { return bytes_of(body) + PyBytes_GET_SIZE(body) - STAT_BYTES; }
 
 static inline Py_ssize_t data_bytes(PyObject *body) { return PyBytes_GET_SIZE(body) - 4 - STAT_BYTES; }
+
+/* Borrowed; NULL if there is no such znode. Looking up bytes cannot fail. */
+static inline PyObject *find_node(PyObject *tree, PyObject *path) {
+    return PyDict_GetItemWithError(SLOT(tree, in_tree.nodes), path);
+}
+
+/* A body with data that follows its length. The stat is not filled in. */
+PyObject *make_body(const uint8_t *data, Py_ssize_t size);
 
 /* What `Znode.refreshed` returns, as a borrowed reference. NULL with an exception. */
 PyObject *refreshed(PyObject *node);
@@ -61,8 +87,7 @@ static inline bool is_ascii(const uint8_t *text, Py_ssize_t size) {
     return true;
 }
 
-/* The length of a path before its last slash; -1 if it has none. If it is 1, the path begins with two slashes, and its
- * parent would be the root under its second name: Python refuses that. */
+/* The length of a path before its last slash; -1 if it has none. */
 static inline Py_ssize_t last_slash(const uint8_t *path, Py_ssize_t size) {
     while (--size >= 0 && path[size] != '/');
     return size;
@@ -74,6 +99,9 @@ int count_bytes(PyObject *traffic, const uint8_t *path, Py_ssize_t path_size, in
 /* Fills in the stat of a new znode. */
 void make_stat(uint8_t *stat, int64_t zxid, int64_t time_ms, int64_t owner, uint32_t data_size);
 
+/* Fills in the stat of a body that a setData puts in the place of `old`. */
+void update_stat(PyObject *body, PyObject *old, int64_t zxid, int64_t time_ms, uint32_t version);
+
 /* The stored owner of a znode, which also marks containers; see `DataTree.raw_owner`. */
 int64_t owner_of(PyObject *tree, PyObject *path, PyObject *body);
 
@@ -81,8 +109,8 @@ bool is_tree(PyObject *object);
 
 extern PyObject *empty_bytes, *root_bytes;
 
-/* These do what the methods `put`, `add` and `remove` of `DataTree` do, but note no changes for watchers. The ACLs must
- * be open, and the znode must be neither special nor a container nor have a time to live. */
+/* These do what the methods `put`, `add` and `remove` of `DataTree` do. The znode must not be special. To be removed,
+ * it must neither be a container nor have a time to live. */
 int put_node(PyObject *tree, PyObject *path, PyObject *node, PyObject *body);
 int add_node(PyObject *tree, PyObject *effect);
 int remove_node(PyObject *tree, PyObject *effect);

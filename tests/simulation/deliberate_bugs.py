@@ -492,6 +492,7 @@ def watches_fire_twice(patch: Patch) -> None:
         deliver(self, *event)
         deliver(self, *event)
 
+    _use_python(patch)
     patch.setattr(Connection, "deliver", twice)
 
 
@@ -504,6 +505,7 @@ def events_come_after_replies(patch: Patch) -> None:
         loop.call_soon(deliver, self, *event)
         loop.call_soon(self.server.pipeline.flush)
 
+    _use_python(patch)
     patch.setattr(Connection, "deliver", later)
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.jute.ops import OpCode
 from corral.jute.records import (
     Acl,
+    AuthPacket,
     CreateTtlRequest,
     Id,
     MultiHeader,
@@ -23,13 +24,20 @@ from corral.jute.records import (
     SetDataRequest,
 )
 from corral.system.host import Machine
+from corral.zookeeper.quorum import forwarded_writes
+from corral.zookeeper.server import connection, pipeline
+from corral.zookeeper.server.authentication import digest_id
 from corral.zookeeper.server.config import Limits, ServerConfig, StorageConfig, TreeConfig
+from corral.zookeeper.storage import replay
+from corral.zookeeper.storage.txnlog import format as log_format
 from corral.zookeeper.tree.datatree import DataTree
 from tests.support.zookeeper.in_process import Client, ManualClock, WatchedServer, create, request
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
     from pathlib import Path
+
+    import pytest
 
     from corral.jute.record import Record
 
@@ -123,6 +131,74 @@ class Requests:
         return out
 
 
+class ApplicationRequests(Requests):
+    """What Curator and ClickHouse send: multis, watches, and ACLs of two users. So few paths that most succeed."""
+
+    ACLS: Final = [
+        *[OPEN] * 6,
+        *[[Acl(31, Id("auth", name))] for name in ("", None)],
+        *[[Acl(31 - denied, Id("world", "anyone")), Acl(31, Id("auth", ""))] for denied in (1, 2, 4, 8)],
+        [Acl(31, Id("digest", digest_id(b"ann:secret"))), Acl(29, Id("ip", "127.0.0.0/8"))],
+        [Acl(31, Id("digest", "\u00e9:x")), *OPEN],
+        [Acl(31, Id("unknown", "x"))],
+        OPEN * 2,
+    ]
+
+    def path(self) -> bytes:
+        if self.chance.random() < 0.05:
+            return super().path()
+        return self.chance.choice((b"/a", b"/a", b"/b", b"/a/a", b"/a/b", b"/b/a", b"/a/a/a"))
+
+    def data(self) -> bytes | None:
+        return super().data() if self.chance.random() < 0.05 else self.chance.randbytes(5)
+
+    def version(self) -> int:
+        return super().version() if self.chance.random() < 0.3 else -1
+
+    def creation(self, path: bytes, flags: int) -> tuple[int, Record]:
+        op = self.chance.choice((OpCode.CREATE, OpCode.CREATE2))
+        return op, create(path, self.data(), flags, self.chance.choice(self.ACLS))
+
+    def multi(self) -> bytes:
+        chance, parent = self.chance, self.path()
+        runs: list[Callable[[], list[tuple[int, Record]]]] = [
+            lambda: [(OpCode.CHECK, PathVersionRequest(parent, self.version()))],
+            lambda: [(OpCode.SET_DATA, SetDataRequest(parent, self.data(), self.version()))],
+            lambda: [self.creation(parent + b"/s-", chance.choice((2, 3)))],
+            lambda: [self.creation(parent + b"/t", 1), (OpCode.DELETE, PathVersionRequest(parent + b"/t", 0))],
+            lambda: [self.write(in_multi=True)],
+        ]
+        parts = [part for _ in range(chance.randrange(5)) for part in chance.choice(runs)()]
+        body = b"".join(MultiHeader(op, False, -1).to_bytes() + record.to_bytes() for op, record in parts)
+        return body + MultiHeader(-1, True, -1).to_bytes()
+
+    def other(self) -> tuple[int, Record | bytes]:
+        chance, path = self.chance, self.path()
+        weighted: list[tuple[float, Callable[[], tuple[int, Record | bytes]]]] = [
+            (20, lambda: (OpCode.MULTI, self.multi())),
+            (20, lambda: (chance.choice(READS[-4:]), PathWatchRequest(path, True))),
+            (10, lambda: self.creation(path, chance.choice((0, 0, 0, 0, 1)))),
+            (2, lambda: (OpCode.CREATE_CONTAINER, create(path, b"", 4))),
+            (2, lambda: (OpCode.SET_ACL, SetAclRequest(path, chance.choice(self.ACLS), -1))),
+            (1, lambda: (OpCode.ADD_WATCH, PathTypeRequest(chance.choice((path, b"/")), chance.randrange(2)))),
+            (1, lambda: (OpCode.REMOVE_WATCHES, PathTypeRequest(path, 3))),
+            (0.5, lambda: (OpCode.AUTH, AuthPacket(0, "digest", chance.choice((b"ann:secret", b"bob:secret"))))),
+        ]
+        weights, makers = zip(*weighted, strict=True)
+        return chance.choices(makers, weights)[0]()
+
+
+def use_python(patch: pytest.MonkeyPatch) -> None:
+    """Let servers work without the C extension from now on."""
+    patch.setattr(connection, "_serve_plain", None)
+    patch.setattr(connection, "_flush_plain", None)
+    patch.setattr(pipeline, "_apply_plain", None)
+    patch.setattr(pipeline, "flush_all", pipeline._flush_all)
+    patch.setattr(log_format, "NATIVE", None)
+    patch.setattr(replay, "_apply_plain", None)
+    patch.setattr(forwarded_writes, "_apply_run", None)
+
+
 class LaterWorker:
     """Does a job at once, and says so some turns of the loop later."""
 
@@ -167,6 +243,8 @@ async def serving(data_dir: Path, seed: int) -> AsyncIterator[WatchedServer]:
     server.problems = problems = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context))
     await server.start()
+    if seed % 2:
+        server.tree.reads, server.tree.writes = {}, {}
     try:
         yield server
     finally:
@@ -227,6 +305,8 @@ def picture_of(tree: DataTree) -> dict[str, Any]:
             path: (node.refreshed(), node.acl, None if node.children is None else (*node.children.paths,))
             for path, node in tree.nodes.items()
         },
+        "ACLs": [(number, encoded, tree.acls.uses(number)) for number, encoded in tree.acls.items()],
+        "traffic": (tree.reads, tree.writes),
         "sessions": tree.sessions,
         "ephemerals": {owner: list(paths) for owner, paths in tree.ephemerals.items()},
         "special owners": tree.special_owners,
@@ -237,8 +317,14 @@ def picture_of(tree: DataTree) -> dict[str, Any]:
 
 
 def figures_of(server: WatchedServer) -> dict[str, Any]:
+    watches, stats = server.watches, server.stats
     return {
-        "watches": server.watches.count,
+        "watches": [
+            [(path, [(each.session_id, mode) for each, mode in modes.items()]) for path, modes in table.paths.items()]
+            for table in (watches._data, watches._child)
+        ],
+        "watchers": {each.session_id: set(paths) for each, paths in watches.watchers.items()},
+        "events": (stats.watch_events, [each for each in stats.figures() if "watch" in each[0]]),
         "packets": (server.stats.packets_received, server.stats.packets_sent, server.stats.bytes_sent),
         "outstanding": server.pipeline.outstanding,
         "connections": [(each.sent, each.received, each.last_zxid, each.last_cxid) for each in server.connections],

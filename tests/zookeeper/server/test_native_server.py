@@ -12,25 +12,34 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from corral.jute.errors import ErrorCode
 from corral.jute.ops import OpCode
 from corral.jute.owner import OwnerRules
 from corral.jute.records import (
+    Acl,
+    AuthPacket,
+    Id,
+    MultiHeader,
+    PathTypeRequest,
     PathVersionRequest,
+    PathWatchRequest,
+    SetDataRequest,
 )
 from corral.system.native import NATIVE
-from corral.zookeeper.server import connection, pipeline
+from corral.zookeeper.server import connection
 from corral.zookeeper.storage import replay
 from corral.zookeeper.storage.txnlog import LogReader
-from corral.zookeeper.storage.txnlog import format as log_format
 from corral.zookeeper.tree.datatree import DataTree
 from tests.support.zookeeper.in_process import Client, create
 from tests.support.zookeeper.random_requests import (
+    ApplicationRequests,
     Requests,
     SentTogether,
     Step,
     picture_of,
     run,
     serving,
+    use_python,
 )
 
 if TYPE_CHECKING:
@@ -44,7 +53,8 @@ STEPS: Final = 60
 
 def make_steps(seed: int, clients: int) -> list[Step]:
     chance = random.Random(seed)
-    requests = Requests(chance, chance.choice((0.5, 0.9, 0.97, 1.0)))
+    plain = chance.choice((0.5, 0.9, 0.97, 1.0))
+    requests = Requests(chance, plain) if seed < 12 else ApplicationRequests(chance, 0.3)
     steps: list[Step] = []
     for _ in range(STEPS):
         client, turns = chance.randrange(clients), chance.choice((0, 0, 1, 2, 5, 20))
@@ -59,7 +69,7 @@ def make_steps(seed: int, clients: int) -> list[Step]:
     return steps
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(20))
 def test_compiled_server_does_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     clients = 1 + seed % 4
     steps = make_steps(seed, clients)
@@ -79,16 +89,51 @@ def test_compiled_server_does_the_same(tmp_path: Path, monkeypatch: pytest.Monke
         together = SentTogether()
         by_sockets = asyncio.run(run(tmp_path / "sockets", steps, clients, seed, together))
         assert together.served
-    monkeypatch.setattr(connection, "_serve_plain", None)
-    monkeypatch.setattr(connection, "_flush_plain", None)
-    monkeypatch.setattr(pipeline, "_apply_plain", None)
-    monkeypatch.setattr(pipeline, "flush_all", pipeline._flush_all)
-    monkeypatch.setattr(log_format, "NATIVE", None)
+    use_python(monkeypatch)
     in_python = asyncio.run(run(tmp_path / "python", steps, clients, seed))
     for compiled in (with_module, by_sockets or in_python):
         assert compiled[0] == in_python[0]
         assert compiled[1] == in_python[1]
         assert compiled[2] == in_python[2]
+
+
+def test_multis_watches_and_acls_stay_in_the_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python would do the same, only slower, so no comparison shows that."""
+    own = [Acl(31, Id("auth", ""))]
+    parts = [
+        (OpCode.CHECK, PathVersionRequest(b"/a", 0)),
+        (OpCode.CREATE, create(b"/a/b", acl=own)),
+        (OpCode.SET_DATA, SetDataRequest(b"/a", b"x", 0)),
+        (OpCode.DELETE, PathVersionRequest(b"/a/b", 0)),
+    ]
+    multi = b"".join(MultiHeader(op, False, -1).to_bytes() + record.to_bytes() for op, record in parts)
+
+    async def run() -> None:
+        async with serving(tmp_path, seed=0) as server:
+            owner, stranger = Client(server), Client(server)
+            await owner.connect()
+            await stranger.connect()
+            await owner.ask(OpCode.AUTH, AuthPacket(0, "digest", b"ann:secret"))
+            await stranger.ask(OpCode.ADD_WATCH, PathTypeRequest(b"/a", 1))
+            with monkeypatch.context() as patch:
+                patch.delattr(connection.Connection, "serve_request")
+                patch.delattr(connection.Connection, "deliver")
+                patch.delattr(DataTree, "_apply_one")
+                replies = await owner.ask_all(
+                    [
+                        (1, OpCode.CREATE, create(b"/a", acl=own)),
+                        (2, OpCode.GET_DATA, PathWatchRequest(b"/a", True)),
+                        (3, OpCode.GET_CHILDREN2, PathWatchRequest(b"/a", True)),
+                        (4, OpCode.EXISTS, PathWatchRequest(b"/a/b", True)),
+                        (5, OpCode.MULTI, multi + MultiHeader(-1, True, -1).to_bytes()),
+                    ]
+                )
+            assert [reply.xid for reply in replies] == [1, 2, 3, 4, -1, -1, -1, 5]
+            assert [reply.error for reply in replies] == [0, 0, 0, ErrorCode.NO_NODE, 0, 0, 0, 0]
+            assert stranger.take_replies() == []
+            assert (await stranger.ask(OpCode.GET_DATA, PathWatchRequest(b"/a", False))).error == ErrorCode.NO_AUTH
+
+    asyncio.run(run())
 
 
 def damaged(entry: bytes, chance: random.Random) -> bytes:
@@ -99,7 +144,7 @@ def damaged(entry: bytes, chance: random.Random) -> bytes:
     return bytes(out[: chance.choice((len(out), len(out), chance.randrange(32, len(out) + 1)))])
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(20))
 def test_replaying_a_log_does_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     clients = 1 + seed % 4
     asyncio.run(run(tmp_path, make_steps(seed, clients), clients, seed))
@@ -108,7 +153,7 @@ def test_replaying_a_log_does_the_same(tmp_path: Path, monkeypatch: pytest.Monke
     # As after a snapshot that was taken while the tree changed, some transactions come twice.
     chance = random.Random(seed)
     entries = [each for entry in entries for each in [entry] * chance.choice((1, 1, 1, 2))]
-    if seed >= 6:
+    if seed % 12 >= 6:
         entries = [(zxid, damaged(entry, chance) if chance.random() < 0.2 else entry) for zxid, entry in entries]
 
     def apply(tree: DataTree, zxid: int, entry: bytes) -> Any:

@@ -13,10 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from corral.zookeeper.server import connection, pipeline
-from corral.zookeeper.storage.txnlog import format as log_format
 from tests.support.fuzzing import damaged, seeds
-from tests.support.zookeeper.random_requests import Requests, Step, run
+from tests.support.zookeeper.random_requests import ApplicationRequests, Requests, Step, run, use_python
 
 pytestmark = pytest.mark.timeout(300 + float(os.environ.get("CORRAL_FUZZ_SECONDS", "0")))
 
@@ -26,7 +24,7 @@ CLIENTS = 2
 def damaged_steps(seed: int) -> tuple[list[Step], int]:
     """Steps in which a third of the requests are damaged, and the number of requests. Frame sizes stay right."""
     chance = random.Random(seed)
-    requests = Requests(chance, chance.choice((0.7, 1.0)))
+    requests = ApplicationRequests(chance, 0.3) if seed % 2 else Requests(chance, chance.choice((0.7, 1.0)))
     steps = []
     for _ in range(40):
         frames, sent = requests.frames(), b""
@@ -48,11 +46,7 @@ def test_both_decoders_treat_damaged_requests_alike(tmp_path: Path, caplog: pyte
         total += count
         compiled = asyncio.run(run(tmp_path / "compiled", steps, CLIENTS, seed))
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(connection, "_serve_plain", None)
-            patch.setattr(connection, "_flush_plain", None)
-            patch.setattr(pipeline, "_apply_plain", None)
-            patch.setattr(pipeline, "flush_all", pipeline._flush_all)
-            patch.setattr(log_format, "NATIVE", None)
+            use_python(patch)
             in_python = asyncio.run(run(tmp_path / "python", steps, CLIENTS, seed))
         assert compiled == in_python, f"seed {seed}"
         assert not [record for record in caplog.records if record.exc_info], f"seed {seed}"

@@ -175,6 +175,8 @@ def test_zookeeper_3127_a_snapshot_that_begins_within_a_multi_brings_all_of_it(
     async def scenario(server: WatchedServer, client: Client) -> None:
         for path in (b"/a", b"/b", b"/c"):
             await client.ask(OpCode.CREATE, create(path))
+        # The C extension does not call these methods.
+        server.pipeline.apply_plain = None
         begin_within(monkeypatch, server, DataTree, name, at_call=at_call)
         operations = [
             (OpCode.CREATE, create(b"/first")),

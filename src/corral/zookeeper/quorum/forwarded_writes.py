@@ -155,9 +155,8 @@ class ForwardedWrites:
         digests = self._server.config.storage.digest_enabled
         index = 0
         while index < len(transactions):
-            if _apply_run is not None and not watches.watchers:
-                tree.notes_changes = False
-                begun, index = index, _apply_run(self, tree, transactions, index, watches.watchers)
+            if _apply_run is not None:
+                begun, index = index, _apply_run(self, tree, transactions, index, watches)
                 if digests and index > begun:
                     # A digest that differs once differs after all later transactions, too.
                     self._check_digest(*transactions[index - 1], index - begun)

@@ -298,9 +298,8 @@ class Connection(Channel):
         closing = pipeline.closing
         while end - position >= 16:
             if _serve_plain is not None and gate is None and session.id not in closing:
-                room = limit - pipeline.outstanding if pipeline.outstanding > len(waiting) else limit - len(waiting)
                 position, plain, last_xid, last_op, budget = _serve_plain(
-                    self, pipeline, data, position, budget, room, longest
+                    self, pipeline, data, position, budget, pipeline.outstanding, limit, longest
                 )
                 if plain:
                     served += plain

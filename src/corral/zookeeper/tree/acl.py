@@ -9,9 +9,10 @@ from __future__ import annotations
 import ipaddress
 import re
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
-from corral.jute.errors import InvalidAclError, MarshallingError, NoAuthError
+from corral.jute.errors import InvalidAclError, KeeperError, MarshallingError, NoAuthError
 from corral.jute.ops import Permission
 from corral.jute.primitives import Reader, write_int
 from corral.jute.records import Acl, Id
@@ -169,6 +170,7 @@ def _network(acl_id: str) -> tuple[bytes, int] | None:
     return packed, int(bits)
 
 
+@lru_cache(maxsize=1024)
 def _in_network(connection_id: str, acl_id: str) -> bool:
     network = _network(acl_id)
     own = _network(connection_id)
@@ -188,10 +190,12 @@ class AccessControl:
     def __init__(self, schemes: Iterable[Scheme] = (DIGEST, IP), *, skip: bool = False) -> None:
         self.schemes: Mapping[str, Scheme] = {scheme.name: scheme for scheme in schemes}
         self.skip = skip
+        self.completed = lru_cache(maxsize=256)(self._completed)
+        """Cached, because an application creates its znodes with few different ACLs."""
 
     def permits(self, acl: Sequence[Acl], wanted: int, identities: Sequence[Identity]) -> bool:
         """Whether one of ``identities`` is granted one of the permission bits ``wanted``."""
-        if self.skip or acl == OPEN_ACL:
+        if self.skip or acl is OPEN_ACL:
             return True
         for scheme, _ in identities:
             if scheme == "super":
@@ -246,3 +250,11 @@ class AccessControl:
             else:
                 completed.append(entry)
         return completed
+
+    def _completed(self, requested: bytes, identities: tuple[Identity, ...]) -> tuple[tuple[Acl, ...], bytes] | None:
+        """:meth:`complete` for the C extension: the entries and their encoding, or None if the ACL is refused."""
+        try:
+            acl = tuple(self.complete(decode_acl(Reader(requested)), identities))
+        except KeeperError:
+            return None
+        return acl, encode_acl(acl)

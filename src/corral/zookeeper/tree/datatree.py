@@ -538,13 +538,16 @@ class DataTree:
                     code = ErrorTxn.from_bytes(txn.data or b"").err
                 out.append(_MULTI_HEADER.pack(-1, False, code) + LENGTH.pack(code))
             return b"".join([*out, _MULTI_END])
-        for txn in txns:
-            try:
-                body = self._apply_one(txn.type, zxid, time_ms, session_id, txn.data or b"", 0)
-                out.append(_MULTI_HEADER.pack(_RESULT_TYPE.get(OpCode(txn.type), txn.type), False, 0) + body)
-            except KeeperError as error:
-                out.append(_MULTI_HEADER.pack(-1, False, error.code) + LENGTH.pack(error.code))
+        out = [self.apply_part(txn.type, zxid, time_ms, session_id, txn.data or b"") for txn in txns]
         return b"".join([*out, _MULTI_END])
+
+    def apply_part(self, txn_type: int, zxid: int, time_ms: int, session_id: int, record: bytes) -> bytes:
+        """Apply one operation of a multi; returns its header and its result for the response."""
+        try:
+            body = self._apply_one(txn_type, zxid, time_ms, session_id, record, 0)
+        except KeeperError as error:
+            return _MULTI_HEADER.pack(-1, False, error.code) + LENGTH.pack(error.code)
+        return _MULTI_HEADER.pack(_RESULT_TYPE.get(OpCode(txn_type), txn_type), False, 0) + body
 
     # Digest
 
@@ -622,7 +625,5 @@ class DataTree:
 
 
 if NATIVE is not None:
-    NATIVE.use_tree_classes(DataTree, Znode, Children)
-    NATIVE.use_events(
-        EventType.NODE_DATA_CHANGED, EventType.NODE_CREATED, EventType.NODE_DELETED, OPEN_ACL, OPEN_ACL_BYTES
-    )
+    NATIVE.use_tree_classes(DataTree, Znode, Children, EventType)
+    NATIVE.use_open_acl(OPEN_ACL, OPEN_ACL_BYTES)

@@ -571,4 +571,4 @@ def error_record(code: int) -> bytes:
 
 
 if NATIVE is not None:
-    NATIVE.use_preparing_classes(Preparer, PendingStates, Pending, OPEN_ACL, OPEN_ACL_BYTES)
+    NATIVE.use_preparing_classes(Preparer, PendingStates, Pending)

@@ -7,8 +7,7 @@ only, so they never cause NodeChildrenChanged.
 
 from __future__ import annotations
 
-from enum import IntFlag
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.jute.ops import EventType, WatcherType
 
@@ -26,12 +25,12 @@ class Watcher(Protocol):
         """Send an event if ``acl`` grants READ to the client; None stands for every client."""
 
 
-class WatchMode(IntFlag):
-    """How one watcher watches one path in one table; the modes are independent of each other."""
+class WatchMode:
+    """How one watcher watches one path in one table; independent bits. Those of an IntFlag are ten times slower."""
 
-    STANDARD = 1
-    PERSISTENT = 2
-    PERSISTENT_RECURSIVE = 4
+    STANDARD: Final = 1
+    PERSISTENT: Final = 2
+    PERSISTENT_RECURSIVE: Final = 4
 
 
 class Watched:

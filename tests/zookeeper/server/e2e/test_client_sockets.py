@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from corral.jute.ops import OpCode
-from corral.jute.records import ConnectRequest, PathWatchRequest, SetDataRequest
+from corral.jute.records import ConnectRequest, PathRequest, PathWatchRequest, SetDataRequest
 from corral.system.native import NATIVE
 from corral.zookeeper.server.config import ServerConfig, StorageConfig
 from corral.zookeeper.server.server import Server
@@ -80,7 +80,7 @@ def test_life_of_a_client(tmp_path: Path, run: Any, monkeypatch: pytest.MonkeyPa
             # An unexpected error ends only the connection in which it happened.
             with monkeypatch.context() as broken:
                 broken.setattr("corral.zookeeper.server.connection.Connection._read", None)
-                one.writer.write(request(4, OpCode.EXISTS, PathWatchRequest(b"/a", False)))
+                one.writer.write(request(4, OpCode.GET_ACL, PathRequest(b"/a")))
                 assert await one.reader.read() == b""
             assert [type(each["exception"]) for each in problems] == [TypeError]
             assert len(await other.ask(read)) == 1

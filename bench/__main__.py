@@ -19,7 +19,18 @@ from bench.harness.million import Million
 from bench.harness.processes import lift_file_limit
 from bench.harness.report import Section
 from bench.harness.sides import REPOSITORY, sides_named
-from bench.kafka import churn, compaction, controller, messaging, messaging_size, moving, nodes, recovery, stalls
+from bench.kafka import (
+    churn,
+    compaction,
+    controller,
+    messaging,
+    messaging_size,
+    moving,
+    nodes,
+    recovery,
+    stalls,
+    validation,
+)
 from bench.kafka import failover as broker_failover
 from bench.zookeeper import (
     children,
@@ -62,6 +73,7 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "churn": lambda bench, _: churn.measure(bench),
     "messaging-size": lambda bench, _: messaging_size.measure(bench),
     "compaction": lambda bench, _: compaction.measure(bench),
+    "validation": lambda bench, _: validation.measure(bench),
     "moving": lambda bench, _: moving.measure(bench),
     "stalls": lambda bench, _: stalls.measure(bench),
     "controller": lambda bench, _: controller.measure(bench),

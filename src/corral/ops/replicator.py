@@ -45,7 +45,8 @@ class ReplicatorProcess:
     ) -> None:
         self.stopped = asyncio.Event()
         self.failed: Exception | None = None
-        self.service, self._server = (service, None) if isinstance(service, Service) else (Service(""), service)
+        self.service = service if isinstance(service, Service) else Service("")
+        self._server: Server | None = None if isinstance(service, Service) else service
         self._work, self._prepare, self._options = work, prepare, options
         self._client: client.Client | None = None
         self._running: list[asyncio.Task[Any]] = []

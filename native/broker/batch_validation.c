@@ -108,9 +108,10 @@ Outcome admit_batch(PyObject *rules, RecordBatch *batch, int64_t now_ms, PyObjec
 }
 
 bool admit_coordinators_batch(PyObject *rules, const RecordBatch *batch) {
-    int codec = number_in(rules, in_rules.codec, -1);
-    bool is_stored_as_is =
-        batch->attributes & BATCH_CONTROL || (codec < 0 && !is_set(rules, in_rules.uses_append_time));
+    /* `__transaction_state` has `compression.type=uncompressed`. */
+    int codec = batch->attributes & BATCH_CODEC_MASK;
+    bool is_stored_as_is = batch->attributes & BATCH_CONTROL || (number_in(rules, in_rules.codec, codec) == codec &&
+                                                                 !is_set(rules, in_rules.uses_append_time));
     return is_stored_as_is && !(batch->attributes & BATCH_LOG_APPEND_TIME) && batch->last_offset_delta >= 0 &&
            batch->size <= int_in(rules, in_rules.max_batch_bytes) && has_right_checksum(batch);
 }

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from corral.kafka.log import partition_log
 from corral.kafka.metadata.cache import MetadataCache
 from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from corral.kafka.protocol.messages.offsets import (
@@ -127,10 +128,11 @@ def random_request(rng, members, version):
 
 
 def commit_randomly(directory, monkeypatch, seed, *, is_native):
-    rng, history = random.Random(seed), []
-    cluster = ReplicaCluster(directory, seed, min_insync_replicas=2, segment_bytes=20_000)
+    rng, history, codec = random.Random(seed), [], ("producer", "uncompressed")[seed % 2]
+    cluster = ReplicaCluster(directory, seed, min_insync_replicas=2, segment_bytes=20_000, compression_type=codec)
     monkeypatch.setattr(journal, "asyncio", SimpleNamespace(get_running_loop=lambda: cluster.loop))
     monkeypatch.setattr(journal, "_native", NATIVE if is_native else None)
+    monkeypatch.setattr(partition_log, "_append", NATIVE.append if is_native else None)
     cluster.start(1, 2)
     cluster.brokers[1].lead(1, 0, [1], replicas=[1], topic=OFFSETS)
     server = Server(cluster, is_native=is_native)

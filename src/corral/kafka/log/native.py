@@ -8,7 +8,6 @@ from corral.kafka.log.config import LogConfig
 from corral.kafka.log.files import OpenFile, OpenFiles, keepable_descriptors
 from corral.kafka.log.indexes import IndexFile
 from corral.kafka.log.leader_epochs import LeaderEpochs
-from corral.kafka.log.producer_state.producers import EndedTransaction, Producer, Producers, WrittenBatch
 from corral.kafka.log.results import NOTHING, Appended, Slice
 from corral.kafka.log.segment import LargestTimestamp, Segment
 from corral.kafka.log.segments import Segments
@@ -34,7 +33,6 @@ def bind_log(log_class: type) -> Callable[..., Appended | None] | None:
         BatchRules=BatchRules,
         Budget=Budget,
         Clock=Clock,
-        EndedTransaction=EndedTransaction,
         FileSystem=FileSystem,
         IndexFile=IndexFile,
         LargestTimestamp=LargestTimestamp,
@@ -44,12 +42,9 @@ def bind_log(log_class: type) -> Callable[..., Appended | None] | None:
         OpenFile=OpenFile,
         OpenFiles=OpenFiles,
         PartitionLog=log_class,
-        Producer=Producer,
-        Producers=Producers,
         Segment=Segment,
         Segments=Segments,
         Slice=Slice,
-        WrittenBatch=WrittenBatch,
         decompress=_decompress,
         keepable_descriptors=keepable_descriptors,
         new_inflater=new_inflater,

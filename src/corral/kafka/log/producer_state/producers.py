@@ -16,6 +16,7 @@ from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import CODEC_MASK, BatchHeader, read_records
+from corral.system.native import NATIVE
 
 SEQUENCES: Final = 2**31
 """Sequence numbers run from 0 to this minus one, then from 0 again."""
@@ -266,4 +267,11 @@ def _out_of_order(header: BatchHeader, reason: str) -> AppendError:
     return AppendError(
         ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
         f"Sequence number {header.base_sequence} of producer {header.producer_id} {reason}",
+    )
+
+
+if NATIVE is not None:
+    # See ``native/broker/producer_state.c``.
+    NATIVE.use_broker_objects(
+        EndedTransaction=EndedTransaction, Producer=Producer, Producers=Producers, WrittenBatch=WrittenBatch
     )

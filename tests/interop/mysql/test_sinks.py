@@ -295,6 +295,18 @@ def test_a_skip_leaves_out_only_the_transaction_that_has_failed(source: Database
     assert target.run("SELECT id FROM skipped.t ORDER BY id") == ((1,), (2,), (4,))
 
 
+def test_a_single_writer_commits_during_a_backlog(source: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    source.run("CREATE DATABASE alone", "CREATE TABLE alone.t (id INT PRIMARY KEY, v LONGBLOB)")
+    task = Task(source, source, "alone", include=("alone",), renamed={"alone": "alone_copy"})
+    task.settings = replace(task.settings, writers=1)
+    with task:
+        task.catch_up()
+    monkeypatch.setattr(stream.Stream, "has_more", True)
+    source.run("INSERT INTO alone.t VALUES (1, REPEAT('x', 2000000))")
+    with task:
+        until(task, lambda: source.run("SELECT id FROM alone_copy.t"))
+
+
 def test_a_table_is_added_while_the_source_is_never_idle(
     source: Database, target: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -199,8 +199,10 @@ class Replication:
         reporter = pipeline.reporter
 
         def has_more() -> bool:
-            is_commit_due = time.monotonic() < self._careful_until or pipeline.last_applied == self._commits_after
-            return stream.has_more and not is_commit_due
+            if pipeline.last_applied == self._commits_after:
+                self._commits_after = None
+                return False
+            return stream.has_more and time.monotonic() >= self._careful_until
 
         def takes_batches() -> bool:
             return pipeline.takes_batches and not self._commits_after and time.monotonic() >= self._careful_until

@@ -451,8 +451,8 @@ class Target:
 
     @property
     def is_full(self) -> bool:
-        """Whether enough changes are queued to give them to a writer."""
-        return self._writers_at_once is not None and self._queued_bytes > _UNIT_BYTES
+        """Whether enough changes are queued to give them to a writer, or so many that some were sent."""
+        return self._is_open or (self._writers_at_once is not None and self._queued_bytes > _UNIT_BYTES)
 
     def commit_soon(self) -> None:
         """As :meth:`commit`, but return while it is done. Errors come with the next call."""

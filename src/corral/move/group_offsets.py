@@ -61,7 +61,7 @@ def read_groups(endpoint: ClientProperties, topics: Iterable[str], only: Collect
                     str(group.type),
                     {partition: row.offset for partition, row in chosen.items()},
                     {partition: row.metadata for partition, row in chosen.items() if row.metadata},
-                    {} if group.type == GroupType.CLASSIC else await _read_settings(client, group.name),
+                    {} if group.type == GroupType.CLASSIC else await read_settings(client, group.name),
                     group.has_members,
                     frozenset(partition.topic for partition in stored[group.name]) - wanted,
                 )
@@ -80,7 +80,8 @@ async def _list_groups(client: MoveClient, only: Collection[str]) -> list[Listed
     return [described.group for name in only if (described := await describe_group(client, name))]
 
 
-async def _read_settings(client: MoveClient, name: str) -> dict[str, str]:
+async def read_settings(client: MoveClient, name: str) -> dict[str, str]:
+    """The configs that were set for a group. Raises ClientError."""
     values, errors = (await describe_configs(client, [ConfigResource(ConfigType.GROUP, name)])).split()
     for error in errors.values():
         if error.code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
@@ -109,9 +110,8 @@ def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[PartitionK
             if isinstance(error, UnsupportedError) and group.kind == GroupType.SHARE:
                 raise MoveError(f"{action}: {client.address} has no share groups")
             raise error.about(f"{action} at {client.address}")
-        # A limit may depend on another setting, so the refused ones get a second turn.
-        refused = await _store_settings(client, group, group.settings)
-        for key, error in (await _store_settings(client, group, refused)).items():
+        resource = ConfigResource(ConfigType.GROUP, group.name)
+        for key, error in (await store_settings(client, resource, group.settings)).items():
             # The group can work without it, and a cluster with other limits would refuse it for ever.
             setting = f"{key}={group.settings[key]}"
             log.warning("the group %s loses %s at %s: %s", group.name, setting, client.address, error)
@@ -119,13 +119,17 @@ def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[PartitionK
     with_client(endpoint, store)
 
 
-async def _store_settings(client: MoveClient, group: Group, keys: Iterable[str]) -> dict[str, ClientError]:
+async def store_settings(
+    client: MoveClient, resource: ConfigResource, settings: Mapping[str, str]
+) -> dict[str, ClientError]:
     """Returns the refused ones. Each has its own request, because a broker takes all of a request or nothing."""
-    refused = {}
-    for key in keys:
-        changes = {ConfigResource(ConfigType.GROUP, group.name): {key: group.settings[key]}}
-        for error in (await alter_configs(client, changes)).split()[1].values():
-            if error.is_retriable:
-                raise error
-            refused[key] = error
+    refused: dict[str, ClientError] = {}
+    # A limit may depend on another setting, so the refused ones get a second turn.
+    for keys in (settings, refused):
+        for key in list(keys):
+            refused.pop(key, None)
+            for error in (await alter_configs(client, {resource: {key: settings[key]}})).split()[1].values():
+                if error.is_retriable:
+                    raise error
+                refused[key] = error
     return refused

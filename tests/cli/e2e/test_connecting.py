@@ -74,6 +74,7 @@ BROKER_COMMANDS = [
     (f"move status {MOVE}", "{name}"),
     (f"move verify {MOVE}", "the same, 1 and 1"),
     (f"move cutover {{name}} {MOVE}", "from 0 to 0"),
+    (f"move metadata {MOVE.partition(' --topic')[0]}", "Not copied"),
     (f"move promote {MOVE}", "{name}"),
     ("timeline run task.json --once --data-dir sets --command-config {file}", "1 record"),
     ("timeline serve --data-dir served --command-config {file}", "1 processed"),

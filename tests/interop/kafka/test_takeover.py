@@ -129,13 +129,26 @@ def move_back(servers, login, apache):
     clusters = ("--from", servers, "--from-config", login, "--to", apache)
     old, new = ("--bootstrap-server", servers, "--command-config", login), ("--bootstrap-server", apache)
     run("topic", "produce", "app-small", login, *old)
+    run("config", "alter", "--group", "idle", "--set", "share.auto.offset.reset=earliest", *old)
+    run("config", "alter", "--all-brokers", "--set", "log.retention.ms=-1", "--set", "num.io.threads=9", *old)
+    run("acl", "add", "--allow-principal", "User:ops", "--operation", "Describe", "--cluster", *old)
     run("move", "run", "--once", *clusters)
+    report = run("move", "metadata", *clusters)
+    for line in (
+        "Copied: log.retention.ms=-1 of all brokers",
+        "Copied: share.auto.offset.reset=earliest of group idle",
+        "Not copied: num.io.threads of all brokers",
+        "Not copied: SCRAM-SHA-256 user admin",
+        "Not copied: delegation token ",
+    ):
+        assert line in report
     run("move", "verify", *clusters)
     run("move", "cutover", "app-classic", "app-consumer", "--wait", LIMIT_S, *clusters)
     # The groups continue with the records that they have not read.
     for group in "app-classic", "app-consumer":
         assert run("topic", "consume", "app-small", "--group", group, *new) == login.read_text()
     assert re.search(r"retention\.ms\W+-1", run("topic", "describe", "app-out", *new))
+    assert "earliest" in run("config", "describe", "--group", "idle", *new)
     for listing in ("acl", "list", "--json"), ("quota", "list", "--json"):
         assert sorted(run(*listing, *new).splitlines()) == sorted(run(*listing, *old).splitlines()) != []
 

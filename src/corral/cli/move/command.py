@@ -19,7 +19,8 @@ from corral.cli.servers.foreground import LEVELS, log_to_stderr
 from corral.move.acls import read_acls
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_notes, read_progress
-from corral.move.client import with_client
+from corral.move.client import MoveClient, with_client
+from corral.move.cluster_metadata import Item, MetadataCopy
 from corral.move.copy.time_rules import suspended_rules
 from corral.move.errors import MoveError
 from corral.move.estimate import make_estimate
@@ -41,6 +42,10 @@ if TYPE_CHECKING:
 
 _SHOW_S: Final = 1.0
 _MINUTE_S: Final = 60
+_NOT_COPIED: Final = (
+    "Not copied: users and their passwords, delegation tokens, and schemas outside of the topics."
+    " `corral move metadata` copies the remaining ACLs and the configs of brokers and groups."
+)
 
 
 @click.group()
@@ -111,7 +116,7 @@ def plan(
     click.echo(f"Groups that can move: {', '.join(groups) or 'none'}")
     click.echo(f"Access rules to copy: {'none, the cluster has no authorizer' if rights is None else len(rights)}")
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
-    click.echo("Not copied: users and their passwords, and schemas outside of the topics.")
+    click.echo(_NOT_COPIED)
     _report(found.warnings, found.obstacles.values())
 
 
@@ -280,6 +285,31 @@ def status(
     if not state.workers:
         problems.append("`corral move run` is not running" + ("" if name == MOVE else f" with --name {name}"))
     _report([*state.history(), *problems])
+
+
+@move.command()
+@click.option("--dry-run", is_flag=True, help="Only show what would be copied, without asking the target to accept it.")
+@two_clusters
+def metadata(
+    source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], dry_run: bool, **_: object
+) -> None:
+    """For a cluster that moves as a whole: copy all ACLs, and the dynamic configs of all brokers and of groups.
+
+    It names each user, delegation token and config that it cannot copy. The exit status is 1 if it cannot read
+    something, or the target refuses an ACL.
+    """
+    if patterns != ALL_TOPICS:
+        raise click.UsageError("this command is about the whole cluster, so it takes no --topic")
+
+    async def copy() -> tuple[list[Item], list[str]]:
+        async with MoveClient(source) as old, MoveClient(target) as new:
+            return await MetadataCopy(old, new, is_dry_run=dry_run).run()
+
+    items, errors = asyncio.run(copy())
+    for name, problem in sorted(items, key=lambda item: bool(item.problem)):
+        click.echo(f"Not copied: {name}: {problem}" if problem else f"{'To copy' if dry_run else 'Copied'}: {name}")
+    click.echo("Not copied: feature levels, subscriptions to client metrics, and the brokers' files")
+    _report((), errors)
 
 
 @move.command()

@@ -6,6 +6,7 @@ import enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.results import ANY_BROKER, Results, outcome, scatter
+from corral.kafka.client.errors import UnsupportedError, check
 from corral.kafka.protocol.messages.configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -14,6 +15,8 @@ from corral.kafka.protocol.messages.configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource,
     IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest,
+    ListConfigResourcesResponse,
 )
 
 if TYPE_CHECKING:
@@ -141,6 +144,24 @@ async def describe_topic_configs(
     resources = [ConfigResource(ConfigType.TOPIC, name) for name in names]
     values, errors = (await describe_configs(client, resources, keys, with_details=with_details)).split()
     return Results({resource.name: errors.get(resource) or values[resource] for resource in resources})
+
+
+async def list_configured_groups(client: KafkaClient) -> list[str] | None:
+    """The groups with configs of their own (KIP-1142). None if the broker is older than Kafka 4.1."""
+
+    async def attempt() -> list[str] | None:
+        connection = await client.any_broker()
+        try:
+            if connection.version(ListConfigResourcesRequest) < 1:
+                return None
+        except UnsupportedError:
+            return None
+        request = ListConfigResourcesRequest(resource_types=[ConfigType.GROUP])
+        response = await connection.request(request, ListConfigResourcesResponse)
+        check(response.error_code)
+        return sorted(row.resource_name for row in response.config_resources)
+
+    return await client.retry(attempt)
 
 
 async def min_insync_replicas(client: KafkaClient, names: Iterable[str]) -> Results[str, int]:

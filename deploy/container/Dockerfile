@@ -7,7 +7,7 @@ COPY . /source
 # The build fails if the C extension does not compile: the image must not fall back to Python unnoticed.
 RUN python -m venv /opt/corral \
  && CORRAL_REQUIRE_NATIVE=1 /opt/corral/bin/pip install --no-cache-dir --constraint /source/constraints.txt \
-      "/source[iceberg,kerberos,otel,s3,schemas,timeline]"
+      "/source[iceberg,kerberos,otel,s3,schemas,spark,timeline]"
 
 FROM python:${PYTHON}-slim
 # Health checks use curl and nc.

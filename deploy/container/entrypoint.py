@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/opt/corral/bin/python
 """Starts what a container is for; see :mod:`corral.cli.container.main`."""
 
 from corral.cli.container.main import main

@@ -21,7 +21,8 @@ for tool in kafka-topics kafka-broker-api-versions kafka-cluster kafka-metadata-
     link "$directory/$tool.sh"
   done
 done
-for command in /usr/bin/cub /usr/bin/zkServer.sh /opt/bitnami/zookeeper/bin/zkServer.sh /etc/kafka/docker/run \
-  /etc/confluent/docker/run /opt/bitnami/scripts/kafka/run.sh /opt/bitnami/scripts/zookeeper/run.sh; do
+for command in /usr/bin/cub /usr/bin/ub /usr/bin/zkServer.sh /opt/bitnami/zookeeper/bin/zkServer.sh \
+  /etc/kafka/docker/run /etc/confluent/docker/run \
+  /opt/bitnami/scripts/kafka/run.sh /opt/bitnami/scripts/zookeeper/run.sh; do
   link "$command"
 done

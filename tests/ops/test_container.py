@@ -108,6 +108,8 @@ def test_secrets_are_not_arguments(tmp_path: Path) -> None:
         (NODE | {"KAFKA_BROKER_ID": "2"}, [], "KAFKA_NODE_ID and KAFKA_BROKER_ID differ"),
         (NODE | {"KAFKA_KRAFT_CLUSTER_ID": "other"}, [], "and CLUSTER_ID differ"),
         ({"KAFKA_CREATE_TOPICS": "a:1:1"}, [], "KAFKA_CREATE_TOPICS is not followed"),
+        ({"KAFKA_EXTRA_FLAGS": "--override a=b"}, [], "KAFKA_EXTRA_FLAGS is not followed"),
+        ({}, ["docker-entrypoint-initdb.d/acls.sh"], "acls.sh is not followed"),
         ({"BROKER_ID_COMMAND": "echo 1"}, [], "BROKER_ID_COMMAND is not followed"),
         ({"KAFKA_ZOOKEEPER_PROTOCOL": "SASL"}, [], "KAFKA_ZOOKEEPER_PROTOCOL is not followed"),
         ({"KAFKA_ENABLE_KRAFT": "yes"}, [], "KAFKA_ENABLE_KRAFT needs"),
@@ -208,6 +210,7 @@ def test_the_defaults_of_bitnamis_chart_are_accepted(tmp_path: Path) -> None:
     ("variables", "message"),
     [
         ({"ZOO_SERVERS": "server.1=a:1:2", "KAFKA_BROKER_ID": "1"}, "name `server` or `broker`"),
+        ({"ZOOKEEPER_CLIENT_PORT": "2181", "KAFKA_STRAY": "1"}, "name `server` or `broker`"),
         ({"KAFKA_LISTENERS": "PLAINTEXT://:1", "KAFKA_CFG_LISTENERS": "SSL://:1"}, "different values"),
     ],
 )
@@ -295,13 +298,46 @@ def test_bitnamis_key_stores(tmp_path):
     keystore = create(tmp_path, "bitnami/kafka/config/certs/kafka.keystore.jks")
     environment = {
         "KAFKA_CFG_LISTENERS": "SSL://:9092",
+        "KAFKA_TLS_SSL_CLIENT_AUTH": "none",
         "KAFKA_CERTIFICATE_PASSWORD_FILE": str(create(tmp_path, "secret", "hunter2\n")),
     }
     arguments = plan_broker(environment).arguments
     texts = {entry.name: entry.text for entry in arguments.entries(environment)}
     assert (texts["ssl.keystore.location"], texts["ssl.client.auth"]) == (str(keystore), "required")
     assert texts["ssl.keystore.password"] == texts["ssl.truststore.password"] == "hunter2"
+    assert texts["listener.name.ssl.ssl.client.auth"] == "none"
     assert "hunter2" not in str(arguments)
+
+
+def test_bitnamis_defaults_old_names_and_files(tmp_path):
+    given = {name.replace("KAFKA_", "KAFKA_CFG_"): text for name, text in NODE.items() if "VOTERS" not in name}
+    del given["CLUSTER_ID"]
+    given |= {
+        "KAFKA_CLUSTER_ID_FILE": str(create(tmp_path, "id", "one\n")),
+        "KAFKA_LOGS_DIRS": "/a",
+        "KAFKA_KRAFT_VERSION": "1",
+    }
+    config, warnings = broker_of(given)
+    assert (config.node.names_only_itself, config.cluster_id, warnings) == (True, "one", ())
+    assert config.storage.directories == (Path("/a"),)
+    config = broker_of(given | {"KAFKA_INITIAL_CONTROLLERS": "1@a:9093:bcdefghijklmnopqrstu1A,2@[::1]:9094"}).config
+    assert list(map(str, config.node.bootstrap_servers)) == ["a:9093", "[::1]:9094"]
+    assert config.internal_topics.offsets_topic_replication_factor == 1
+
+
+def test_bitnamis_jaas_file(tmp_path):
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+    text = f'KafkaServer {{ {module} required username="b" password="c" user_b="c"; }};'
+    path = create(tmp_path, "mounted/kafka_jaas.conf", text)
+    given = SASL | {
+        "KAFKA_MOUNTED_CONF_DIR": "/mounted",
+        "KAFKA_CFG_SASL_ENABLED_MECHANISMS": "PLAIN",
+        "KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL": "PLAIN",
+        "KAFKA_CFG_INTER_BROKER_LISTENER_NAME": "SASL_PLAINTEXT",
+    }
+    texts = broker_of(given).config.texts
+    assert texts["java.security.auth.login.config"] == str(path)
+    assert not any(key.endswith("sasl.jaas.config") for key in texts)
 
 
 def test_bitnamis_variables_for_zookeeper(tmp_path, mounts):
@@ -310,6 +346,7 @@ def test_bitnamis_variables_for_zookeeper(tmp_path, mounts):
     settings = server_settings(**given, ZOO_RECONFIG_ENABLED="yes", ZOO_AUTOPURGE_INTERVAL="2", ZOO_ENABLE_AUTH="no")
     data = tmp_path / "bitnami/zookeeper/data"
     assert (settings["server.4"], settings["server.7"]) == ("a:2888:3888;2181", "b:2888:3888:observer;2181")
+    assert (settings["initLimit"], settings["syncLimit"]) == ("10", "5")
     assert (settings["reconfigEnabled"], settings["autopurge.purgeInterval"]) == ("true", "2")
     assert (settings["dataDir"], settings.get("dataLogDir"), (data / "myid").read_text()) == (str(data), None, "7\n")
     assert configuration_file(given) == data / "zoo.cfg"

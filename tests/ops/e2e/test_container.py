@@ -124,10 +124,11 @@ def test_three_containers_with_bitnamis_users_are_one_cluster(tmp_path):
     both = common | node(tmp_path, 1, "broker,controller", {"INTERNAL": clients[0], "CONTROLLER": voters[1]}, voters)
     broker = common | node(tmp_path, 2, "broker", {"INTERNAL": clients[1]}, voters)
 
-    def login(mechanism, password):
+    def login(mechanism, password, user="app"):
         path = tmp_path / "client.properties"
         path.write_text(
-            f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.username=app\nsasl.password={password}"
+            f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\n"
+            f"sasl.username={user}\nsasl.password={password}"
         )
         return "--bootstrap-server", f"127.0.0.1:{clients[1]}", "--command-config", str(path)
 
@@ -142,6 +143,10 @@ def test_three_containers_with_bitnamis_users_are_one_cluster(tmp_path):
             assert run({}, "kafka-cluster.sh", "cluster-id", *scram).stdout == "Cluster ID: abcdefghijklmnopqrstuv\n"
             plain = login("PLAIN", "hunter2-app")
             assert "CurrentVoters: [0, 1]" in run({}, "kafka-metadata-quorum", *plain, "describe", "--status").stdout
+            at_controller = ("--bootstrap-controller", f"127.0.0.1:{voters[0]}", *plain[2:], "describe", "--status")
+            assert run({}, "kafka-metadata-quorum", *at_controller).returncode == 1
+            login("PLAIN", "hunter2-controller", "controller_user")
+            assert "CurrentVoters: [0, 1]" in run({}, "kafka-metadata-quorum", *at_controller).stdout
             assert run({}, "kafka-broker-api-versions", *login("PLAIN", "hunter2-other")).returncode == 1
         wait_for(controller, 503)
     assert "hunter2" not in log.read_text()

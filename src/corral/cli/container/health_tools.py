@@ -11,7 +11,9 @@ import click
 
 from corral.cli.messaging.cluster import Cluster, cluster_options, load_properties
 from corral.kafka.admin.cluster import describe_cluster
-from corral.kafka.client.errors import BrokerError
+from corral.kafka.client import errors
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 from corral.kafka.protocol.messages.quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartition,
@@ -19,16 +21,21 @@ from corral.kafka.protocol.messages.quorum import (
     DescribeQuorumResponse,
     DescribeQuorumResponsePartition,
 )
-from corral.system.net.address import parse_address
+from corral.system.net.address import Address, parse_address
 from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.kafka.client.client import KafkaClient
+    from corral.kafka.client.properties import ClientProperties
 
 _RETRY_S: Final = 0.5
 _WORD_TIMEOUT_S: Final = 5.0
+_CONTROLLERS: Final = 2
+"""The endpoint type."""
+_QUORUM: Final = DescribeQuorumRequest(
+    topics=[DescribeQuorumRequestTopic(topic_name="__cluster_metadata", partitions=[DescribeQuorumRequestPartition()])]
+)
 _TAKES_OTHER_OPTIONS: Final = {"ignore_unknown_options": True}
 
 
@@ -74,24 +81,40 @@ def cluster_id(cluster: Cluster, words: tuple[str, ...]) -> None:
 
 
 @tools.command("kafka-metadata-quorum", context_settings=_TAKES_OTHER_OPTIONS)
+@click.option("--bootstrap-controller", "controller", metavar="HOST:PORT", help="Ask a controller, not a broker.")
 @click.argument("words", nargs=-1)
 @cluster_options
-def quorum(cluster: Cluster, words: tuple[str, ...]) -> None:
+def quorum(cluster: Cluster, controller: str | None, words: tuple[str, ...]) -> None:
     """With describe --status, print the leader and the voters of the controller quorum."""
-    remedy = "it needs --bootstrap-server. On a controller, use `curl -f localhost:8080/readyz`"
-    _demand(words, "describe --status", "describe --replication", remedy=remedy)
-    state = cluster.run(_describe_quorum)
+    _demand(words, "describe --status", "describe --replication", remedy="run Kafka's own tool from another container")
+    if controller is None:
+        state = _quorum_state(cluster.run(KafkaClient.request_controller, _QUORUM, DescribeQuorumResponse))
+    else:
+        try:
+            state = asyncio.run(_ask_controllers(cluster.properties, parse_address(controller.partition(",")[0])))
+        except (ValueError, errors.ClientError) as error:
+            raise click.ClickException(str(error)) from None
     click.echo(f"LeaderId: {state.leader_id}\nLeaderEpoch: {state.leader_epoch}\nHighWatermark: {state.high_watermark}")
     click.echo(f"CurrentVoters: {[voter.replica_id for voter in state.current_voters]}")
 
 
-async def _describe_quorum(client: KafkaClient) -> DescribeQuorumResponsePartition:
-    partitions = [DescribeQuorumRequestPartition(partition_index=0)]
-    topic = DescribeQuorumRequestTopic(topic_name="__cluster_metadata", partitions=partitions)
-    response = await client.request_controller(DescribeQuorumRequest(topics=[topic]), DescribeQuorumResponse)
-    state = response.topics[0].partitions[0]
-    if state.error_code:
-        raise BrokerError(state.error_code, state.error_message)
+async def _ask_controllers(properties: ClientProperties, address: Address) -> DescribeQuorumResponsePartition:
+    """Only the leader describes the quorum (KIP-919)."""
+    async with KafkaClient(properties) as client:
+        request = DescribeClusterRequest(endpoint_type=_CONTROLLERS)
+        cluster = await (await client.connect(address)).request(request, DescribeClusterResponse)
+        errors.check(cluster.error_code, cluster.error_message)
+        for voter in cluster.brokers:
+            if voter.broker_id == cluster.controller_id:
+                leader = await client.connect(Address(voter.host, voter.port))
+                return _quorum_state(await leader.request(_QUORUM, DescribeQuorumResponse))
+    raise click.ClickException(f"the controller at {address} has no leader")
+
+
+def _quorum_state(response: DescribeQuorumResponse) -> DescribeQuorumResponsePartition:
+    state = response if response.error_code else response.topics[0].partitions[0]
+    if isinstance(state, DescribeQuorumResponse) or state.error_code:
+        raise click.ClickException(state.error_message or f"the response has error code {state.error_code}")
     return state
 
 

@@ -26,7 +26,7 @@ _START_SCRIPTS: Final = {
     "/etc/confluent/docker/run": None,
 }
 """The commands of other images. None: the variables choose."""
-_TOOLS: Final = ("kafka-topics", "kafka-broker-api-versions", "kafka-cluster", "kafka-metadata-quorum", "cub")
+_TOOLS: Final = ("kafka-topics", "kafka-broker-api-versions", "kafka-cluster", "kafka-metadata-quorum", "cub", "ub")
 _SHELLS: Final = ("sh", "bash", "/bin/sh", "/bin/bash")
 
 
@@ -60,7 +60,7 @@ def _dispatch(arguments: list[str]) -> NoReturn:
         # Imported here because servers start sooner without it.
         from corral.cli.container.health_tools import tools
 
-        tools.main([name, *rest], prog_name="")
+        tools.main(["cub" if name == "ub" else name, *rest], prog_name="")
     if command in _SHELLS:
         os.execvp(command, arguments)
     _run(*arguments)

@@ -10,20 +10,38 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config.addresses import parse_protocols
+from corral.kafka.server.config.authentication import JAAS_FILE
 from corral.kafka.server.config.listener_keys import prefix_of
 from corral.ops.container.variables import is_yes
 from corral.ops.container.volumes import path_of
 from corral.ops.errors import OpsError
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from corral.ops.container.broker_settings import BrokerSettings
 
 _OWN: Final = re.compile(
-    r"(KAFKA_((CLIENT|INTER_BROKER|CONTROLLER|ZOOKEEPER)_(USERS?|PASSWORDS?)|CLIENT_LISTENER_NAME|ZOOKEEPER_PROTOCOL"
-    r"|(ZOOKEEPER_)?TLS_(TYPE|CLIENT_AUTH|VERIFY_HOSTNAME|\w+STORE_(FILE|PASSWORD))|CERTIFICATE_PASSWORD"
-    r"|KRAFT_CLUSTER_ID|ENABLE_KRAFT|SKIP_KRAFT_STORAGE_INIT))(_FILE)?"
+    r"(KAFKA_((CLIENT|INTER_BROKER|CONTROLLER|ZOOKEEPER)_(USERS?|PASSWORDS?)|CLIENT_(LISTENER_NAME|SASL_MECHANISM)"
+    r"|ZOOKEEPER_PROTOCOL|(ZOOKEEPER_)?TLS_(TYPE|(\w+_)?CLIENT_AUTH|VERIFY_HOSTNAME|\w+STORE_(FILE|PASSWORD))"
+    r"|CERTIFICATE_PASSWORD|KRAFT_(CLUSTER_ID|VERSION)|MOUNTED_CONF_DIR|ENABLE_KRAFT|SKIP_KRAFT_STORAGE_INIT))(_FILE)?"
 )
-_CERTIFICATES: Final = ("/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs")
+_ALIASES: Final = {
+    "KAFKA_LOGS_DIRS": "KAFKA_CFG_LOG_DIRS",
+    "KAFKA_SEGMENT_BYTES": "KAFKA_CFG_LOG_SEGMENT_BYTES",
+    "KAFKA_MAX_MESSAGE_BYTES": "KAFKA_CFG_MESSAGE_MAX_BYTES",
+    "KAFKA_ZOOKEEPER_CONNECT_TIMEOUT_MS": "KAFKA_CFG_ZOOKEEPER_CONNECTION_TIMEOUT_MS",
+    "KAFKA_BROKER_USER": "KAFKA_CLIENT_USERS",
+    "KAFKA_BROKER_PASSWORD": "KAFKA_CLIENT_PASSWORDS",
+    "KAFKA_CLIENT_LISTENER": "KAFKA_CLIENT_LISTENER_NAME",
+}
+"""Old names. They win over the new ones."""
+_FROM_FILES: Final = (
+    *("KAFKA_CLUSTER_ID", "KAFKA_INITIAL_CONTROLLERS", "KAFKA_OPTS"),
+    *("KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "KAFKA_CFG_SASL_ENABLED_MECHANISMS"),
+)
+"""Variables beside those of ``_OWN`` that can come as ``NAME_FILE``."""
+_INIT_SCRIPTS: Final = "/docker-entrypoint-initdb.d"
 _MECHANISMS: Final = "sasl.enabled.mechanisms"
 _MODULES: Final = "org.apache.kafka.common.security"
 _ROLES: Final = {
@@ -31,6 +49,31 @@ _ROLES: Final = {
     "INTER_BROKER": ("sasl.mechanism.inter.broker.protocol", "user"),
 }
 """The key of the mechanism, and the default user, by the word in the names of the variables."""
+
+
+def configuration_directories(environment: Mapping[str, str]) -> list[Path]:
+    """Where users mount ``server.properties``, ``kafka_jaas.conf`` and ``certs``."""
+    mounted = environment.get("KAFKA_MOUNTED_CONF_DIR") or "/bitnami/kafka/config"
+    return [path_of(mounted), path_of("/opt/bitnami/kafka/config")]
+
+
+def normalize_variables(environment: dict[str, str]) -> None:
+    """Replace old names and files by the plain variables, and name a mounted JAAS file. Raises OpsError."""
+    if script := next(path_of(_INIT_SCRIPTS).glob("*.sh"), None):
+        raise OpsError(f"{script} is not followed, because this image runs no scripts; use a second container")
+    if any(name.startswith("KAFKA_CFG_") for name in environment):
+        for old in _ALIASES.keys() & environment.keys():
+            environment[_ALIASES[old]] = environment.pop(old)
+    for name in _FROM_FILES:
+        if path := environment.pop(f"{name}_FILE", ""):
+            environment[name] = _read(Path(path), f"{name}_FILE").rstrip("\n")
+    if (jaas_file := _jaas_file(environment)) and JAAS_FILE not in environment.get("KAFKA_OPTS", ""):
+        environment["KAFKA_OPTS"] = f"-D{JAAS_FILE}={jaas_file} {environment.get('KAFKA_OPTS', '')}"
+
+
+def _jaas_file(environment: Mapping[str, str]) -> Path | None:
+    paths = (directory / "kafka_jaas.conf" for directory in configuration_directories(environment))
+    return next(filter(Path.exists, paths), None)
 
 
 def follow_bitnami(settings: BrokerSettings) -> list[str]:
@@ -87,15 +130,19 @@ def _follow_tls(settings: BrokerSettings, given: dict[str, str]) -> None:
     kind = given.get("KAFKA_TLS_TYPE", "JKS").upper()
     if kind not in ("JKS", "PEM"):
         raise OpsError("KAFKA_TLS_TYPE is refused; accepted is JKS or PEM")
-    stores = (path_of(name) / f"kafka.keystore.{kind.lower()}" for name in _CERTIFICATES)
+    directories = [directory / "certs" for directory in configuration_directories(settings.environment)]
+    stores = (directory / f"kafka.keystore.{kind.lower()}" for directory in directories)
     keystore = next((path for path in stores if path.exists()), None)
     if keystore is None:
         for name in given:
             if name.startswith(("KAFKA_TLS_", "KAFKA_CERTIFICATE_")):
-                raise OpsError(f"{name} needs kafka.keystore.{kind.lower()} in {' or '.join(_CERTIFICATES)}")
+                raise OpsError(f"{name} needs kafka.keystore.{kind.lower()} in {directories[0]} or {directories[1]}")
         return
     truststore = given.get("KAFKA_TLS_TRUSTSTORE_FILE", keystore.with_stem("kafka.truststore"))
     settings.set_default("ssl.client.auth", given.get("KAFKA_TLS_CLIENT_AUTH", "required"))
+    for name, value in given.items():
+        if listener := re.fullmatch(r"KAFKA_TLS_(\w+)_CLIENT_AUTH", name):
+            settings.set_default(prefix_of(listener[1]) + "ssl.client.auth", value)
     settings.set_default("ssl.keystore.type", kind)
     settings.set_default("ssl.truststore.type", kind)
     settings.set_default("ssl.truststore.location", str(truststore))
@@ -125,7 +172,8 @@ def _follow_sasl(settings: BrokerSettings, given: dict[str, str], listeners: lis
     roles = {name.upper(): "CONTROLLER" for name in settings.items("controller.listener.names")}
     inter_broker = settings.get("inter.broker.listener.name") or settings.get("security.inter.broker.protocol")
     roles[inter_broker.upper()] = "INTER_BROKER"
-    for listener in listeners:
+    # A mounted JAAS file has the logins.
+    for listener in [] if _jaas_file(settings.environment) else listeners:
         role = roles.get(listener)
         login = _login(given, role, listener) if role else {}
         own_mechanism = settings.get(_ROLES[role][0]).upper() if role else ""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.log.checkpoints import META_PROPERTIES, read_identities
 from corral.kafka.log.dirs.directory import KRAFT_METADATA, QUORUM_DATA
-from corral.ops.container.bitnami import follow_bitnami
+from corral.ops.container.bitnami import configuration_directories, follow_bitnami, normalize_variables
 from corral.ops.container.broker_settings import BrokerSettings
 from corral.ops.container.variables import ADMIN_PORT, pod_ordinal
 from corral.ops.container.volumes import BROKER_DATA, check_writable, choose_directory, path_of
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _ROLES: Final = "process.roles"
-_MOUNTED_DIRECTORIES: Final = ("/mnt/shared/config", "/bitnami/kafka/config", "/opt/bitnami/kafka/config")
+_MOUNTED: Final = "/mnt/shared/config"
 _SECRETS: Final = "/etc/kafka/secrets"
 _STORE_FILES: Final = re.compile(r"KAFKA_SSL_((KEY|TRUST)STORE_(FILENAME|CREDENTIALS)|KEY_CREDENTIALS)")
 _SCRIPTS: Final = re.compile(r"(KAFKA_\w+|BROKER_ID|BROKER_RACK|HOSTNAME|PORT|RACK)_COMMAND|CUSTOM_INIT_SCRIPT")
@@ -50,9 +50,9 @@ def plan_broker(environment: dict[str, str], own_arguments: Sequence[str] = ()) 
 
     With ``own_arguments``, the plan's arguments are to be given in addition to them.
     """
-    files = [Path(word) for word in own_arguments] or [
-        path_of(name) / "server.properties" for name in _MOUNTED_DIRECTORIES
-    ]
+    normalize_variables(environment)
+    mounted = (path_of(_MOUNTED), *configuration_directories(environment))
+    files = [Path(word) for word in own_arguments] or [directory / "server.properties" for directory in mounted]
     settings = BrokerSettings(environment, next((path for path in files if path.is_file()), None))
     _follow_variables(settings)
     initial_controllers = settings.take("KAFKA_INITIAL_CONTROLLERS")
@@ -81,6 +81,10 @@ def plan_broker(environment: dict[str, str], own_arguments: Sequence[str] = ()) 
         return _plan_with_zookeeper(settings, directories)
     if has_own_service or not settings.get(_ROLES):
         return _plan_alone(settings, directories)
+    if _is_for_bitnami(settings) and not settings.get("controller.quorum.voters"):
+        # That image's default is a single node. Its first voters are a better guide, if there are any.
+        first = ",".join(re.findall(r"@([^,]+?:\d+)(?::[\w-]{22})?(?:,|$)", initial_controllers))
+        settings.set_default("controller.quorum.bootstrap.servers", first or "localhost:9093")
     return _plan_node(settings, directories)._replace(scram_users=scram_users, initial_controllers=initial_controllers)
 
 
@@ -133,6 +137,8 @@ def _follow_variables(settings: BrokerSettings) -> None:
             raise OpsError(f"{name} is not followed, because this image runs no scripts; set the value itself")
         if _STORE_FILES.fullmatch(name) and settings.take(name):
             _follow_store_file(settings, name)
+    if settings.take("KAFKA_EXTRA_FLAGS"):
+        raise OpsError("KAFKA_EXTRA_FLAGS is not followed; give each setting a variable")
     if settings.take("KAFKA_CREATE_TOPICS"):
         raise OpsError("KAFKA_CREATE_TOPICS is not followed; run `topic create --if-not-exists` in a second container")
     # Kafka ignores it beside log.dirs. In Bitnami's image it is the directory of the program's own log.
@@ -218,7 +224,7 @@ def _plan_with_zookeeper(settings: BrokerSettings, directories: list[Path]) -> B
 
 def _plan_node(settings: BrokerSettings, directories: list[Path]) -> BrokerPlan:
     settings.set_default("log.dirs", str(directories[0]))
-    if not _has_other_nodes(settings):
+    if _is_for_bitnami(settings) or not _has_other_nodes(settings):
         _use_one_replica(settings)
     if "node.id" not in settings and "broker.id" not in settings:
         if (ordinal := pod_ordinal(settings.environment)) is None:

@@ -140,7 +140,8 @@ def _in_official_names(environment: Mapping[str, str]) -> dict[str, str]:
     if numbered:
         clients = "" if "ZOOKEEPER_SECURE_CLIENT_PORT" in given and not port else f";{port or 2181}"
         lines = (f"server.{number}={member}{clients}" for number, member in numbered.items())
-        given["ZOO_SERVERS"] = " ".join(lines)
+        # Confluent's and Bitnami's members are more patient than those of the official image.
+        given = {"ZOO_INIT_LIMIT": "10", "ZOO_SYNC_LIMIT": "5", **given, "ZOO_SERVERS": " ".join(lines)}
     elif port:
         given["ZOO_CFG_EXTRA"] = f"clientPort={port} {given.get('ZOO_CFG_EXTRA', '')}"
     for name, value in given.items():

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 ADMIN_PORT: Final = "8080"
 """The image's health check requests ``/readyz`` there."""
 _SERVICE_LINK: Final = re.compile(r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)")
+_OF_SERVERS: Final = ("ZOO_SERVERS", "ZOO_MY_ID", "ZOO_SERVER_ID", "ZOOKEEPER_SERVERS", "ZOOKEEPER_CLIENT_PORT")
 _NOT_SETTINGS: Final = re.compile(r"KAFKA_(VERSION|OPTS|\w*_OPTS|LOG4J_\w+|TOOLS_LOG4J_\w+|HOME|JMX_\w+|DATA_DIRS)")
 
 
@@ -51,8 +52,9 @@ def kafka_variables(environment: Mapping[str, str]) -> dict[str, str]:
 def role_of(environment: Mapping[str, str]) -> str:
     """``broker`` or ``server``, for a container without a command. Raises OpsError if the variables are for both."""
     variables = kafka_variables(environment)
-    for name in ("ZOO_SERVERS", "ZOOKEEPER_SERVERS"):
-        if variables and environment.get(name) and "zookeeper.connect" not in variables:
+    for name in _OF_SERVERS:
+        value = environment.get(name, "")
+        if variables and value and "zookeeper.connect" not in variables and not is_service_link(name, value):
             raise OpsError(
                 f"{name} is for a server, and {min(variables.values())} for a broker; name `server` or `broker`"
             )

@@ -73,6 +73,8 @@ class ListenerAdmission:
         self._listener = listener
         self._config = config
         self._read = read
+        self.lacks_acls: Callable[[], bool] = lambda: False
+        """Whether the cluster has ACLs that this member may not have yet. Then only super users are admitted."""
         self._rules = parse_rules(listener.principal_rules)
         limited_log = RateLimitedLog(machine.clock)
         self.handshakes = None if listener.tls is None else Handshakes(Contexts(listener.tls), limited_log)
@@ -143,11 +145,17 @@ class ListenerAdmission:
             raise RefusedError(f"no rule of {KEY} matches {owner}")
         return f"User:{name}"
 
+    def has_cluster_acls(self) -> bool:
+        """Whether this member has ACLs for the cluster resource."""
+        return any(self._read(znode_path(pattern)) for pattern in CLUSTER_PATTERNS)
+
     def allows(self, principal: str, host: str, operation: Operation = Operation.CLUSTER_ACTION) -> bool:
         """Whether a principal may do something with the cluster."""
         settings = self._config.authorizer
         if settings.authorizer_class_name is None or principal in settings.super_users:
             return True
+        if self.lacks_acls():
+            return False
         acls = AclTable()
         for pattern in CLUSTER_PATTERNS:
             path = znode_path(pattern)

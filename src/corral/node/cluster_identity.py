@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 _RETRY_S: Final = 0.05
 
 
-async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Machine) -> str:
-    """The id of the cluster. A controller creates it if it is missing, and a broker waits for that.
+async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Machine) -> None:
+    """Learn the id of the cluster. A controller creates it if it is missing, and a broker waits for that.
 
-    From then on Apache Kafka cannot start on the node's directories.
+    From then on the node connects to no other cluster, and Apache Kafka cannot start on its directories.
 
     Raises IdentityError if the node belongs to another cluster, or the controllers have lost their metadata.
     """
@@ -41,7 +41,7 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
     while True:
         with suppress(ConnectionLoss, SessionExpired, TransactionError):
             try:
-                cluster_id = decode_cluster_id((await zookeeper.get(CLUSTER_ID)).data)
+                stored = await zookeeper.get(CLUSTER_ID)
                 break
             except NoNodeError:
                 # A controller that was formatted has the first say.
@@ -50,11 +50,13 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
                     await _create_cluster(zookeeper, proposed, storage.member.record.znodes)
                     continue
         await asyncio.sleep(_RETRY_S)
+    cluster_id = decode_cluster_id(stored.data)
     if storage.cluster_id not in (None, cluster_id):
         raise IdentityError(
             f"this node belongs to cluster {storage.cluster_id}, but its controllers to cluster {cluster_id}; correct"
             " the addresses of the controllers or cluster.id, or use other directories"
         )
+    quorum.dialer.cluster_id, quorum.dialer.created_ms = cluster_id, lambda: stored.stat.ctime
     if storage.broker_id is not None:
         await _make_known(zookeeper, storage.broker_id, has_run=storage.has_run)
     if storage.member is not None:
@@ -64,7 +66,6 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
         # The broker goes on without a directory whose disk has failed.
         with suppress(DiskError):
             _fence(directory, machine)
-    return cluster_id
 
 
 def _fence(directory: Path, machine: Machine) -> None:

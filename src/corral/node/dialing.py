@@ -34,6 +34,8 @@ class Dialer:
     ) -> None:
         """Without ``node`` the listener is PLAINTEXT. A tool has no ``node_id``. Raises ConfigError."""
         self.cluster_id = cluster_id
+        self.created_ms: Callable[[], int | None] = lambda: None
+        """See :class:`corral.system.net.preamble.Hello`."""
         self.tls: Callable[[], ssl.SSLContext] | None = None
         """The context for the next connection."""
         self._node_id = node_id
@@ -52,11 +54,10 @@ class Dialer:
     async def introduce(self, preamble: Preamble, host: str, channel: Channel = Channel.CLIENT) -> bytes:
         """Run the preamble on a new connection, and return the response. Raises RefusedError and other OSErrors."""
         authenticator = self._authenticator
+        mechanism = None if authenticator is None else authenticator.mechanism
+        hello = Hello(channel, self.cluster_id, mechanism, self._node_id, self.created_ms())
         try:
-            if authenticator is None:
-                return await preamble.introduce(Hello(channel, self.cluster_id, None, self._node_id), None)
-            hello = Hello(channel, self.cluster_id, authenticator.mechanism, self._node_id)
-            return await preamble.introduce(hello, await authenticator.begin(host))
+            return await preamble.introduce(hello, None if authenticator is None else await authenticator.begin(host))
         except AuthenticationError as error:
             raise RefusedError(f"authentication has failed: {error}") from None
 

@@ -35,6 +35,8 @@ class Discovery:
         self._settings = settings
         self.voters: Mapping[int, Address] = settings.record.voters
         self.knows_history = settings.has_lost_data
+        self.has_cluster_acls = False
+        """Whether the member will have to catch up with ACLs that decide who may connect."""
 
     async def run(self, dialer: Dialer) -> None:
         """Return when the member may start: as a founder, or, with :attr:`knows_history`, to follow a leader."""
@@ -56,6 +58,7 @@ class Discovery:
         me = self._settings.node_id
         statuses = [status for status in statuses if status.node_id != me]
         self.knows_history |= any(status.knows_history for status in statuses)
+        self.has_cluster_acls |= any(status.has_cluster_acls for status in statuses)
         led = next((status for status in statuses if status.leader_id not in (None, me)), None)
         if self._settings.record.is_dynamic:
             if led is not None:

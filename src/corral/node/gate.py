@@ -37,17 +37,18 @@ class Gate:
 
     def __init__(
         self,
-        cluster_id: Callable[[], str | None],
+        check_cluster: Callable[[Hello], None],
         status: Callable[[], bytes],
         serve_kafka: Callable[[Preamble, ListenerAdmission | None], Awaitable[None]],
         machine: Machine,
     ) -> None:
+        """``check_cluster`` raises RefusedError or ConnectionRefusedError for a node of another cluster."""
         self.routes: dict[Channel, Callable[[], asyncio.BaseProtocol]] = {}
         """Makes the protocols of the channels that are served now."""
         self.serves_clients: Callable[[], bool] = lambda: False
         self.is_too_early: Callable[[Hello], bool] = lambda _: False
         """Whether a refused client should retry, because its user or ACL may be stored soon."""
-        self._cluster_id = cluster_id
+        self._check_cluster = check_cluster
         self._status = status
         self._serve_kafka = serve_kafka
         self._machine = machine
@@ -137,12 +138,7 @@ class Gate:
             await admission.admit(preamble, hello.mechanism)
         elif hello.mechanism is not None:
             raise RefusedError("the client uses SASL, and this listener does not")
-        own_cluster = self._cluster_id()
-        if None not in (own_cluster, hello.cluster_id) and own_cluster != hello.cluster_id:
-            raise RefusedError(
-                f"the controller belongs to cluster {own_cluster}, and the other node to {hello.cluster_id}; check"
-                " the addresses of the controllers and the directories of both"
-            )
+        self._check_cluster(hello)
         self._check_served(hello.channel)
 
     def _check_served(self, channel: Channel) -> None:

@@ -1,22 +1,34 @@
-"""What Kafka's tools may ask a controller with ``--bootstrap-controller`` (KIP-919): its quorum and its features.
+"""What Kafka's tools may ask a controller with ``--bootstrap-controller`` (KIP-919): about its quorum and features.
 
-Such a connection changes nothing, and never reaches the znodes.
+Such a connection is never handed to a channel. For a change, the controller opens a session of its own.
 """
 
 from __future__ import annotations
 
 import asyncio
 import struct
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.client import KeeperError
+from corral.kafka.metadata import features
+from corral.kafka.metadata.entity_configs import EntityConfigs
+from corral.kafka.metadata.znodes import CONFIG_CHANGES, config_path, decode_config
+from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
     ApiVersionsRequest,
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
+    UpdateFeaturesRequest,
 )
-from corral.kafka.protocol.messages.quorum import DescribeQuorumRequest, DescribeQuorumResponse
+from corral.kafka.protocol.messages.quorum import (
+    AddRaftVoterRequest,
+    DescribeQuorumRequest,
+    DescribeQuorumResponse,
+    RemoveRaftVoterRequest,
+)
 from corral.kafka.protocol.messages.security import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
@@ -25,8 +37,10 @@ from corral.kafka.protocol.messages.security import (
 )
 from corral.kafka.protocol.primitives import ProtocolError, Reader, skip_tags
 from corral.kafka.security.acls import Operation
-from corral.kafka.server.features import list_versions
+from corral.kafka.server.features import list_versions, update_features
 from corral.kafka.server.quorum_description import describe_quorum, refuse_partitions
+from corral.kafka.server.voter_changes import change_voters
+from corral.node.quorum_client import QuorumClient
 from corral.sasl.exchange import AuthenticationError
 from corral.system.net.preamble import RefusedError
 
@@ -35,8 +49,9 @@ if TYPE_CHECKING:
 
     from corral.kafka.protocol.schema import Message
     from corral.node.admission import ListenerAdmission
+    from corral.node.dialing import Dialer
     from corral.node.status import MemberStatus
-    from corral.system.clock import Clock
+    from corral.system.host import Machine
     from corral.system.net.preamble import Preamble
 
 _REQUESTS: Final[dict[int, type[Message]]] = {
@@ -47,11 +62,16 @@ _REQUESTS: Final[dict[int, type[Message]]] = {
         SaslAuthenticateRequest,
         DescribeClusterRequest,
         DescribeQuorumRequest,
+        AddRaftVoterRequest,
+        RemoveRaftVoterRequest,
+        UpdateFeaturesRequest,
     )
 }
 _VERSIONS: Final = {key: kind.VERSIONS for key, kind in _REQUESTS.items()} | {SaslHandshakeRequest.API_KEY: range(1, 2)}
 """After version 0 of SaslHandshake, tokens would come without a header."""
 _HEAD: Final = struct.Struct(">hh4sh")
+_CONNECT_S: Final = 5.0
+_SESSION_S: Final = 10.0
 _CONTROLLERS: Final = 2
 """The endpoint type."""
 # The event loop also runs elections, so a client that may not even be authenticated gets little of it.
@@ -66,7 +86,10 @@ class ControllerView(NamedTuple):
     listener: str
     status: Callable[[], MemberStatus]
     broker_ids: Callable[[], list[int]]
-    clock: Clock
+    read: Callable[[str], bytes]
+    """The data of a znode, or nothing."""
+    dialer: Dialer
+    machine: Machine
 
 
 class KafkaRequests:
@@ -94,6 +117,8 @@ class KafkaRequests:
                     self._respond(self._describe_cluster(request))
                 case DescribeQuorumRequest() as request:
                     self._respond(self._describe_quorum(request))
+                case AddRaftVoterRequest() | RemoveRaftVoterRequest() | UpdateFeaturesRequest() as request:
+                    self._respond(await self._change(request))
                 case _:
                     raise RefusedError("the client begins SASL, and this connection needs none")
 
@@ -135,7 +160,8 @@ class KafkaRequests:
                 raise RefusedError(f"a request of Kafka's protocol is malformed: {error}") from None
             if request is not None and not isinstance(request, ApiVersionsRequest):
                 return request
-            response = list_versions(_VERSIONS, self._version, features_epoch=0)
+            stored = decode_config(features.ENTITY, self._view.read(config_path(features.ENTITY)))
+            response = list_versions(_VERSIONS, self._version, stored)
             if request is None:
                 response.error_code = ErrorCode.UNSUPPORTED_VERSION
             self._respond(response)
@@ -197,6 +223,26 @@ class KafkaRequests:
             text = f"Controller {status.node_id} is not the leader."
             response.topics = refuse_partitions(request, ErrorCode.NOT_LEADER_OR_FOLLOWER, text)
         else:
-            now_ms = view.clock.wall_ms()
+            now_ms = view.machine.clock.wall_ms()
             describe_quorum(request, response, status.quorum_state(), view.listener, view.broker_ids(), now_ms)
         return response
+
+    async def _change(self, request: AddRaftVoterRequest | RemoveRaftVoterRequest | UpdateFeaturesRequest) -> Message:
+        refusal, view = APIS[request.API_KEY].response, self._view
+        if not self._allows(Operation.ALTER):
+            text = f"{self._principal} lacks Alter on the cluster."
+            return refusal(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=text)
+        status = view.status()
+        quorum = QuorumClient(view.dialer, view.listener, status.voters.values(), _SESSION_S, view.machine)
+        try:
+            async with AsyncExitStack() as stack:
+                zookeeper = await quorum.connect(_CONNECT_S, heartbeat=False)
+                stack.push_async_exit(zookeeper)
+                if not isinstance(request, UpdateFeaturesRequest):
+                    return await change_voters(quorum, status.cluster_id, request)
+                # It is missing until the first broker has started.
+                await zookeeper.ensure(CONFIG_CHANGES)
+                levels = features.FeatureLevels(EntityConfigs(zookeeper, view.machine.clock))
+                return await update_features(levels, request)
+        except KeeperError as error:
+            return refusal(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message=f"The quorum is unavailable: {error}")

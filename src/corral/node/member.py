@@ -16,6 +16,7 @@ from corral.node.status import MemberStatus
 from corral.node.voters import server_line, voters_in
 from corral.system.errors import StorageError
 from corral.system.host import Machine
+from corral.system.net.preamble import Channel, RefusedError
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.peer import Peer
@@ -30,16 +31,21 @@ from corral.zookeeper.server.config.model import (
     TreeConfig,
 )
 from corral.zookeeper.storage.files import CURRENT_EPOCH, MEMBERS, VERSION_DIRECTORY
+from corral.zookeeper.tree.znode import STAT
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from corral.node.admission import ListenerAdmission
     from corral.node.member_settings import MemberSettings
     from corral.system.net.preamble import Hello, Preamble
+    from corral.zookeeper.tree.znode import Znode
 
 log = logging.getLogger(__name__)
 
 _CLUSTER_ID: Final = "/cluster/id"
 _BROKERS: Final = b"/brokers/ids"
+_KNOWN_BROKERS: Final = b"/brokers/known"
 _TICK_MS: Final = 250
 _INIT_LIMIT_MS: Final = 20_000
 """For a follower to receive the leader's snapshot."""
@@ -59,7 +65,8 @@ class Member:
         self._machine = machine = machine or Machine()
         node = None if settings.secured is None else settings.secured.node
         self._dialer = Dialer(node, settings.cluster_id, machine, settings.node_id)
-        self._gate = Gate(self._cluster_id, lambda: self.status().encode(), self._serve_kafka, machine)
+        self._dialer.created_ms = self._created_ms
+        self._gate = Gate(self._check_cluster, lambda: self.status().encode(), self._serve_kafka, machine)
         self._gate.is_too_early = self._is_too_early
         self._discovery = Discovery(settings)
         self._admissions: list[ListenerAdmission] = []
@@ -99,6 +106,7 @@ class Member:
 
         for listener, address in zip(config.node.listeners, self._settings.listens_at, strict=True):
             admission = ListenerAdmission(listener, config, self._read, self._machine)
+            admission.lacks_acls = lambda: self._discovery.has_cluster_acls and not self._is_serving
             self._admissions.append(admission)
             await admission.authentication.start()
             await self._gate.listen(address, admission)
@@ -168,6 +176,7 @@ class Member:
             knows_history=discovery.knows_history or peer.history.last_zxid > 0,
             leader_id=peer.leader,
             epoch=0 if peer.term is None else peer.term.epoch,
+            has_cluster_acls=any(admission.has_cluster_acls() for admission in self._admissions),
             last_zxid=peer.history.last_zxid,
             learners={learner.sid: learner.acknowledged for learner in learners if learner.is_synced},
         )
@@ -176,20 +185,28 @@ class Member:
         # Imported here because most members never need Kafka's messages.
         from corral.node.kafka_requests import ControllerView, KafkaRequests
 
-        view = ControllerView(self._settings.listener_name, self.status, self._broker_ids, self._machine.clock)
+        listener = self._settings.listener_name
+        view = ControllerView(listener, self.status, self._broker_ids, self._read, self._dialer, self._machine)
         await KafkaRequests(preamble, admission, view).serve()
 
+    @property
+    def _znodes(self) -> Mapping[bytes, Znode]:
+        return self.peer.history.tree.nodes if self.peer is not None and self.peer.is_open else {}
+
+    @property
+    def _is_serving(self) -> bool:
+        return self.peer is not None and self.peer.server is not None
+
     def _broker_ids(self) -> list[int]:
-        znode = None if self.peer is None else self.peer.history.tree.nodes.get(_BROKERS)
+        znode = self._znodes.get(_BROKERS)
         paths = () if znode is None or znode.children is None else znode.children.paths
         return [int(path.rpartition(b"/")[2]) for path in paths]
 
     def _read(self, path: str) -> bytes:
         """The data of a znode as this member has it, or as a new cluster will; empty if there is none."""
-        nodes = self.peer.history.tree.nodes if self.peer is not None and self.peer.is_open else {}
-        if (znode := nodes.get(path.encode())) is not None:
+        if (znode := self._znodes.get(path.encode())) is not None:
             return znode.data or b""
-        return b"" if _CLUSTER_ID.encode() in nodes else self._settings.first_znodes.get(path, "").encode()
+        return b"" if _CLUSTER_ID.encode() in self._znodes else self._settings.first_znodes.get(path, "").encode()
 
     def _is_too_early(self, hello: Hello) -> bool:
         """A broker may connect while the controllers still import the users and ACLs of a takeover."""
@@ -197,10 +214,35 @@ class Member:
 
     def _cluster_id(self) -> str | None:
         # Only a serving member knows that the znode is committed.
-        is_serving = self.peer is not None and self.peer.server is not None
-        if self._dialer.cluster_id is None and is_serving and (data := self._read(_CLUSTER_ID)):
+        if self._dialer.cluster_id is None and self._is_serving and (data := self._read(_CLUSTER_ID)):
             self._dialer.cluster_id = json.loads(data)["id"]
         return self._dialer.cluster_id
+
+    def _created_ms(self) -> int | None:
+        # A broker makes itself known after it has read the id, so that proves a commit too.
+        znode = self._znodes.get(_CLUSTER_ID.encode())
+        if znode is None or not (self._is_serving or _KNOWN_BROKERS in self._znodes):
+            return None
+        _, _, ctime, *_ = STAT.unpack(znode.body[-STAT.size :])
+        return int(ctime)
+
+    def _check_cluster(self, hello: Hello) -> None:
+        """Start scripts give emptied controllers the old cluster id. The nodes that remain must not follow them."""
+        own_id, own_ms = self._cluster_id(), self._created_ms()
+        if None not in (own_id, hello.cluster_id) and own_id != hello.cluster_id:
+            raise RefusedError(
+                f"the controller belongs to cluster {own_id}, and the other node to {hello.cluster_id}; check"
+                " the addresses of the controllers and the directories of both"
+            )
+        if hello.created_ms in (None, own_ms):
+            return
+        if own_ms is not None:
+            raise RefusedError(
+                f"two clusters have the id {own_id}, because controllers have begun again with empty directories. Stop"
+                " all controllers, and give them a copy of __cluster_metadata-1 from one that has kept its disk"
+            )
+        if hello.channel is Channel.CLIENT:
+            raise ConnectionRefusedError("the controller does not have the metadata of the cluster")
 
 
 def _server_config(settings: MemberSettings) -> ServerConfig:

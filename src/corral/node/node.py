@@ -50,7 +50,7 @@ class Node(Services):
     async def start(self) -> None:
         """Return once the node serves. Raises StorageError, OSError, ConfigError, AuthFailedError, MembershipError."""
         self._storage = open_storage(self.config, self.settings, self._host.filesystem, accepts_loss=self._accepts_loss)
-        self.quorum = self._quorum = QuorumClient(self.config, self._storage.cluster_id, self._host)
+        self.quorum = self._quorum = QuorumClient.of_node(self.config, self._storage.cluster_id, self._host)
         if self._storage.member is not None:
             self.member = self._make_member(self._storage.member)
             await self.member.start()
@@ -125,9 +125,9 @@ class Node(Services):
             except client.ConnectionLoss as error:
                 log.warning("node %d waits for a majority of the controllers: %s", node.node_id, error)
         self._tasks.append(asyncio.create_task(quorum.follow_voters()))
-        quorum.dialer.cluster_id = await join_cluster(quorum, self._storage, self._host)
+        await join_cluster(quorum, self._storage, self._host)
         if node.is_controller:
-            self._tasks.append(asyncio.create_task(quorum.register_voter()))
+            self._tasks.append(asyncio.create_task(quorum.register_voter(node)))
         return self._client
 
     async def _start(self) -> None:

@@ -13,11 +13,13 @@ from corral.kafka.server.quorum import QuorumError, QuorumState
 from corral.node.dialing import Dialer
 from corral.node.voters import server_line, voters_in
 from corral.system.net.preamble import RefusedError
+from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from corral.kafka.server.config import BrokerConfig
+    from corral.kafka.server.config.node import NodeSettings
     from corral.node.status import MemberStatus
     from corral.system.host import Machine
     from corral.system.net.address import Address
@@ -38,19 +40,28 @@ class _Client(client.Client):
 class QuorumClient:
     """See :class:`corral.kafka.server.quorum.Quorum`."""
 
-    def __init__(self, config: BrokerConfig, cluster_id: str | None, machine: Machine) -> None:
-        """Raises ConfigError."""
-        assert config.node is not None
-        self._node = node = config.node
-        self._session_s = config.zookeeper.zookeeper_session_timeout_ms / 1000
-        self._machine = machine
-        self.dialer = Dialer(node, cluster_id, machine, node.node_id)
-        self.listener = node.listeners[0].name
+    def __init__(
+        self, dialer: Dialer, listener: str, controllers: Iterable[Address], session_s: float, machine: Machine
+    ) -> None:
+        self.dialer = dialer
+        self.listener = listener
         self.zookeeper: _Client
         """Set by :meth:`connect`."""
+        self._session_s = session_s
+        self._machine = machine
+        self._limited_log = RateLimitedLog(machine.clock, log)
         self._has_connected = False
-        own = (node.own_address,) if node.is_controller else ()
-        self._configured = self._addresses = tuple(dict.fromkeys((*node.controllers, *own)))
+        self._configured = self._addresses = tuple(dict.fromkeys(controllers))
+
+    @classmethod
+    def of_node(cls, config: BrokerConfig, cluster_id: str | None, machine: Machine) -> QuorumClient:
+        """With the addresses and the identity in a node's file. Raises ConfigError."""
+        node = config.node
+        assert node is not None
+        controllers = (*node.controllers, *([node.own_address] if node.is_controller else ()))
+        session_s = config.zookeeper.zookeeper_session_timeout_ms / 1000
+        dialer = Dialer(node, cluster_id, machine, node.node_id)
+        return cls(dialer, node.listeners[0].name, controllers, session_s, machine)
 
     def make_client(self, timeout_s: float, *, heartbeat: bool = True) -> _Client:
         """A client of the controllers; not started."""
@@ -75,6 +86,7 @@ class QuorumClient:
         except RefusedError as error:
             if not self._has_connected:
                 raise
+            self._limited_log.warn(f"{host} {error}", "the controller at %s refuses this node: %s", host, error)
             # A refusal closes a client without a session for good. A running broker must try the other controllers.
             raise ConnectionAbortedError(str(error)) from None
 
@@ -93,9 +105,8 @@ class QuorumClient:
             self.zookeeper.use_servers(self._addresses)
             await changed.wait()
 
-    async def register_voter(self) -> None:
+    async def register_voter(self, node: NodeSettings) -> None:
         """Publish this controller's address if it has changed. With auto-join, become a voter (KIP-853)."""
-        node = self._node
         while True:
             try:
                 leader = await self._leader()

@@ -30,6 +30,8 @@ class MemberStatus(NamedTuple):
     last_zxid: int = 0
     learners: Mapping[int, int] = {}
     """On the leader, the last zxid that each connected controller has acknowledged."""
+    has_cluster_acls: bool = False
+    """Whether ``allow.everyone.if.no.acl.found`` does not open the controller listeners."""
 
     def quorum_state(self) -> QuorumState:
         """Call it only on the status of the leader."""

@@ -15,6 +15,6 @@ if TYPE_CHECKING:
 def metadata_client(config: BrokerConfig, connect_timeout_s: float = 15.0) -> client.Client:
     """A client of the coordination service, or of the controllers, for ``async with``. Raises ConfigError."""
     if config.node is not None:
-        return QuorumClient(config, None, Machine()).make_client(connect_timeout_s)
+        return QuorumClient.of_node(config, None, Machine()).make_client(connect_timeout_s)
     properties = config.zookeeper_client.properties(config.texts)
     return client.connect(config.zookeeper.zookeeper_connect, connect_timeout=connect_timeout_s, properties=properties)

@@ -72,7 +72,7 @@ def test_entities_have_kafkas_paths_and_parents_come_first():
         (acl("x", operation=15), "two-phase commit"),
         (acl("x/", pattern_type=4), "not valid for a znode"),
         (quota(5, user="<default>"), "reserved"),
-        (r.FeatureLevelRecord(name="metadata.version", feature_level=34), "newer than Kafka 4.4"),
+        (r.FeatureLevelRecord(name="share.version", feature_level=3), "newer than Kafka 4.4"),
     ],
 )
 def test_omissions_are_named(record, text):
@@ -96,3 +96,17 @@ def test_omissions_are_named(record, text):
 )
 def test_what_must_not_be_dropped_is_refused(record, text):
     assert [text in line for line in converted(*topic("t"), record).blockers] == [True]
+
+
+@pytest.mark.parametrize(
+    ("metadata_version", "kept"),
+    [
+        (21, None),
+        (27, {"group.version": "0"}),
+        (30, {"group.version": "0", "share.version": "1", "streams.version": "0"}),
+    ],
+)
+def test_levels_of_released_features_stay(metadata_version, kept):
+    levels = {"metadata.version": metadata_version, "share.version": 1, "transaction.version": 2}
+    result = converted(*(r.FeatureLevelRecord(name=name, feature_level=level) for name, level in levels.items()))
+    assert json.loads(result.znodes.get("/config/features/<default>", "{}")).get("config") == kept

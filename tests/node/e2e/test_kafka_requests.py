@@ -9,7 +9,13 @@ import pytest
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import quorum
-from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, DescribeClusterRequest, MetadataRequest
+from corral.kafka.protocol.messages.cluster import (
+    ApiVersionsRequest,
+    DescribeClusterRequest,
+    FeatureUpdateKey,
+    MetadataRequest,
+    UpdateFeaturesRequest,
+)
 from corral.kafka.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from corral.system.net.address import parse_address
 from corral.system.net.preamble import FRAME_HEAD, MAGIC, Frame
@@ -18,6 +24,7 @@ from tests.support.nodes import AUTHORIZER, Nodes, jaas
 from tests.support.waiting import LIMIT_S, until
 
 CONTROLLERS = DescribeClusterRequest(endpoint_type=2)
+DISABLE = UpdateFeaturesRequest(feature_updates=[FeatureUpdateKey(feature="share.version", upgrade_type=2)])
 QUORUM = quorum.DescribeQuorumRequest(
     topics=[
         quorum.DescribeQuorumRequestTopic(
@@ -47,7 +54,7 @@ def test_controllers_describe_their_quorum_and_brokers_are_unregistered_once(tmp
                 assert "(used by Corral" in (nodes.data(node_id) / "meta.properties").read_text()
                 async with await connect(nodes.controllers[node_id]) as tool:
                     versions = await tool.ask(ApiVersionsRequest(), 0)
-                    assert {each.api_key for each in versions.api_keys} == {17, 18, 36, 55, 60}
+                    assert {each.api_key for each in versions.api_keys} == {17, 18, 36, 55, 57, 60, 80, 81}
                     cluster = await tool.ask(CONTROLLERS, 1)
                     assert cluster.cluster_id == nodes.running[3].broker.member.cluster_id
                     assert [f"{each.host}:{each.port}" for each in cluster.brokers] == [*nodes.controllers.values()][:2]
@@ -59,6 +66,15 @@ def test_controllers_describe_their_quorum_and_brokers_are_unregistered_once(tmp
                     mistaken = await tool.ask(DescribeClusterRequest(), 1)
                     assert mistaken.error_code == ErrorCode.MISMATCHED_ENDPOINT_TYPE
                     assert await is_closed_after(tool, MetadataRequest(), 1)
+
+            # A level that a controller has stored is in force on the brokers.
+            async with await connect(nodes.controllers[1]) as tool:
+                assert (await tool.ask(DISABLE, 2)).error_code == 0
+                assert (
+                    "are static"
+                    in (await tool.ask(quorum.RemoveRaftVoterRequest(cluster_id=None, voter_id=2), 0)).error_message
+                )
+            await until(lambda: not nodes.running[3].broker.member.peers.levels["share.version"])
 
             await nodes.stop(4)
             await until(lambda: not nodes.running[3].broker.metadata.is_alive(4))
@@ -101,6 +117,7 @@ def test_tools_are_authenticated_and_authorized(tmp_path: Path, caplog: pytest.L
                     else:
                         assert (await tool.ask(CONTROLLERS, 1)).error_code == code
                         assert (await tool.ask(QUORUM, 2)).error_code == code
+                        assert (await tool.ask(DISABLE, 2)).error_code == code
 
             async with await connect(address) as stranger:
                 nested = b"[" * 200_000

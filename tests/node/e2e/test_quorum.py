@@ -13,6 +13,7 @@ from corral import client
 from corral.cli.main import corral
 from corral.kafka.controller.member import IdentityError
 from corral.kafka.log.dirs.directory import QUORUM_DATA
+from corral.kafka.protocol.messages import quorum
 from corral.kafka.server.quorum import QuorumError
 from corral.node.dialing import Dialer
 from corral.node.formatting import format_node
@@ -119,7 +120,13 @@ def test_dynamic_voters_grow_shrink_and_restart(tmp_path: Path) -> None:
             assert (state.leader_id, len(state.observers), broker.member.cluster_id) == (1, 1, "one")
             with pytest.raises(QuorumError, match="start it first"):
                 await broker.quorum.add_voter(9, parse_address(nodes.controllers[3]))
-            await broker.quorum.add_voter(3, parse_address(nodes.controllers[3]))
+            host, port = parse_address(nodes.controllers[3])
+            listener = quorum.QuorumListener(name="CONTROLLER", host=host, port=port)
+            async with await KafkaConnection.connect(parse_address(nodes.controllers[1]).port) as tool:
+                added = await tool.ask(
+                    quorum.AddRaftVoterRequest(cluster_id="one", voter_id=3, listeners=[listener]), 0
+                )
+                assert (added.error_code, added.error_message) == (0, None)
             await until(lambda: voters(nodes, 2) == voters(nodes, 3) == {1, 2, 3})
 
             # A start script formats the new disk of the first voter again.
@@ -158,7 +165,31 @@ def test_a_killed_node_starts_with_another_address(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_broker_refuses_controllers_that_have_lost_the_metadata(tmp_path: Path) -> None:
+def test_a_survivor_does_not_follow_a_second_cluster(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+            for node_id in (1, 2, 3):
+                nodes.write(node_id, nodes.voters(1, 2, 3), "cluster.id=same")
+            await nodes.start(1, 2, 3)
+            await put(nodes, 3, "/brokers/known/7")
+            await nodes.stop(3)
+            for node_id in (1, 2):
+                await nodes.lose_disk(node_id)
+            # After a restart the new cluster has the higher epoch, so its leader could overwrite the survivor.
+            for _ in range(2):
+                await nodes.stop(*nodes.running)
+                await nodes.start(1, 2)
+            await nodes.start(3, waits=False)
+            await until(lambda: f"at {nodes.controllers[1]}: two clusters have the id same" in caplog.text)
+            assert nodes.running[3].peer.leader is None
+            assert has(nodes, 3, "/brokers/known/7")
+
+    asyncio.run(scenario())
+
+
+def test_a_broker_refuses_controllers_that_have_lost_the_metadata(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     async def scenario() -> None:
         async with Nodes(tmp_path, (1, 2)) as nodes:
             nodes.write(1, nodes.voters(1), "cluster.id=same")
@@ -167,9 +198,13 @@ def test_a_broker_refuses_controllers_that_have_lost_the_metadata(tmp_path: Path
             async with await KafkaConnection.open(nodes.running[2]) as producer:
                 await producer.create_topic("t")
                 await until((nodes.data(2) / "t-0").exists)
-            await nodes.stop(2)
             await nodes.lose_disk(1)
             await nodes.start(1)
+            await until(lambda: "refuses this node: two clusters have the id same" in caplog.text)
+            assert not has(nodes, 1, "/brokers")
+            killed = nodes.running.pop(2)
+            killed.crash()
+            await killed._ending
             with pytest.raises(IdentityError, match="have never seen broker 2"):
                 await nodes.start(2)
             await nodes.stop(2)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from corral import client
+from corral.kafka.security.acl_store import encode_entries, znode_path
 from corral.kafka.security.acls import CLUSTER_NAME, Entry, Operation, Pattern, Permission, ResourceType
 from corral.node.dialing import Dialer
 from corral.node.formatting import format_node
@@ -17,7 +18,7 @@ from corral.system.net.address import parse_address
 from corral.system.net.preamble import Channel, RefusedError
 from tests.support.certificates import stranger, write_pem, write_trust
 from tests.support.nodes import AUTHORIZER, MODULES, Nodes, jaas
-from tests.support.waiting import LIMIT_S
+from tests.support.waiting import LIMIT_S, until
 
 
 async def read_id(address: str, properties: dict[str, str]) -> bytes:
@@ -76,6 +77,37 @@ def test_sasl_and_cluster_action(tmp_path: Path, mechanism: str) -> None:
                 await zookeeper.sync("/")
             assert b"one" in await read_id(address, login("alice", "wonder"))
             await nodes.stop(3)
+
+    asyncio.run(scenario())
+
+
+def test_an_emptied_controller_does_not_take_its_lack_of_acls_for_none(tmp_path: Path) -> None:
+    users = 'user_node="secret" user_alice="wonder"'
+    lines = (
+        "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT",
+        "sasl.mechanism.controller.protocol=PLAIN\nsasl.enabled.mechanisms=PLAIN",
+        f"listener.name.controller.plain.sasl.jaas.config={jaas('PLAIN', 'node', 'secret', users)}",
+        f"{AUTHORIZER}\nsuper.users=User:node\nallow.everyone.if.no.acl.found=true",
+    )
+
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+            for node_id in (1, 2):
+                nodes.write(node_id, nodes.voters(1, 2), *lines)
+            login = f"listener.name.controller.plain.sasl.jaas.config={jaas('PLAIN', 'alice', 'wonder')}"
+            nodes.write(3, nodes.voters(1, 2), lines[0] + ",PLAINTEXT:PLAINTEXT", lines[1], login, roles="broker")
+            alice, address = Dialer(nodes.config(3).node, None, Machine()), parse_address(nodes.controllers[1])
+            await nodes.start(1, 2)
+            assert await alice.status(address) is not None
+            path = znode_path(Pattern(ResourceType.CLUSTER, CLUSTER_NAME))
+            async with metadata_client(nodes.config(2)) as zookeeper:
+                await zookeeper.ensure(path)
+                await zookeeper.set(path, encode_entries([Entry("User:bob", "*", Operation.ALTER, Permission.ALLOW)]))
+            await nodes.lose_disk(1)
+            await nodes.start(1, waits=False)
+            await until(lambda: (member := nodes.running[1].member) and member._discovery.has_cluster_acls)
+            with pytest.raises(RefusedError, match="User:alice lacks ClusterAction"):
+                await alice.open(address, Channel.STATUS, LIMIT_S)
 
     asyncio.run(scenario())
 

@@ -19,6 +19,7 @@ from corral.kafka.controller.term import Send
 from corral.kafka.controller.topics import Topics
 from corral.kafka.metadata.cache import MetadataCache
 from corral.kafka.metadata.entity_configs import EntityConfigs
+from corral.kafka.metadata.features import FeatureLevels
 from corral.kafka.metadata.internal_topics import InternalTopicSettings
 from corral.kafka.metadata.peer_features import NEW_TRANSACTIONS, PeerFeatures
 from corral.kafka.metadata.registration import (
@@ -56,8 +57,8 @@ class ClusterMember:
         self.broker_id = -1
         self.cluster_id = ""
         self.metadata = MetadataCache()
-        self.peers = PeerFeatures(zookeeper, self.metadata)
         self.entity_configs = EntityConfigs(zookeeper, clock)
+        self.peers = PeerFeatures(zookeeper, self.metadata, FeatureLevels(self.entity_configs))
         self.topic_configs: TopicConfigs
         """Set by :meth:`prepare`."""
         self.controller: Controller

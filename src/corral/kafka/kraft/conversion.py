@@ -15,7 +15,7 @@ from corral.kafka.groups.config import GroupConfig
 from corral.kafka.groups.settings import GROUP_KEYS, check_group_setting
 from corral.kafka.kraft.image import TOPIC_RESOURCE
 from corral.kafka.log.config import TOPIC_KEYS, LogConfig
-from corral.kafka.metadata import znodes
+from corral.kafka.metadata import features, znodes
 from corral.kafka.metadata.producer_ids import BLOCK_SIZE
 from corral.kafka.protocol.limits import TOPIC_PARTITIONS_MAX, ZNODE_BYTES_MAX
 from corral.kafka.quotas.entities import QuotaChange, QuotaError, apply_changes, entity_path
@@ -40,16 +40,6 @@ _MIGRATING: Final = (1, 2)
 """The states of KIP-866 in which brokers still depend on ZooKeeper."""
 _TWO_PHASE_COMMIT: Final = 15
 _TIERING_KEYS: Final = ("remote.", "local.retention.")
-_KNOWN_LEVELS: Final = {
-    "metadata.version": 33,
-    "kraft.version": 1,
-    "group.version": 1,
-    "transaction.version": 2,
-    "eligible.leader.replicas.version": 1,
-    "share.version": 2,
-    "streams.version": 1,
-}
-"""The highest feature levels of Kafka 4.4."""
 
 
 @dataclass(slots=True)
@@ -85,9 +75,7 @@ def convert(image: MetadataImage) -> Conversion:
     result = Conversion()
     if image.migration_state in _MIGRATING:
         result.blockers.append("the migration from ZooKeeper to KRaft is not finalized; finalize or revert it")
-    for name, level in image.features.items():
-        if level > _KNOWN_LEVELS.get(name, 0):
-            result.omissions.append(f"whatever {name}={level} has changed: this level is newer than Kafka 4.4")
+    _add_features(result, image.features)
     for topic_id, topic in image.topics.items():
         _add_topic(result, topic_id, topic, image.configs.get((TOPIC_RESOURCE, topic.name), {}))
     for entity, config in (_resource_configs(result, image) | _client_configs(result, image)).items():
@@ -111,6 +99,24 @@ def convert(image: MetadataImage) -> Conversion:
         block = znodes.ProducerIdBlock(image.producer_ids.broker_id, max(end - BLOCK_SIZE, 0), end - 1)
         result.add(znodes.PRODUCER_ID_BLOCK, block.encode())
     return result
+
+
+def _add_features(result: Conversion, levels: Mapping[str, int]) -> None:
+    """A feature that Kafka had not released yet gets its default, because settings could turn it on there."""
+    for name, level in levels.items():
+        if level > (features.FEATURES[name].maximum if name in features.FEATURES else 0):
+            result.omissions.append(f"whatever {name}={level} has changed: this level is newer than Kafka 4.4")
+    lower = {
+        name: str(level)
+        for name, feature in features.FEATURES.items()
+        if not feature.why_fixed
+        and levels.get(features.METADATA_VERSION, 0) >= feature.released_in
+        and (level := levels.get(name, 0)) < feature.maximum
+    }
+    if lower:
+        result.add(znodes.config_path(features.ENTITY), znodes.encode_config(lower))
+        shown = ", ".join(map("=".join, lower.items()))
+        result.notes.append(f"these feature levels stay until `kafka-features.sh upgrade` raises them: {shown}")
 
 
 def _path_problem(path: str) -> str | None:

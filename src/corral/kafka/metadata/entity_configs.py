@@ -38,7 +38,7 @@ CHANGE_LIFETIME_MS: Final = 15 * 60 * 1000
 
 _RETRY_S: Final = 1.0
 
-ENTITY_KINDS: Final = ("brokers", "topics", "clients", "users", "ips", "groups")
+ENTITY_KINDS: Final = ("brokers", "topics", "clients", "users", "ips", "groups", "features")
 
 Listener = Callable[[str, Mapping[str, str]], object]
 
@@ -157,7 +157,7 @@ class EntityConfigs:
         try:
             names = await self._zookeeper.get_children(f"{CONFIG}/{kind}")
         except NoNodeError:
-            # Apache's brokers do not create the one for groups, which is made with the first setting of a group.
+            # Apache's brokers do not create those for groups and features. They are made with the first setting.
             return []
         entities = [f"{kind}/{name}" for name in names]
         if kind == "users":

@@ -13,11 +13,12 @@ from weakref import WeakSet
 
 from corral.client import Client, ClientClosedError, KeeperError
 from corral.kafka.metadata.cache import MetadataCache
+from corral.kafka.metadata.features import TRANSACTION_VERSION, FeatureLevels
 from corral.kafka.metadata.znodes import Registration, ZnodeDataError, broker_path
 
 log: Final = logging.getLogger(__name__)
 
-NEW_TRANSACTIONS: Final = ("transaction.version", 1, 2)
+NEW_TRANSACTIONS: Final = (TRANSACTION_VERSION, 1, 2)
 """What a broker says in its registration, with the lowest and the highest level."""
 
 
@@ -30,7 +31,9 @@ class Connection(Protocol):
 class PeerFeatures:
     """Looks into the registrations of the brokers whenever others run."""
 
-    def __init__(self, zookeeper: Client, metadata: MetadataCache) -> None:
+    def __init__(self, zookeeper: Client, metadata: MetadataCache, levels: FeatureLevels) -> None:
+        self.levels = levels
+        """What the operator has turned on."""
         self.have_new_transactions = False
         """Whether every broker that runs has :data:`NEW_TRANSACTIONS`."""
         self.epoch = 0

@@ -18,6 +18,7 @@ from corral.kafka.groups.settings import COPY_DEAD_LETTERS, DEAD_LETTER_TOPIC
 from corral.kafka.groups.share.dead_letters import DeadLetter, DeadLetterBatch, build_dead_letters, read_originals
 from corral.kafka.log.config import TAKES_DEAD_LETTERS
 from corral.kafka.log.errors import OffsetOutOfRangeError
+from corral.kafka.metadata.features import SHARE_VERSION
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
@@ -33,12 +34,15 @@ if TYPE_CHECKING:
     from corral.kafka.groups.settings import GroupSettings
     from corral.kafka.groups.share.reader import ShareReader
     from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.features import FeatureLevels
     from corral.kafka.metadata.topic_configs import TopicConfigs
     from corral.system.host import Machine
     from corral.system.repeated_warnings import RateLimitedLog
 
 log = logging.getLogger(__name__)
 
+_LEVEL: Final = 2
+"""Below this ``share.version``, records are archived without a dead letter."""
 _LETTERS_AT_ONCE: Final = 500
 _PRODUCE_TIMEOUT_MS: Final = 10_000
 
@@ -67,7 +71,7 @@ class DeadLetters:
         for link in self._leaders.values():
             link.close()
 
-    async def write(self, reader: ShareReader) -> None:
+    async def write(self, reader: ShareReader, levels: FeatureLevels) -> None:
         """Write the ARCHIVING records of a reader, until it has none or is closed.
 
         Apache Kafka archives a record whose dead letter cannot be written. Here it waits, because a dead letter topic
@@ -76,7 +80,7 @@ class DeadLetters:
         backoff = Backoff(0.05, 2.0)
         group_id = reader.key.group_id
         while reader.is_open and (letters := _letters_of(reader)):
-            topic = self.settings.text(group_id, DEAD_LETTER_TOPIC)
+            topic = self.settings.text(group_id, DEAD_LETTER_TOPIC) if levels[SHARE_VERSION] >= _LEVEL else ""
             try:
                 count = await self._write(reader, topic, letters) if topic else len(letters)
             except _NotWrittenError as reason:

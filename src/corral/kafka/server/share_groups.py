@@ -11,6 +11,7 @@ from corral.client import ClientClosedError, KeeperError
 from corral.kafka.groups.share.reader import ShareReader, ShareReaders
 from corral.kafka.groups.share.sessions import ShareSession, ShareSessions
 from corral.kafka.groups.share.state import ShareKey, ShareStates
+from corral.kafka.metadata.features import FeatureLevels
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
@@ -108,7 +109,7 @@ class ShareGroups:
 
     def _write_dead_letters(self, reader: ShareReader, done: Callable[[], None]) -> None:
         async def write() -> None:
-            await self._dead_letters.write(reader)
+            await self._dead_letters.write(reader, FeatureLevels(self._entity_configs))
             done()
 
         self._spawn(write())

@@ -29,7 +29,7 @@ async def check_controllers(config: BrokerConfig) -> list[Finding]:
                 )
             )
     try:
-        state = await QuorumClient(config, None, Machine()).describe()
+        state = await QuorumClient.of_node(config, None, Machine()).describe()
     except QuorumError as problem:
         text = f"{problem}, or it refuses this node; asked were {config.zookeeper.zookeeper_connect}"
         remedy = "start a majority of the controllers, and read their logs"

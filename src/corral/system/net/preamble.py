@@ -54,6 +54,8 @@ class Hello(NamedTuple):
     mechanism: str | None = None
     node_id: int | None = None
     """What the client says of itself. It proves nothing."""
+    created_ms: int | None = None
+    """When the client's cluster got its id. It differs if empty controllers have begun again with the same id."""
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict()).encode()
@@ -67,7 +69,7 @@ class Hello(NamedTuple):
             fields = None
         match fields:
             case {"channel": str(channel), "cluster_id": str() | None as cluster, "mechanism": str() | None as name}:
-                return cls(Channel(channel), cluster, name, fields.get("node_id"))
+                return cls(Channel(channel), cluster, name, fields.get("node_id"), fields.get("created_ms"))
         raise ValueError("the first frame is not a HELLO")
 
 

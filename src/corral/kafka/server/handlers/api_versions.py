@@ -6,26 +6,35 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.metadata.peer_features import NEW_TRANSACTIONS
+from corral.kafka.metadata.features import EPOCH, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.cluster import (
-    ApiVersionsRequest,
-    ApiVersionsResponse,
-    UpdatableFeatureResult,
-    UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
-)
-from corral.kafka.server.features import FEATURES, list_versions
+from corral.kafka.protocol.messages import consumer_groups, share_groups, streams_groups
+from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest
+from corral.kafka.server.features import list_versions, update_features
+from corral.kafka.server.requests.refusals import refuse_all, refuse_undecoded
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Awaitable, Mapping
 
     from corral.kafka.metadata.peer_features import PeerFeatures
-    from corral.kafka.server.requests.request import Request
+    from corral.kafka.protocol.schema import Message
+    from corral.kafka.server.requests.request import Handler, Request
 
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 _NAMES_SOFTWARE_SINCE: Final = 3
-_ONE_RESULT_SINCE: Final = 2
+_NEEDED_FEATURES: Final[Mapping[type[Message], str]] = {
+    consumer_groups.ConsumerGroupHeartbeatRequest: GROUP_VERSION,
+    consumer_groups.ConsumerGroupDescribeRequest: GROUP_VERSION,
+    streams_groups.StreamsGroupHeartbeatRequest: STREAMS_VERSION,
+    streams_groups.StreamsGroupDescribeRequest: STREAMS_VERSION,
+    share_groups.ShareGroupHeartbeatRequest: SHARE_VERSION,
+    share_groups.ShareGroupDescribeRequest: SHARE_VERSION,
+    share_groups.ShareFetchRequest: SHARE_VERSION,
+    share_groups.ShareAcknowledgeRequest: SHARE_VERSION,
+    share_groups.DescribeShareGroupOffsetsRequest: SHARE_VERSION,
+    share_groups.AlterShareGroupOffsetsRequest: SHARE_VERSION,
+    share_groups.DeleteShareGroupOffsetsRequest: SHARE_VERSION,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +45,7 @@ class ApiVersionsHandlers:
     node_id: int
     peers: PeerFeatures
     versions: Mapping[int, range]
-    _encoded: dict[int, tuple[tuple[int, bool], bytes]] = field(default_factory=dict, init=False)
+    _encoded: dict[int, tuple[tuple[int, int, bool], bytes]] = field(default_factory=dict, init=False)
     """Responses to ApiVersions by version: each connection begins with this request."""
 
     def api_versions(self, request: Request) -> None:
@@ -59,35 +68,33 @@ class ApiVersionsHandlers:
                 request.reply(ApiVersionsResponse(error_code=code))
                 return
         peers, encoded = self.peers, self._encoded
-        state = peers.epoch, peers.have_new_transactions
+        state = peers.epoch, peers.levels[EPOCH], peers.have_new_transactions
         known = encoded.get(request.version)
         if known is None or known[0] != state:
             known = encoded[request.version] = state, bytes(self._response(request.version).encode(request.version))
         request.reply(known[1])
 
     def _response(self, version: int) -> ApiVersionsResponse:
-        pending = () if self.peers.have_new_transactions else (NEW_TRANSACTIONS[0],)
-        return list_versions(self.versions, version, self.peers.epoch, pending)
+        pending = () if self.peers.have_new_transactions else (TRANSACTION_VERSION,)
+        return list_versions(self.versions, version, self.peers.levels.stored, self.peers.epoch, pending)
 
-    def update_features(self, request: Request) -> None:
-        """Accept the levels that are in force, and refuse others."""
-        message = request.message
-        assert isinstance(message, UpdateFeaturesRequest)
-        levels = {each.name: each.level for each in FEATURES}
-        results = []
-        for wanted in message.feature_updates:
-            result = UpdatableFeatureResult(feature=wanted.feature, error_message=None)
-            results.append(result)
-            level = levels.get(wanted.feature)
-            if wanted.max_version_level != level:
-                reason = "Corral does not have this feature." if level is None else f"Its level is fixed at {level}."
-                result.error_code = ErrorCode.INVALID_UPDATE_VERSION
-                result.error_message = (
-                    f"Invalid update version {wanted.max_version_level} for feature {wanted.feature}. {reason}"
-                )
-        failed = next((each for each in results if each.error_code), None)
-        if request.version >= _ONE_RESULT_SINCE and failed is not None:
-            response = UpdateFeaturesResponse(error_code=failed.error_code, error_message=failed.error_message)
-        else:
-            response = UpdateFeaturesResponse(error_message=None, results=results)
-        request.reply(response)
+    async def update_features(self, request: Request) -> None:
+        """Change levels for the whole cluster."""
+        assert isinstance(request.message, UpdateFeaturesRequest)
+        request.reply(await update_features(self.peers.levels, request.message))
+
+    def guard(self, kind: type[Message], handler: Handler) -> Handler:
+        """``handler``, which refuses requests while the feature that they need has level 0."""
+        feature, levels = _NEEDED_FEATURES.get(kind), self.peers.levels
+        if feature is None:
+            return handler
+
+        def handle(request: Request) -> Awaitable[None] | None:
+            if levels[feature]:
+                return handler(request)
+            code, text = ErrorCode.UNSUPPORTED_VERSION, f"{feature} is 0; kafka-features.sh upgrade turns it on."
+            response = refuse_undecoded(request.api_key, request.version, code, text)
+            request.reply(response or refuse_all(request.message, request.version, code))
+            return None
+
+        return handle

@@ -74,8 +74,8 @@ HANDLERS: Final[Mapping[type, Mapping[type[Message], Callable[[Any, Request], Aw
     },
     QuorumHandlers: {
         quorum.DescribeQuorumRequest: QuorumHandlers.describe,
-        quorum.AddRaftVoterRequest: QuorumHandlers.add_voter,
-        quorum.RemoveRaftVoterRequest: QuorumHandlers.remove_voter,
+        quorum.AddRaftVoterRequest: QuorumHandlers.change_voters,
+        quorum.RemoveRaftVoterRequest: QuorumHandlers.change_voters,
         quorum.UnregisterBrokerRequest: QuorumHandlers.unregister_broker,
         quorum.UnregisterControllerRequest: QuorumHandlers.unregister_controller,
     },
@@ -200,9 +200,10 @@ VERSIONS: Final[Mapping[int, range]] = {
 
 def bind_handlers(*families: object) -> dict[int, Handler]:
     """The handlers by API key, given one instance of each family. Raises KeyError if a family is missing."""
-    instances = {type(family): family for family in families}
+    instances: dict[type, Any] = {type(family): family for family in families}
+    features: ApiVersionsHandlers = instances[ApiVersionsHandlers]
     return {
-        request.API_KEY: MethodType(method, instances[family])
+        request.API_KEY: features.guard(request, MethodType(method, instances[family]))
         for family, methods in HANDLERS.items()
         for request, method in methods.items()
     }

@@ -12,7 +12,7 @@ from corral.kafka.admin.groups import Group as ListedGroup
 from corral.kafka.admin.groups import GroupType, describe_group, list_groups
 from corral.kafka.client.errors import ClientError, UnsupportedError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.partitions import PartitionKey, TopicPartition
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import MoveClient, with_client
 from corral.move.errors import MoveError
 
@@ -32,9 +32,9 @@ class Group:
     name: str
     kind: str
     """classic, consumer, streams or share."""
-    offsets: Mapping[PartitionKey, int]
+    offsets: Mapping[TopicPartition, int]
     """Committed offsets; the start offsets of a share group."""
-    metadata: Mapping[PartitionKey, str] = field(default_factory=dict)
+    metadata: Mapping[TopicPartition, str] = field(default_factory=dict)
     """What consumers have committed together with an offset."""
     settings: Mapping[str, str] = field(default_factory=dict)
     has_members: bool = False
@@ -91,15 +91,12 @@ async def read_settings(client: MoveClient, name: str) -> dict[str, str]:
     return {key: entry.value or "" for entries in values.values() for key, entry in entries.items() if entry.is_own}
 
 
-def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[PartitionKey, int]) -> None:
+def commit(endpoint: ClientProperties, group: Group, offsets: Mapping[TopicPartition, int]) -> None:
     """Store offsets for a group without members, with their metadata and the group's settings.
 
     A consumer or streams group gets its kind when its first member joins. Raises ClientError, MoveError.
     """
-    rows = {
-        TopicPartition(*partition): GroupOffset(offset, group.metadata.get(partition, ""))
-        for partition, offset in offsets.items()
-    }
+    rows = {partition: GroupOffset(offset, group.metadata.get(partition, "")) for partition, offset in offsets.items()}
     action = f"cannot store the offsets of {group.name}"
 
     async def store(client: MoveClient) -> None:

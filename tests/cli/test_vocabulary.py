@@ -124,7 +124,10 @@ def test_whatever_names_a_cluster_does_so_everywhere(tmp_path, monkeypatch):
     as_brokers, as_servers = ClusterName("broker"), ClusterName("server")
     assert (as_brokers("shop"), as_brokers(str(first))) == (brokers, brokers.split(",")[0])
     assert as_servers("shop") == as_servers(str(first)) == zookeeper
-    assert ClusterName("server", "broker", has_label=True)("a=shop") == f"a={zookeeper}"
+    for_console = ClusterName("server", "broker", with_controllers=False)
+    nodes = run("cluster", "init", "nodes", "--kraft").stdout.split()[-1]
+    assert (for_console("shop"), for_console("nodes")) == (zookeeper, nodes)
+    assert set(as_servers("nodes").split(",")).isdisjoint(nodes.split(","))
     (tmp_path / "kafka").mkdir()
     assert as_brokers("kafka") == "kafka"
     assert "./kafka names no broker" in run("topic", "list", "-b", "./kafka").stderr

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from corral.cli.servers.foreground import LEVELS, log_to_stderr
+from corral.cli.vocabulary import ClusterName
 from corral.system import program
 from corral.system.http.users import Role, make_user
 from corral.system.net.urls import parse_url
@@ -110,9 +111,11 @@ def console(
 
     log_to_stderr(log_level)
     addresses: dict[str, list[str]] = {}
+    # The controllers of secured nodes admit no client that has only the settings for brokers.
+    resolve = ClusterName("server", "broker", with_controllers=bool(client_configurations or not properties))
     for text in clusters or ("127.0.0.1:2181",):
         name, is_named, where = text.partition("=")
-        addresses.setdefault(name if is_named else text, []).append(_checked(where if is_named else text))
+        addresses.setdefault(name if is_named else text, []).append(_checked(resolve(where if is_named else text)))
     try:
         of_services = _files(client_configurations, addresses, "--client-configuration")
         for path in of_services.values():

@@ -24,28 +24,27 @@ class ClusterName(click.ParamType[str]):
 
     name = "cluster"
 
-    def __init__(self, *services: Service, has_label: bool = False) -> None:
-        """The first of the ``services`` that the cluster has is used. With ``has_label``, ``NAME=`` may come first."""
+    def __init__(self, *services: Service, with_controllers: bool = True) -> None:
+        """The first of the ``services`` that the cluster has is used. See :func:`find_addresses` for controllers."""
         self._services = services
-        self._has_label = has_label
+        self._with_controllers = with_controllers
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """See click."""
-        text = str(value)
-        label, separator, name = text.rpartition("=") if self._has_label else ("", "", text)
+        name = str(value)
         if not name or ":" in name or not os.path.exists(name):  # noqa: PTH110 - Path raises for a long name
-            return text
+            return name
         # Imported here because most commands are given addresses.
         from corral.ops.cluster_names import configurations_in, find_addresses
 
         path = Path(name)
         if path.is_dir() and name == path.name and not configurations_in(path):
             # A host that has the name of a directory.
-            return text
+            return name
         try:
             for service in self._services:
-                if addresses := ",".join(find_addresses(path, service)):
-                    return f"{label if separator else name}={addresses}" if self._has_label else addresses
+                if addresses := ",".join(find_addresses(path, service, with_controllers=self._with_controllers)):
+                    return addresses
         except OpsError as error:
             self.fail(str(error), param, ctx)
         kinds = " or ".join("broker" if service == "broker" else "ZooKeeper server" for service in self._services)
@@ -102,7 +101,6 @@ TERMS: Final = (
 _CLUSTER_PARAMETERS: Final = {
     ("move", "source"): ClusterName("broker"),
     ("move", "target"): ClusterName("broker"),
-    ("console", "clusters"): ClusterName("server", "broker", has_label=True),
 }
 """Other parameters that name a cluster, by the first word of the command and their name."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import struct
 from typing import TYPE_CHECKING, Final
 
 from corral.client.addresses import parse_hosts
@@ -16,6 +17,10 @@ _ANSWER_S: Final = 3.0
 _BROKERS_PORT: Final = 9092
 _API_VERSIONS: Final = bytes.fromhex("0000000a 0012 0000 00000001 ffff")
 """Kafka's request of that name, in version 0 with the number 1 and without a client id. Every broker answers it."""
+_RESPONSE_HEAD: Final = struct.Struct(">iihi")
+_API: Final = struct.Struct(">hhh")
+_APIS_MAX: Final = 1000
+_METADATA: Final = 3
 
 
 async def is_for_brokers(text: str, tls: ssl.SSLContext | None = None) -> bool | None:
@@ -26,34 +31,39 @@ async def is_for_brokers(text: str, tls: ssl.SSLContext | None = None) -> bool |
     addresses, _ = parse_hosts(text)
     for address in addresses:
         # A service logs a warning about what it does not understand: begin with the question that fits the port.
-        questions = [(_is_coordination, False), (_is_broker, True)]
+        questions = [_ask_srvr, _ask_api_versions]
         if address.port == _BROKERS_PORT:
             questions.reverse()
-        for ask, answer in questions:
-            if await ask(address.host, address.port, tls):
-                return answer
+        for ask in questions:
+            if (is_broker := await ask(address.host, address.port, tls)) is not None:
+                return is_broker
     return None
 
 
-async def _is_coordination(host: str, port: int, _: ssl.SSLContext | None) -> bool:
+async def _ask_srvr(host: str, port: int, _: ssl.SSLContext | None) -> bool | None:
     try:
-        return "Zookeeper version" in await ask_word(host, port, "srvr")
+        is_server = "Zookeeper version" in await ask_word(host, port, "srvr")
     except UnavailableError as error:
         # A member without a leader says so.
-        return "it has no leader" in str(error)
+        is_server = "it has no leader" in str(error)
     except ConsoleError:
-        return True
+        is_server = True
+    return False if is_server else None
 
 
-async def _is_broker(host: str, port: int, tls: ssl.SSLContext | None) -> bool:
+async def _ask_api_versions(host: str, port: int, tls: ssl.SSLContext | None) -> bool | None:
+    """The controller of a Kafka 4 node responds too, but it has no Metadata API (KIP-919), and serves znodes."""
     try:
         async with asyncio.timeout(_ANSWER_S):
             reader, writer = await asyncio.open_connection(host, port, ssl=tls)
             try:
                 writer.write(_API_VERSIONS)
-                answer = await reader.readexactly(8)
+                _, correlation_id, _, count = _RESPONSE_HEAD.unpack(await reader.readexactly(_RESPONSE_HEAD.size))
+                if correlation_id != 1 or not 0 <= count <= _APIS_MAX:
+                    return None
+                apis = await reader.readexactly(count * _API.size)
             finally:
                 writer.close()
     except (OSError, TimeoutError, asyncio.IncompleteReadError):
-        return False
-    return answer[4:] == _API_VERSIONS[8:12]
+        return None
+    return not apis or any(key == _METADATA for key, _, _ in _API.iter_unpack(apis))

@@ -37,8 +37,11 @@ def is_host_list(path: Path) -> bool:
     return not has_settings and {len(line.split()) for line in lines} - {0} == {2}
 
 
-def find_addresses(target: Path, service: Service) -> list[str]:
-    """Where a service of the cluster listens; nothing if the cluster does not have it. Raises OpsError."""
+def find_addresses(target: Path, service: Service, *, with_controllers: bool = True) -> list[str]:
+    """Where a service of the cluster listens; nothing if the cluster does not have it. Raises OpsError.
+
+    The controller listeners of Kafka 4's nodes serve ZooKeeper's protocol. ``with_controllers`` counts them as servers.
+    """
     try:
         if target.is_file() and is_host_list(target):
             return _ask_hosts(target, service)
@@ -50,9 +53,9 @@ def find_addresses(target: Path, service: Service) -> list[str]:
     except (OSError, ConfigError) as error:
         raise OpsError(f"cannot read {target}: {error}") from error
     texts = {entry.name: entry.text for entry in settings}
-    # The controller listeners of Kafka 4's nodes serve ZooKeeper's protocol.
     voters = texts.get("controller.quorum.voters") or texts.get("controller.quorum.bootstrap.servers", "")
-    named = texts.get("zookeeper.connect") or ",".join(voter.rpartition("@")[2].strip() for voter in voters.split(","))
+    controllers = ",".join(voter.rpartition("@")[2].strip() for voter in voters.split(",")) if with_controllers else ""
+    named = texts.get("zookeeper.connect") or controllers
     return [named] if named else []
 
 

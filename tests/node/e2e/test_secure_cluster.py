@@ -1,5 +1,6 @@
 """The commands of docs/operations/secure-cluster.md print what the page shows."""
 
+import asyncio
 import os
 import re
 import stat
@@ -9,6 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from corral.console.detection import is_for_brokers
+from corral.kafka.client.properties import read_client_properties
+from corral.ops.cluster_names import find_addresses
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import LIMIT_S
 
@@ -46,5 +50,9 @@ def test_the_page_leads_to_a_secured_cluster(tmp_path):
         shell = "corral shell --zookeeper shop --client-configuration {}.properties ls /brokers/topics/orders"
         assert run(shell.format("shop/admin")).stdout == "[partitions]\n"
         assert run(shell.format("alice")).returncode != 0
+        # A controller responds to ApiVersions, but the console must not take it for a broker.
+        tls = read_client_properties(tmp_path / "shop/admin.properties").tls.current()
+        kinds = [find_addresses(tmp_path / "shop", service)[0] for service in ("broker", "server")]
+        assert [asyncio.run(is_for_brokers(addresses, tls)) for addresses in kinds] == [True, False]
     finally:
         assert run(stop).returncode == 0

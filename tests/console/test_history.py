@@ -2,6 +2,7 @@
 
 from corral.console.metrics.history import KEPT_MS, SAMPLES_MAX, SUBJECTS_MAX, History
 from corral.console.metrics.sources import Rates
+from corral.console.pacing import Cost
 
 
 def test_unknown_values_are_gaps():
@@ -32,3 +33,9 @@ def test_a_new_or_reset_counter_is_not_traffic():
     rates = Rates()
     assert rates.update({"a": 100, "b": 100}, 10) == {}
     assert rates.update({"a": 110, "b": 3, "c": 10**6}, 12) == {"a": 5}
+
+
+def test_a_stall_causes_no_long_pause_but_a_large_cluster_does():
+    cost = Cost()
+    assert [cost.update(duration_s) for duration_s in (0.01, 30, 0.01)] == [0.01, 0.2, 0.01]
+    assert [cost.update(1.5) for _ in range(5)] == [0.2, 0.4, 0.8, 1.5, 1.5]

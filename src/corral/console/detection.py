@@ -63,7 +63,8 @@ async def _ask_api_versions(host: str, port: int, tls: ssl.SSLContext | None) ->
                     return None
                 apis = await reader.readexactly(count * _API.size)
             finally:
-                writer.close()
+                # Closing TLS would wait for the peer.
+                writer.transport.abort()
     except (OSError, TimeoutError, asyncio.IncompleteReadError):
         return None
     return not apis or any(key == _METADATA for key, _, _ in _API.iter_unpack(apis))

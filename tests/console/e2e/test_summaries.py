@@ -79,6 +79,7 @@ def server(role, voters, **more):
         ([server("leader", 5), server("follower", 5)], "warning", "How many more may fail is not known"),
         ([server("leader", 3), server("follower", 3), server("follower", 3)], "good", "One more may fail"),
         ([server("leader", 3), server(None, 3, error="x"), server(None, 3, error="x")], "warning", "reaches 1 of 3"),
+        ([server(None, 3, error="no admin commands")] * 3, "warning", "so it has a quorum"),
         ([server(None, None, error="refused")], "bad", "The only known server does not serve clients: refused"),
         ([server("standalone", None), server("standalone", None)], "warning", "not one ensemble"),
     ],

@@ -8,6 +8,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
 from corral.console.errors import ConsoleError
+from corral.console.pacing import Cost
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.offsets import list_offsets, offset_ranges
 from corral.kafka.client.client import KafkaClient
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.system.net.address import Address
 
+_TIMEOUT_S: Final = 10.0
+"""A frozen broker holds a screen up for this time. ``request.timeout.ms`` of the client properties replaces it."""
 _RETRY_S: Final = 5.0
 _BRIEF_RETRY_S: Final = 0.5
 """For what a screen can be shown without. It is enough to find a leader that has moved."""
@@ -39,10 +42,11 @@ class Brokers(KafkaClient):
 
     def __init__(self, properties: ClientProperties, find_addresses: Callable[[], Awaitable[list[Address]]]) -> None:
         """``find_addresses`` returns the bootstrap servers."""
-        super().__init__(properties, "corral-console", retry_s=_RETRY_S, fail_fast=True)
+        super().__init__(properties, "corral-console", timeout_s=_TIMEOUT_S, retry_s=_RETRY_S, fail_fast=True)
         self._find_addresses = find_addresses
         self._state: ClusterState | None = None
         self._state_expiry_s = 0.0
+        self._state_cost = Cost()
         self._reading_state = asyncio.Lock()
 
     async def bootstrap_addresses(self) -> Sequence[Address]:
@@ -56,7 +60,7 @@ class Brokers(KafkaClient):
             if is_new or self._state is None or start >= self._state_expiry_s:
                 self._state = await describe_cluster(self)
                 now = time.monotonic()
-                self._state_expiry_s = now + max(_STATE_S, (now - start) / _STATE_SHARE)
+                self._state_expiry_s = now + max(_STATE_S, self._state_cost.update(now - start) / _STATE_SHARE)
             return self._state
 
     def forget_state(self) -> None:

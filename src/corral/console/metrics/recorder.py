@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from corral.client import ClientClosedError, KeeperError
 from corral.console.errors import ConsoleError
 from corral.console.metrics.history import History
+from corral.console.pacing import Cost
 from corral.kafka.client.errors import ClientError
 
 if TYPE_CHECKING:
@@ -35,6 +36,7 @@ class Recorder:
     def __init__(self, sample: Callable[[], Awaitable[Sample]]) -> None:
         self._sample = sample
         self._history = History()
+        self._cost = Cost()
         self._subject: str | None = None
         self._watched_until_s = time.monotonic() + _WATCHED_S
         self._is_read = asyncio.Event()
@@ -53,7 +55,7 @@ class Recorder:
             sample = await self._try_sample()
             self._history.add(time.time_ns() // 1_000_000, sample, self._subject)
             # Waiting for a service that is down is no load on it.
-            cost_s = time.monotonic() - start_s if sample else 0.0
+            cost_s = self._cost.update(time.monotonic() - start_s) if sample else 0.0
             await asyncio.sleep(max(WATCHED_INTERVAL_S, cost_s / _WATCHED_SHARE))
             if time.monotonic() > self._watched_until_s:
                 self._is_read.clear()

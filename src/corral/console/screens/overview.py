@@ -16,7 +16,7 @@ from corral.console.screens.metrics import history_of
 from corral.kafka.client.errors import ClientError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable
+    from collections.abc import Awaitable, Callable
 
     from corral.console.api import Call
     from corral.console.clusters import Cluster
@@ -27,16 +27,18 @@ _LISTED: Final = 4
 
 
 async def _show(call: Call) -> object:
+    """All parts, or the one that ``part`` names, which then need not wait for a slow one."""
     cluster = call.cluster
     has_brokers = await cluster.has_brokers()
-    parts: dict[str, Awaitable[Any]] = {}
+    parts: dict[str, Callable[[], Awaitable[Any]]] = {}
     if cluster.place.coordination is not None or not has_brokers:
-        parts["members"] = _members(cluster)
+        parts["members"] = lambda: _members(cluster)
     if has_brokers:
-        parts["topics"] = _topics(cluster.brokers, history_of(call, "throughput").latest("topics"))
-        parts["groups"] = _groups(cluster.brokers)
-    answers = await asyncio.gather(*(_answer_or_error(part) for part in parts.values()))
-    return dict(zip(parts, answers, strict=True))
+        parts["topics"] = lambda: _topics(cluster.brokers, history_of(call, "throughput").latest("topics"))
+        parts["groups"] = lambda: _groups(cluster.brokers)
+    names = [name for name in parts if call.parameter("part", name) == name]
+    answers = await asyncio.gather(*(_answer_or_error(parts[name]()) for name in names))
+    return dict(zip(names, answers, strict=True))
 
 
 async def _answer_or_error(part: Awaitable[Any]) -> Any:

@@ -16,6 +16,8 @@ export function judge(members) {
   const [first] = members;
   if (members.length === 1 && first.role === "standalone") return ["good", "The service runs on one server. If it fails, nothing is served until it is back."];
   if (members.some((each) => each.role === "standalone")) return ["warning", "These servers are not one ensemble: at least one of them is standalone."];
+  // The console knows the number of voters only while it has a session.
+  if (first.voters && members.every((each) => each.error)) return ["warning", "The ensemble serves the console's session, so it has a quorum. No server reports its state, so how many may fail is not known."];
   if (voters.length !== first.voters) return judgePart(members);
   const quorum = Math.floor(voters.length / 2) + 1;
   const spare = serving.length - quorum;
@@ -72,7 +74,7 @@ async function openHealth(context) {
 const fact = (name, value, kind) => h("div", h("dt", name), h(kind ? `dd.${kind}` : "dd", value));
 
 function card(member, newest) {
-  const title = h("h2", member.number === null ? member.name : `Server ${member.number}`, " ", h(`span.chip.${member.error ? "away" : "on"}`, member.error ? "away" : member.role));
+  const title = h("h2", member.number === null ? member.name : `Server ${member.number}`, " ", h(`span.chip.${member.error ? "away" : "on"}`, member.error ? "no report" : member.role));
   if (member.error) return h(".panel.member", title, h("p.faint", member.name), h("p.bad", member.error));
   const lag = member.epoch === newest.epoch ? newest.counter - member.counter : null;
   const files = member.max_file_descriptor_count ? member.open_file_descriptor_count / member.max_file_descriptor_count : 0;

@@ -171,11 +171,13 @@ function clusterPanels(context, cluster) {
   const cards = all
     .filter((card) => cluster[card.needs])
     .map((card) => ({ ...card, content: h("div", h("p.loading", "Loading…")) }));
-  /** @param {string} route */
-  const loadRoute = async (route) => {
+  /** @type {(card: {route: string, part?: string}) => string} */
+  const sourceOf = ({ route, part }) => (part ? `${route}?part=${part}` : route);
+  /** @param {string} source */
+  const loadSource = async (source) => {
     // One part that does not respond must not hide the others.
-    const response = await get(path`${cluster.name}/${route}`).catch((error) => ({ error: error.message }));
-    for (const { part, show, content } of cards.filter((card) => card.route === route)) {
+    const response = await get(path`${cluster.name}/` + source).catch((error) => ({ error: error.message }));
+    for (const { part, show, content } of cards.filter((card) => sourceOf(card) === source)) {
       const found = (part && response[part]) ?? response;
       const isMissing = part && found === response;
       fill(content, found.error || isMissing ? h("p.bad", found.error ?? "Not known now.") : show(found, link));
@@ -202,7 +204,7 @@ function clusterPanels(context, cluster) {
     ),
   );
   return {
-    loaders: [...new Set(cards.map((card) => card.route))].map((route) => () => loadRoute(route)),
+    loaders: [...new Set(cards.map(sourceOf))].map((source) => () => loadSource(source)),
     element: h(
       ".cluster",
       context.clusters.length > 1 && h("h2", h("bdi", cluster.name), " ", h("span.faint", cluster.coordination)),

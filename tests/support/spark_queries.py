@@ -60,7 +60,7 @@ _VALUES = {
     "n": [7, -7, 0, None, 15, -25, 2],
     "big": [2**63 - 1, 2**63 - 2, -(2**63) + 1, -(2**63) + 3],
     "d": [0.5, -2.5, None, 0.0, 1024.125],
-    "odd": [2.675, -0.3, "nan", "inf", "-inf", 1e300, None, 0.49999999999999994, 1.005, 2.0**63],
+    "odd": [2.675, -0.3, "nan", "inf", "-inf", 1e300, None, 0.49999999999999994, 1.005, 2.0**63, "-0.0", 7.5],
     "f": [0.1, -1.5, None],
     "last": [1, None, 3],
 }
@@ -137,6 +137,7 @@ QUERIES = {
             MIN(__time)
         FROM t GROUP BY s""",
     "a sum whose parts overflow": "SELECT SUM(big) FROM t",
+    "a filter that meets -0.0": "SELECT id, VAR_SAMP(odd) FROM t WHERE odd = 0 GROUP BY 1",
     "days in a zone": """SET sqlTimeZone = 'America/St_Johns';
         SELECT FLOOR(__time TO DAY), SUM(n) FROM t WHERE __time >= '2024-03-01' GROUP BY 1 HAVING COUNT(*) > 1""",
     "order and limit": "SELECT id, odd FROM t ORDER BY s DESC, odd, n NULLS LAST, id LIMIT 30 OFFSET 2",

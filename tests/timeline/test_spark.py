@@ -55,6 +55,8 @@ def database(home, port):
         ("SELECT TIMESTAMPDIFF(MONTH, __time, CURRENT_TIMESTAMP) FROM t", "the unit month"),
         ("SELECT SUM(n) OVER (ORDER BY id RANGE 1 PRECEDING) FROM t", "RANGE"),
         ("SELECT id FROM t WHERE (n, s) IN (SELECT id, s FROM t)", "several columns"),
+        ("SELECT id FROM t ORDER BY id LIMIT 1000000000", "a LIMIT beyond row"),
+        ("SELECT SUM(id) FROM (SELECT id FROM t ORDER BY s OFFSET 3)", "OFFSET without LIMIT"),
     ],
 )
 def test_what_might_differ_is_refused_by_name(database, sql, named):

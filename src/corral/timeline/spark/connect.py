@@ -51,6 +51,9 @@ _SETTINGS: Final = {
     "spark.sql.caseSensitive": "true",
     "spark.sql.timestampType": "TIMESTAMP_LTZ",
     "spark.sql.variable.substitute": "false",
+    # Clusters that were upgraded often keep these legacy settings, which change dates and variances.
+    "spark.sql.legacy.timeParserPolicy": "CORRECTED",
+    "spark.sql.legacy.statisticalAggregate": "false",
     # Iceberg opens metadata files through this catalog. By default it would connect to a Hive metastore.
     "spark.sql.catalog.default_iceberg": "org.apache.iceberg.spark.SparkCatalog",
     "spark.sql.catalog.default_iceberg.type": "hadoop",

@@ -17,6 +17,8 @@ _JOINS: Final = frozenset(["INNER", "LEFT", "RIGHT", "FULL", "SEMI", "ANTI"])
 _REARRANGING: Final = ("projection_map", "left_projection_map", "right_projection_map", "projections", "projection_ids")
 """Fields with which an optimizer changes the positions of columns. No enabled optimizer sets them."""
 _CHARACTERS_MAX: Final = 8_000_000
+_LIMIT_MAX: Final = 10_000_000
+"""To sort with a limit, Spark allocates an array of twice that length. A larger one can end its JVM."""
 
 
 class Relation(NamedTuple):
@@ -94,8 +96,7 @@ class Operators:
             case "ORDER_BY":
                 return self._select(source.columns, f"{source.sql} ORDER BY {expressions.order(node['orders'])}")
             case "LIMIT":
-                limits = _limit("LIMIT", node["limit_val"]) + _limit("OFFSET", node["offset_val"])
-                return self._select(source.columns, source.sql + limits)
+                return self._select(source.columns, source.sql + _limits(node))
             case "DISTINCT" if {*map(expressions.term, node["distinct_targets"])} == {*source.columns}:
                 return self._select(source.columns, source.sql, "DISTINCT ")
             case "WINDOW":
@@ -170,10 +171,20 @@ def _combine(operator: str, sources: Sequence[Relation]) -> Relation:
     return Relation(f"({f' {operator} '.join(source.sql for source in sources)})", sources[0].columns)
 
 
-def _limit(word: str, value: Node) -> str:
+def _limits(node: Node) -> str:
+    limit, offset = _count("LIMIT", node["limit_val"]), _count("OFFSET", node["offset_val"]) or 0
+    if limit is None:
+        # In a subquery Spark would skip the rows after a shuffle, which loses their order.
+        raise RefusedError("OFFSET without LIMIT")
+    if limit + offset > _LIMIT_MAX:
+        raise RefusedError(f"a LIMIT beyond row {_LIMIT_MAX:,}", "leave it out, or make it smaller")
+    return f" LIMIT {limit} OFFSET {offset}" if offset else f" LIMIT {limit}"
+
+
+def _count(word: str, value: Node) -> int | None:
     if value["type"] not in {"UNSET", "CONSTANT_VALUE"}:
         raise RefusedError(f"{word} that is not a constant")
-    return "" if value["type"] == "UNSET" else f" {word} {value['constant_integer']}"
+    return None if value["type"] == "UNSET" else int(value["constant_integer"])
 
 
 def _refusal(kind: str) -> RefusedError:

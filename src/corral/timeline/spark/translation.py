@@ -107,5 +107,7 @@ def _column(manifest: Manifest, position: int) -> Term:
     if column is not None and (column.is_multi_value or kind not in TYPES):
         what = "sketch" if column.merge is Merge.STATE else f"{kind} column"
         raise RefusedError(f"the {'multi-value dimension' if column.is_multi_value else what} {name}")
-    is_text = column is not None and column.is_auto and column.type is ColumnType.DOUBLE
-    return Term(f"try_cast(f{position} AS DOUBLE)" if is_text else f"f{position}", kind)
+    if column is not None and column.is_auto and column.type is ColumnType.DOUBLE:
+        return Term(f"try_cast(f{position} AS DOUBLE)", kind)
+    # The product keeps filters from Iceberg, which would skip the files and rows that have -0.0 for 0, or NaN.
+    return Term(f"(f{position} * 1F)" if kind in {"FLOAT", "DOUBLE"} else f"f{position}", kind)

@@ -64,8 +64,8 @@ def write_segments(
     group_size = _SKETCHES if any(column.merge is Merge.STATE for column in columns) else _ROWS
     settings = ", ".join(["FORMAT parquet", "COMPRESSION zstd", f"ROW_GROUP_SIZE {group_size}", *options])
     intervals = connection.execute(
-        f"SELECT DISTINCT date_trunc('{unit}', {TIME}::TIMESTAMP) AS start, start + INTERVAL '1 {unit}', "
-        f"epoch_ms(start), epoch_ms(start + INTERVAL '1 {unit}') FROM {source} ORDER BY start"
+        f"SELECT start, start + INTERVAL '1 {unit}', epoch_ms(start), epoch_ms(start + INTERVAL '1 {unit}') "
+        f"FROM (SELECT DISTINCT date_trunc('{unit}', {TIME}::TIMESTAMP) AS start FROM {source}) ORDER BY start"
     ).fetchall()
     for start, end, start_ms, end_ms in intervals:
         path = path_for(start_ms, end_ms)

@@ -7,7 +7,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from corral.timeline.columns import Column, ColumnType, stored_types, widest_type
-from corral.timeline.rollup.fields import OBJECT, Field, FieldTable
+from corral.timeline.rollup.fields import OBJECT, Field, FieldTable, in_halves
 from corral.timeline.rollup.kinds import Kind
 
 if TYPE_CHECKING:
@@ -70,9 +70,14 @@ class Dimensions:
         """All columns, with types that hold the values of a batch, and the dimensions that the batch fills."""
         given = self._given
         fields = {column.name: table.fields[column.name] for column in given.dimensions}
+        # One scan finds the kinds of all fields.
+        table.kinds([*fields.values(), *(table.fields[each] for names in spellings.values() for each in names)])
         for name, names in spellings.items():
-            has_value = f"NOT IN ('{Kind.NULL}', '{Kind.NULL if _keeps_objects(given) else Kind.OBJECT}')"
             choices = [table.fields[each] for each in names]
+            if len(choices) == 1 and Kind.OBJECT not in table.kinds(choices)[0]:
+                fields[name] = choices[0]
+                continue
+            has_value = f"NOT IN ('{Kind.NULL}', '{Kind.NULL if _keeps_objects(given) else Kind.OBJECT}')"
             texts = " ".join(f"WHEN {each.kind} {has_value} THEN {each.text}" for each in choices)
             kinds = " ".join(f"WHEN {each.kind} {has_value} THEN {each.kind}" for each in choices)
             fields[name] = Field(f"CASE {texts} END", f"CASE {kinds} ELSE '{Kind.NULL}' END")
@@ -94,9 +99,10 @@ class Dimensions:
 
 def _list_keys(connection: duckdb.DuckDBPyConnection) -> list[str]:
     """The top-level keys of the records in ``messages``, in the order in which they first appear."""
-    rows = connection.execute(
-        f"SELECT TRY(json_keys({OBJECT})) AS keys FROM messages GROUP BY keys ORDER BY min(record)"
-    ).fetchall()
+    keys = f"TRY(json_keys({OBJECT}))"
+    # Grouping by the lists themselves takes twice as long.
+    firsts = f"SELECT min(record) FROM {in_halves('messages')} GROUP BY hash({keys})"
+    rows = connection.execute(f"SELECT {keys} FROM messages WHERE record IN ({firsts}) ORDER BY record").fetchall()
     return list(dict.fromkeys(key for (keys,) in rows for key in keys or () if key and "\0" not in key))
 
 

@@ -35,8 +35,16 @@ _BOOLEANS: Final = {
     "true": Value("CAST(1 AS BIGINT)", ValueType.LONG, "'true'"),
     "false": Value("CAST(0 AS BIGINT)", ValueType.LONG, "'false'"),
 }
+_VECTOR: Final = 2048
+"""Rows that DuckDB reads at once."""
 _DOTS_MAX: Final = 4
 """Each dot doubles the ways to divide a name into keys."""
+
+
+def in_halves(table: str) -> str:
+    """A table of the batch for FROM, so that two threads read it. DuckDB gives 122,880 rows to one thread."""
+    halves = (f"FROM {table} WHERE record // {_VECTOR} % 2 = {half}" for half in range(2))
+    return f"({' UNION ALL '.join(halves)})"
 
 
 class Field(NamedTuple):
@@ -179,7 +187,7 @@ class FieldTable:
             f"CREATE OR REPLACE TEMP TABLE fields AS SELECT {', '.join(kept + kinds)} "
             f"FROM (SELECT {', '.join(kept + columns)} FROM (SELECT *, {', '.join(elements)} "
             f"FROM (SELECT *, {extracted} AS texts, {json_types} AS types "
-            f"FROM (SELECT *, {OBJECT} AS object FROM messages))))"
+            f"FROM (SELECT *, {OBJECT} AS object FROM {in_halves('messages')}))))"
         )
 
     def add_transforms(self, transforms: Sequence[Transform]) -> None:

@@ -9,6 +9,7 @@ from corral.timeline.expressions.periods import parse_instant
 from corral.timeline.expressions.scope import Literals, Value, ValueType
 from corral.timeline.expressions.values import as_double, as_long, as_time
 from corral.timeline.expressions.zones import literal
+from corral.timeline.rollup.fields import in_halves
 from corral.timeline.rollup.kinds import Kind, is_array
 from corral.timeline.rollup.times import explain_unreadable, read_time
 from corral.timeline.specification.model import Function, Ordering
@@ -94,7 +95,7 @@ class Records:
         columns.append(f"CASE {' '.join(self._problems)} END AS problem")
         return (
             f"SELECT {', '.join(columns)} FROM (SELECT *, {', '.join(self._values)} FROM "
-            f"(SELECT *, {time} AS exact_time FROM fields))"
+            f"(SELECT *, {time} AS exact_time FROM {in_halves('fields')}))"
         )
 
     def _passes(self, condition: Mapping[str, object], name: str) -> str:

@@ -52,10 +52,10 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("corral.timeline")
 
-_BATCH_RECORDS: Final = 100_000
+_BATCH_RECORDS: Final = 80_000
 _BATCH_BYTES: Final = 32 << 20
 _BATCH_S: Final = 1.0
-_PENDING_ROWS: Final = 500_000
+_PENDING_ROWS: Final = 300_000
 _PENDING_SKETCHES: Final = 50_000
 """Rows that wait in memory, if they have sketches, which are larger."""
 _UPKEEP_S: Final = 30.0

@@ -11,7 +11,7 @@ from corral.timeline.expressions.filters import translate_filter
 from corral.timeline.expressions.language import translate_typed
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.expressions.values import as_double, as_long, as_string, as_time
-from corral.timeline.native_queries.fields import read_flag, read_list, read_object, read_text
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from corral.timeline.native_queries.aggregation import Aggregation
@@ -42,7 +42,7 @@ class _Aggregator(NamedTuple):
         scope = self.aggregation.rows.scope
         if self.given.get("expression") is not None:
             return translate_typed(self.given["expression"], scope, f"{self.place}.expression")
-        return scope.find(read_text(self.given, name, self.place))
+        return scope.find(Fields(self.given, self.place).text(name))
 
     def input(self, sql: str) -> str:
         return self.aggregation.add_input(sql)
@@ -58,7 +58,7 @@ def read_aggregator(given: dict[str, Any], aggregation: Aggregation, place: str)
     inner = given
     while inner.get("type") == "filtered":
         conditions.append(translate_filter(inner.get("filter"), aggregation.rows.scope, f"{place}.filter"))
-        inner = read_object(inner.get("aggregator"), f"{place}.aggregator")
+        inner = Fields(inner.get("aggregator"), f"{place}.aggregator").given
     name = inner.get("name") or given.get("name")
     if not isinstance(name, str):
         raise SpecificationError(place, "name is missing")
@@ -117,12 +117,12 @@ def _distinct(given: _Aggregator) -> Aggregate:
 
 
 def _cardinality(given: _Aggregator) -> Aggregate:
-    names = read_list(given.given.get("fields") or given.given.get("fieldNames"), f"{given.place}.fields")
+    names = Fields.list_of(given.given.get("fields") or given.given.get("fieldNames"), object, f"{given.place}.fields")
     scope = given.aggregation.rows.scope
     values = [scope.find(str(each.get("dimension") if isinstance(each, dict) else each)) for each in names]
     if not values:
         raise SpecificationError(given.place, "fields is missing")
-    if read_flag(given.given, "byRow") and len(values) > 1:
+    if Fields(given.given).flag("byRow") and len(values) > 1:
         together = ", ".join(as_string(value) for value in values)
         values = [Value(f"CAST([{together}] AS VARCHAR)", ValueType.STRING)]
     return _distinct_of(values, given)
@@ -140,7 +140,7 @@ def _distinct_of(values: list[Value], given: _Aggregator) -> Aggregate:
     state = states[0]
     for other in states[1:]:
         state = f"combine({state}, {other})"
-    is_whole = read_flag(given.given, "round")
+    is_whole = Fields(given.given).flag("round")
     return Aggregate(distinct_count(state, ValueType.LONG if is_whole else ValueType.DOUBLE), state=state)
 
 
@@ -175,7 +175,7 @@ def _variance(given: _Aggregator) -> Aggregate:
 
 
 def _grouping(given: _Aggregator) -> Aggregate:
-    names = read_list(given.given.get("groupings"), f"{given.place}.groupings")
+    names = Fields.list_of(given.given.get("groupings"), str, f"{given.place}.groupings")
     unknown = [name for name in names if name not in given.aggregation.keys]
     if unknown or not names:
         raise SpecificationError(f"{given.place}.groupings", f"{unknown} are not dimensions of the query")

@@ -11,9 +11,9 @@ from corral.timeline.expressions.extraction import extract
 from corral.timeline.expressions.filters import equals, translate_filter
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.values import as_double
-from corral.timeline.native_queries.fields import read_count, read_flag, read_list, read_object, read_text
 from corral.timeline.native_queries.groups import BUCKET, NUMBERS, Groups, Run, add_dimension, order_of, result_of
 from corral.timeline.native_queries.source import Source
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def group_by(database: Database, query: dict[str, Any], run: Run) -> Iterator[object]:
     """A row for each combination of values: an object, or a list if the context has ``resultAsArray``."""
     parameters: list[object] = []
-    is_list = read_flag(read_object(query.get("context") or {}, "context"), "resultAsArray")
+    is_list = Fields(query.get("context") or {}, "context").flag("resultAsArray")
     groups, statement = _grouped(database, query, parameters, "")
     names = [key for key in groups.aggregation.keys if key != BUCKET] + list(groups.aggregation.results)
     for values in run(statement, parameters, groups.rows.interval):
@@ -38,15 +38,15 @@ def group_by(database: Database, query: dict[str, Any], run: Run) -> Iterator[ob
 
 def _grouped(database: Database, query: dict[str, Any], parameters: list[object], place: str) -> tuple[Groups, str]:
     groups = Groups(database, query, parameters, place)
-    for i, given in enumerate(read_list(query.get("dimensions"), f"{place}dimensions")):
+    for i, given in enumerate(Fields.list_of(query.get("dimensions"), object, f"{place}dimensions")):
         add_dimension(groups, given, f"{place}dimensions[{i}]")
     groups.read_results()
     keys = list(groups.aggregation.keys)
     grouping = None
     if query.get("subtotalsSpec") is not None:
         grouping = []
-        for i, each in enumerate(read_list(query["subtotalsSpec"], f"{place}subtotalsSpec")):
-            names = read_list(each, f"{place}subtotalsSpec[{i}]")
+        for i, each in enumerate(Fields.list_of(query["subtotalsSpec"], object, f"{place}subtotalsSpec")):
+            names = Fields.list_of(each, str, f"{place}subtotalsSpec[{i}]")
             unknown = [name for name in names if name not in keys]
             if unknown:
                 raise SpecificationError(
@@ -64,10 +64,10 @@ def _grouped(database: Database, query: dict[str, Any], parameters: list[object]
 
 def _having(given: object, scope: Scope, place: str) -> str:
     """The condition for the rows of the answer."""
-    having = read_object(given, place)
+    having = Fields(given, place).given
     kind = having.get("type")
     if kind in {"and", "or"}:
-        specs = read_list(having.get("havingSpecs"), f"{place}.havingSpecs")
+        specs = Fields.list_of(having.get("havingSpecs"), object, f"{place}.havingSpecs")
         parts = [_having(each, scope, f"{place}.havingSpecs[{i}]") for i, each in enumerate(specs)]
         return f"({f' {kind.upper()} '.join(parts)})" if parts else str(kind == "and").upper()
     if kind == "not":
@@ -77,7 +77,7 @@ def _having(given: object, scope: Scope, place: str) -> str:
     if kind == "filter":
         return translate_filter(having.get("filter"), scope, f"{place}.filter")
     if kind == "dimSelector":
-        value = scope.find(read_text(having, "dimension", place))
+        value = scope.find(Fields(having, place).text("dimension"))
         if having.get("extractionFn") is not None:
             value = extract(value, having["extractionFn"], scope, f"{place}.extractionFn")
         return equals(value, having.get("value"), scope)
@@ -92,7 +92,7 @@ def _having(given: object, scope: Scope, place: str) -> str:
             number = None
     if isinstance(number, bool) or not isinstance(number, (int, float)):
         raise SpecificationError(f"{place}.value", f"{having.get('value')!r} is not a number")
-    value = scope.find(read_text(having, "aggregation", place))
+    value = scope.find(Fields(having, place).text("aggregation"))
     tested = value.sql if value.type in NUMBERS else as_double(value)
     return f"({tested} {signs[str(kind)]} {scope.bind(number)})"
 
@@ -102,13 +102,13 @@ def _limit(groups: Groups, given: object, first: list[str], place: str) -> str:
 
     ``first`` comes before all that if no columns are given.
     """
-    spec = read_object(given or {}, place)
+    spec = Fields(given or {}, place).given
     if spec.get("type", "default") not in {"default", "noop"}:
         raise SpecificationError(f"{place}.type", f"{spec['type']!r} is not supported")
     orders = []
-    for i, each in enumerate(read_list(spec.get("columns"), f"{place}.columns")):
+    for i, each in enumerate(Fields.list_of(spec.get("columns"), object, f"{place}.columns")):
         order = each if isinstance(each, dict) else {"dimension": each}
-        column = groups.aggregation.column(read_text(order, "dimension", f"{place}.columns[{i}]"))
+        column = groups.aggregation.column(Fields(order, f"{place}.columns[{i}]").text("dimension"))
         if column is None:
             raise SpecificationError(f"{place}.columns[{i}]", f"{order['dimension']!r} is not a column of the answer")
         ordering = order.get("dimensionOrder") or "lexicographic"
@@ -119,12 +119,12 @@ def _limit(groups: Groups, given: object, first: list[str], place: str) -> str:
     start = int(groups.has_buckets)
     orders += [f"c{i} ASC NULLS FIRST" for i in range(start, len(groups.aggregation.keys))]
     time = ["c0"] if groups.has_buckets else []
-    context = read_object(groups.query.get("context") or {}, "context")
+    context = Fields(groups.query.get("context") or {}, "context").given
     first = [] if spec.get("columns") else first
-    orders = first + (orders + time if read_flag(context, "sortByDimsFirst") else time + orders)
+    orders = first + (orders + time if Fields(context).flag("sortByDimsFirst") else time + orders)
     text = f" ORDER BY {', '.join(orders)}" if orders else ""
-    limit = read_count(spec, "limit", None, place)
-    offset = read_count(spec, "offset", 0, place)
+    limit = Fields(spec, place).count("limit", None)
+    offset = Fields(spec, place).count("offset", 0)
     return text + (f" LIMIT {limit}" if limit is not None else "") + (f" OFFSET {offset}" if offset else "")
 
 

@@ -16,10 +16,10 @@ from corral.timeline.expressions.texts import ORDERINGS, order_key
 from corral.timeline.expressions.values import SKETCHES, as_string, as_time, cast, plain
 from corral.timeline.native_queries.aggregation import Aggregation, cell
 from corral.timeline.native_queries.aggregators import read_aggregator
-from corral.timeline.native_queries.fields import read_flag, read_list, read_object, read_objects, read_text
 from corral.timeline.native_queries.post_aggregators import read_post_aggregator
 from corral.timeline.native_queries.source import Rows
 from corral.timeline.sketch_steps import find_refusal
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database
@@ -55,11 +55,13 @@ class Groups:
     def read_results(self) -> None:
         """Aggregators, then post-aggregators. Keys must be known before."""
         aggregation = self.aggregation
-        for i, given in enumerate(read_objects(self.query.get("aggregations"), f"{self.place}aggregations")):
+        for i, given in enumerate(Fields.list_of(self.query.get("aggregations"), dict, f"{self.place}aggregations")):
             name, aggregate = read_aggregator(given, aggregation, f"{self.place}aggregations[{i}]")
             aggregation.aggregates[name] = aggregate
             aggregation.results[name] = aggregate.value
-        for i, given in enumerate(read_objects(self.query.get("postAggregations"), f"{self.place}postAggregations")):
+        for i, given in enumerate(
+            Fields.list_of(self.query.get("postAggregations"), dict, f"{self.place}postAggregations")
+        ):
             name, value = read_post_aggregator(given, aggregation, f"{self.place}postAggregations[{i}]")
             aggregation.results[name] = value
         if any(column.type in SKETCHES and aggregation.reads(column) for column in self.rows.source.columns.values()):
@@ -97,8 +99,8 @@ def add_dimension(groups: Groups, given: object, place: str) -> str:
     while "delegate" in inner:
         wrappers.append(inner)
         delegate = inner["delegate"]
-        inner = {"dimension": delegate} if isinstance(delegate, str) else read_object(delegate, f"{place}.delegate")
-    source = read_text(inner, "dimension", place)
+        inner = {"dimension": delegate} if isinstance(delegate, str) else Fields(delegate, f"{place}.delegate").given
+    source = Fields(inner, place).text("dimension")
     value = scope.find(source)
     if inner.get("extractionFn") is not None:
         value = extract(value, inner["extractionFn"], scope, f"{place}.extractionFn")
@@ -120,14 +122,14 @@ def _only_some(value: Value, given: dict[str, Any], scope: Scope, place: str) ->
     kind = given.get("type")
     text = as_string(value)
     if kind == "listFiltered":
-        wanted = [str(each) for each in read_list(given.get("values"), f"{place}.values")]
+        wanted = [str(each) for each in Fields.list_of(given.get("values"), object, f"{place}.values")]
         condition = f"list_contains(CAST({scope.bind(wanted)} AS VARCHAR[]), {text})"
-        if not read_flag(given, "isWhitelist", default=True):
+        if not Fields(given).flag("isWhitelist", default=True):
             condition = f"NOT {condition}"
     elif kind == "regexFiltered":
-        condition = f"regexp_matches({text}, {scope.bind(read_text(given, 'pattern', place))})"
+        condition = f"regexp_matches({text}, {scope.bind(Fields(given, place).text('pattern'))})"
     elif kind == "prefixFiltered":
-        condition = f"starts_with({text}, {scope.bind(read_text(given, 'prefix', place))})"
+        condition = f"starts_with({text}, {scope.bind(Fields(given, place).text('prefix'))})"
     else:
         raise SpecificationError(f"{place}.type", f"dimensions of type {kind!r} are not supported")
     kept = f"(CASE WHEN {condition} THEN {value.sql} END)"

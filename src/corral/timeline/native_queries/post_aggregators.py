@@ -12,7 +12,7 @@ from corral.timeline.expressions.language import translate
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.expressions.values import as_double, as_long
 from corral.timeline.native_queries.aggregators import Aggregate, distinct_count
-from corral.timeline.native_queries.fields import read_object, read_objects, read_text
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from corral.timeline.native_queries.aggregation import Aggregation
@@ -32,7 +32,7 @@ class _PostAggregator(NamedTuple):
 
     def fields(self) -> list[Value]:
         """The values of ``fields``, at least one."""
-        given = read_objects(self.given.get("fields"), f"{self.place}.fields")
+        given = Fields.list_of(self.given.get("fields"), dict, f"{self.place}.fields")
         if not given:
             raise SpecificationError(self.place, "fields is missing")
         return [self.inner(each, f"fields[{i}]") for i, each in enumerate(given)]
@@ -40,8 +40,8 @@ class _PostAggregator(NamedTuple):
     def aggregate(self) -> Aggregate:
         """The aggregator that ``field`` or ``fieldName`` names."""
         field = self.given.get("field")
-        owner = self.given if field is None else read_object(field, f"{self.place}.field")
-        name = read_text(owner, "fieldName", self.place)
+        owner = self.given if field is None else Fields(field, f"{self.place}.field").given
+        name = Fields(owner, self.place).text("fieldName")
         if name not in self.aggregation.aggregates:
             raise SpecificationError(self.place, f"{name!r} is not an aggregator of the query")
         return self.aggregation.aggregates[name]
@@ -49,7 +49,7 @@ class _PostAggregator(NamedTuple):
 
 def read_post_aggregator(given: dict[str, Any], aggregation: Aggregation, place: str) -> tuple[str, Value]:
     """The name and the value of a post-aggregator. Raises SpecificationError."""
-    return read_text(given, "name", place), _translate(given, aggregation, place, 0)
+    return Fields(given, place).text("name"), _translate(given, aggregation, place, 0)
 
 
 def _translate(given: dict[str, Any], aggregation: Aggregation, place: str, depth: int) -> Value:
@@ -63,7 +63,7 @@ def _translate(given: dict[str, Any], aggregation: Aggregation, place: str, dept
 
 
 def _access(given: _PostAggregator) -> Value:
-    name = read_text(given.given, "fieldName", given.place)
+    name = Fields(given.given, given.place).text("fieldName")
     value = given.aggregation.results.get(name) or given.aggregation.keys.get(name)
     if value is None:
         raise SpecificationError(given.place, f"{name!r} is not an aggregator of the query")
@@ -131,7 +131,7 @@ def _estimate(given: _PostAggregator) -> Value:
     field = given.given.get("field")
     if field is None:
         return _distinct(given.aggregate(), given.place)
-    field = read_object(field, f"{given.place}.field")
+    field = Fields(field, f"{given.place}.field").given
     if field.get("type") not in {"thetaSketchSetOp", "HLLSketchUnion"}:
         return _distinct(given.aggregate(), given.place)
     return _size_of_sets(field, given)
@@ -167,7 +167,7 @@ def _size_of_sets(operation: dict[str, Any], given: _PostAggregator) -> Value:
         if depth > _SETS_MAX or each.get("type") not in {"thetaSketchSetOp", "HLLSketchUnion"}:
             raise SpecificationError(place, f"post-aggregators of type {each.get('type')!r} are not sets")
         function = str(each.get("func", "UNION")).upper()
-        fields = read_objects(each.get("fields"), f"{place}.fields")
+        fields = Fields.list_of(each.get("fields"), dict, f"{place}.fields")
         inner = [parts_of(field, f"{place}.fields[{i}]", depth + 1) for i, field in enumerate(fields)]
         if function not in {"UNION", "INTERSECT", "NOT"} or not inner:
             raise SpecificationError(place, f"{function} of {len(inner)} sets is not supported")

@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.timeline.errors import SpecificationError
-from corral.timeline.native_queries.fields import read_count, read_object
 from corral.timeline.native_queries.group_by import group_by
 from corral.timeline.native_queries.groups import Run
 from corral.timeline.native_queries.scan import last_event, scan, search, time_boundary
 from corral.timeline.native_queries.segments import segment_metadata
 from corral.timeline.native_queries.timeseries import timeseries
 from corral.timeline.native_queries.top import top
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database
@@ -38,14 +38,14 @@ def run(database: Database, query: object, query_id: str | None = None) -> Itera
     Raises TimelineError for a query that is wrong, before there is a first piece. It blocks: call it, and read the
     pieces, in a thread.
     """
-    pieces = _pieces(database, read_object(query, "query"), query_id)
+    pieces = _pieces(database, Fields(query, "query").given, query_id)
     first = next(pieces)
     return itertools.chain([first], pieces)
 
 
 def _pieces(database: Database, query: dict[str, Any], query_id: str | None) -> Iterator[str]:
-    context = read_object(query.get("context") or {}, "context")
-    timeout_ms = read_count(context, "timeout", 0, "context")
+    context = Fields(query.get("context") or {}, "context").given
+    timeout_ms = Fields(context, "context").count("timeout", 0)
 
     def execute(statement: str, parameters: list[object], interval: tuple[int, int]) -> Iterator[tuple[Any, ...]]:
         limit_s = timeout_ms / 1000 if timeout_ms else None

@@ -14,8 +14,8 @@ from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.texts import ORDERINGS, matches_search, order_key
 from corral.timeline.expressions.values import as_result, as_time, cast, estimated, plain
 from corral.timeline.native_queries.aggregation import cell
-from corral.timeline.native_queries.fields import read_count, read_object, read_objects, read_text
 from corral.timeline.native_queries.source import Rows, read_names
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -50,7 +50,7 @@ def scan(database: Database, query: dict[str, Any], run: Run) -> Iterator[str]:
     values = [shown(rows.scope.find(name)) for name in names]
     selected = ", ".join(f"{value.sql} AS c{i}" for i, value in enumerate(values))
     statement = f"SELECT {selected} FROM {rows.source.sql} WHERE {rows.condition()}{_order(query, rows)}"
-    limit, offset = read_count(query, "limit", None), read_count(query, "offset", 0)
+    limit, offset = Fields(query).count("limit", None), Fields(query).count("offset", 0)
     statement += f" LIMIT {limit}" if limit is not None else ""
     statement += f" OFFSET {offset}" if offset else ""
     kinds = [ValueType.STRING if value.type is ValueType.MULTI_VALUE else value.type for value in values]
@@ -74,11 +74,11 @@ def scan(database: Database, query: dict[str, Any], run: Run) -> Iterator[str]:
 
 
 def _order(query: dict[str, Any], rows: Rows) -> str:
-    given = read_objects(query.get("orderBy"), "orderBy")
+    given = Fields.list_of(query.get("orderBy"), dict, "orderBy")
     if given:
         orders = []
         for i, each in enumerate(given):
-            value = shown(rows.scope.find(read_text(each, "columnName", f"orderBy[{i}]")))
+            value = shown(rows.scope.find(Fields(each, f"orderBy[{i}]").text("columnName")))
             is_descending = str(each.get("order")).lower().startswith("desc")
             orders.append(f"{value.sql} {'DESC NULLS LAST' if is_descending else 'ASC NULLS FIRST'}")
         return f" ORDER BY {', '.join(orders)}"
@@ -96,8 +96,8 @@ def search(database: Database, query: dict[str, Any], run: Run) -> Iterator[obje
     rows = Rows(database, query, parameters)
     names = read_names(query.get("searchDimensions"), "searchDimensions") or rows.dimensions()
     granularity = parse_granularity(query.get("granularity", "all"))
-    limit = read_count(query, "limit", 1000)
-    sort = read_object(query.get("sort") or {}, "sort")
+    limit = Fields(query).count("limit", 1000)
+    sort = Fields(query.get("sort") or {}, "sort").given
     ordering = str(sort.get("type") or "lexicographic").lower()
     if ordering not in ORDERINGS:
         raise SpecificationError("sort.type", f"{ordering!r} is not one of {', '.join(ORDERINGS)}")
@@ -112,7 +112,7 @@ def search(database: Database, query: dict[str, Any], run: Run) -> Iterator[obje
         f"FROM {rows.source.sql} WHERE {rows.condition()}"
     )
     inner = f"SELECT bucket, name, unnest(coalesce(texts, [NULL])) AS value FROM ({inner})"
-    wanted = read_object(query.get("query") or {"type": "all"}, "query")
+    wanted = Fields(query.get("query") or {"type": "all"}, "query").given
     condition = (
         "TRUE" if wanted.get("type") == "all" else matches_search("value", wanted, Scope({}, parameters), "query")
     )

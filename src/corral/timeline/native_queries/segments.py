@@ -10,9 +10,9 @@ from corral.timeline.expressions.filters import in_intervals
 from corral.timeline.expressions.periods import EVER, Interval, format_instant, parse_intervals, parse_period
 from corral.timeline.expressions.scope import Scope
 from corral.timeline.native_queries.aggregation import cell
-from corral.timeline.native_queries.fields import read_flag, read_list, read_object
 from corral.timeline.native_queries.scan import shown
 from corral.timeline.specification.druid import is_druid
+from corral.timeline.specification.fields import Fields
 from corral.timeline.specification.short import read_stored_length
 
 if TYPE_CHECKING:
@@ -49,7 +49,9 @@ def segment_metadata(database: Database, query: dict[str, Any], run: Run) -> Ite
         raise SpecificationError("dataSource", "only a single data set is supported here")
     manifest = database.manifest(name)
     wanted = query.get("analysisTypes")
-    analyses = {str(each).lower() for each in (_DEFAULT if wanted is None else read_list(wanted, "analysisTypes"))}
+    analyses = {
+        str(each).lower() for each in (_DEFAULT if wanted is None else Fields.list_of(wanted, object, "analysisTypes"))
+    }
     if analyses - _KNOWN:
         raise SpecificationError(
             "analysisTypes", f"{min(analyses - _KNOWN)!r} is not one of {', '.join(sorted(_KNOWN))}"
@@ -69,7 +71,7 @@ def segment_metadata(database: Database, query: dict[str, Any], run: Run) -> Ite
         if any(chunk.start_ms < each.end_ms and chunk.end_ms > each.start_ms for each in intervals)
     }
     columns = _included(manifest, query.get("toInclude"))
-    if read_flag(query, "merge") and chosen:
+    if Fields(query).flag("merge") and chosen:
         together = [segment for segments in chosen.values() for segment in segments]
         yield _describe("merged", manifest, columns, list(chosen), together, analyses, run)
         return
@@ -79,12 +81,12 @@ def segment_metadata(database: Database, query: dict[str, Any], run: Run) -> Ite
 
 
 def _included(manifest: Manifest, given: object) -> list[Column]:
-    to_include = read_object(given or {"type": "all"}, "toInclude")
+    to_include = Fields(given or {"type": "all"}, "toInclude").given
     kind = to_include.get("type")
     if kind == "none":
         return []
     if kind == "list":
-        names = read_list(to_include.get("columns"), "toInclude.columns")
+        names = Fields.list_of(to_include.get("columns"), object, "toInclude.columns")
         return [column for column in manifest.columns if column.name in names]
     if kind != "all":
         raise SpecificationError("toInclude.type", f"{kind!r} is not one of all, none, list")

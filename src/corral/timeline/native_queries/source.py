@@ -11,7 +11,7 @@ from corral.timeline.expressions.language import translate_typed
 from corral.timeline.expressions.periods import EVER, Interval, parse_intervals
 from corral.timeline.expressions.scope import Scope, Value, ValueType
 from corral.timeline.expressions.values import cast, plain
-from corral.timeline.native_queries.fields import read_list, read_object, read_objects, read_text
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -46,7 +46,7 @@ def read_source(database: Database, query: dict[str, Any], parameters: list[obje
             from corral.timeline.native_queries.group_by import read_answer
 
             return read_answer(
-                database, read_object(given.get("query"), f"{place}.query"), parameters, f"{place}.query."
+                database, Fields(given.get("query"), f"{place}.query").given, parameters, f"{place}.query."
             )
         if kind == "union":
             names = [each.get("name") if isinstance(each, dict) else each for each in given.get("dataSources") or []]
@@ -95,7 +95,7 @@ class Rows:
         self.scope = Scope(self.source.columns, parameters, self._times(database))
         self._query = query
         self._place = place
-        for i, given in enumerate(read_objects(query.get("virtualColumns"), f"{place}virtualColumns")):
+        for i, given in enumerate(Fields.list_of(query.get("virtualColumns"), dict, f"{place}virtualColumns")):
             self._define(given, f"{place}virtualColumns[{i}]")
 
     def _times(self, database: Database) -> Interval | None:
@@ -138,9 +138,12 @@ class Rows:
             target = _OUTPUT_TYPES.get(output, output)
             return cast(plain(value), ValueType(target)) if target in set(ValueType) else value
 
-        self.scope.define(read_text(given, "name", place), translate)
+        self.scope.define(Fields(given, place).text("name"), translate)
 
 
 def read_names(given: object, place: str) -> list[str]:
     """A list of names of columns; some clients send objects with a ``dimension``."""
-    return [str(each.get("dimension")) if isinstance(each, dict) else str(each) for each in read_list(given, place)]
+    return [
+        str(each.get("dimension")) if isinstance(each, dict) else str(each)
+        for each in Fields.list_of(given, object, place)
+    ]

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from corral.timeline.expressions.granularity import parse_granularity
 from corral.timeline.native_queries.buckets import with_empty_buckets
-from corral.timeline.native_queries.fields import read_count, read_flag, read_object
 from corral.timeline.native_queries.groups import Groups, Run, result_of
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database
@@ -20,21 +20,21 @@ def timeseries(database: Database, query: dict[str, Any], run: Run) -> Iterator[
     groups = Groups(database, query, parameters)
     groups.read_results()
     names = list(groups.aggregation.results)
-    context = read_object(query.get("context") or {}, "context")
-    is_descending = read_flag(query, "descending")
-    limit = read_count(query, "limit", None)
+    context = Fields(query.get("context") or {}, "context").given
+    is_descending = Fields(query).flag("descending")
+    limit = Fields(query).count("limit", None)
     statement = groups.aggregation.statement(groups.rows.condition())
     interval = groups.rows.interval
     if not groups.has_buckets:
         # DuckDB gives one row also if there was nothing to aggregate.
-        skips = read_flag(context, "skipEmptyBuckets") and not has_rows(database, query, run)
+        skips = Fields(context).flag("skipEmptyBuckets") and not has_rows(database, query, run)
         for values in () if skips else run(statement, parameters, interval):
             yield {"timestamp": groups.time(None), "result": result_of(names, values)}
         return
     statement += f" ORDER BY c0{' DESC' if is_descending else ''}"
     found = run(statement, parameters, interval)
     answer: Iterator[tuple[int, dict[str, Any]]] = ((values[0], result_of(names, values[1:])) for values in found)
-    if not read_flag(context, "skipEmptyBuckets") and groups.granularity.period != parse_granularity("none").period:
+    if not Fields(context).flag("skipEmptyBuckets") and groups.granularity.period != parse_granularity("none").period:
         answer = with_empty_buckets(
             answer, groups, run, database, lambda: without_rows(database, query, run), is_descending=is_descending
         )
@@ -42,7 +42,7 @@ def timeseries(database: Database, query: dict[str, Any], run: Run) -> Iterator[
         if i == limit:
             break
         yield {"timestamp": groups.time(bucket), "result": result}
-    if read_flag(context, "grandTotal"):
+    if Fields(context).flag("grandTotal"):
         total = timeseries(database, {**query, "granularity": "all", "context": {}}, run)
         yield from ({"timestamp": None, "result": each["result"]} for each in total if isinstance(each, dict))
 

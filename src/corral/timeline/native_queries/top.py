@@ -10,9 +10,9 @@ from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.periods import format_instant
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.native_queries.buckets import with_empty_buckets
-from corral.timeline.native_queries.fields import read_count
 from corral.timeline.native_queries.groups import BUCKET, Groups, Run, add_dimension, order_of, result_of
 from corral.timeline.native_queries.timeseries import has_rows
+from corral.timeline.specification.fields import Fields
 
 if TYPE_CHECKING:
     from corral.timeline.database import Database
@@ -26,7 +26,7 @@ def top(database: Database, query: dict[str, Any], run: Run) -> Iterator[object]
         raise SpecificationError("dimension", "this is missing")
     name = add_dimension(groups, query["dimension"], "dimension")
     groups.read_results()
-    threshold = read_count(query, "threshold", None)
+    threshold = Fields(query).count("threshold", None)
     if threshold is None:
         raise SpecificationError("threshold", "this is missing")
     order, condition = _metric_order(groups, query.get("metric"), name, "metric")

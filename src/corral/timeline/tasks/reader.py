@@ -15,6 +15,7 @@ from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.timeline.errors import TimelineError
 from corral.timeline.tasks.sharing import EVERYTHING, Share
 from corral.timeline.tasks.unlogged_changes import Notices, describe_refill
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
     from corral.timeline.manifest import Manifest
     from corral.timeline.specification.model import Specification
 
@@ -97,9 +97,9 @@ class Reader:
         self._rebind = rebind
         self._share = share
         self._missed = 0
-        self.positions: dict[PartitionKey, int] = {}
+        self.positions: dict[TopicPartition, int] = {}
         """The next offset of each partition."""
-        self._ends: dict[PartitionKey, int] = {}
+        self._ends: dict[TopicPartition, int] = {}
         """Where partitions ended when everything in them was read."""
         self._looked_s = 0.0
         self._known = {
@@ -117,7 +117,7 @@ class Reader:
 
     def _look(self) -> None:
         """Find topics and partitions that are new."""
-        from confluent_kafka import TopicPartition
+        import confluent_kafka
 
         self._looked_s = time.monotonic()
         new = []
@@ -126,12 +126,12 @@ class Reader:
         for place in places:
             position = self._known.get(place)
             if position is None:
-                first, end = self._consumer.get_watermark_offsets(TopicPartition(*place), TIMEOUT_S)
+                first, end = self._consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*place), TIMEOUT_S)
                 self._check_gap(place, 0, first)
                 # A partition that was added later is read from its beginning.
                 position = first if self._given.from_start or not self._is_first else end
-            new.append(TopicPartition(*place, position))
-        self.positions |= {(each.topic, each.partition): each.offset for each in new}
+            new.append(confluent_kafka.TopicPartition(*place, position))
+        self.positions |= {TopicPartition(each.topic, each.partition): each.offset for each in new}
         self._is_first = False
         if new:
             self._consumer.incremental_assign(new)
@@ -146,9 +146,9 @@ class Reader:
                 f"{describe_refill(self._given.name)}. To go on anyway, set allow_gaps = true"
             )
 
-    def _bind(self, places: Collection[PartitionKey]) -> None:
+    def _bind(self, places: Collection[TopicPartition]) -> None:
         """Learn the identities of topics before they are read. Stored offsets are valid only in their own log."""
-        from confluent_kafka import TopicPartition
+        import confluent_kafka
 
         topics = {topic for topic, _ in places} - {topic for topic, _ in self.positions}
         current = self._fetch_identities(topics)
@@ -163,7 +163,7 @@ class Reader:
                     raise self._another_log(topic, conflict)
                 self._known = {place: offset for place, offset in self._known.items() if place[0] != topic}
                 if self._rebind is Rebind.COMMITTED:
-                    partitions = [TopicPartition(*place) for place in places if place[0] == topic]
+                    partitions = [confluent_kafka.TopicPartition(*place) for place in places if place[0] == topic]
                     for each in self._consumer.committed(partitions, TIMEOUT_S):
                         if each.offset < 0:
                             raise TimelineError(
@@ -206,14 +206,14 @@ class Reader:
             "or add the new records to it with --rebind earliest"
         )
 
-    def _check_gap(self, place: PartitionKey, position: int, first: int) -> None:
+    def _check_gap(self, place: TopicPartition, position: int, first: int) -> None:
         if first > position and not self._given.allows_gaps:
             raise TimelineError(
-                f"{place[0]}-{place[1]} has deleted the offsets {position} to {first - 1}, which were not read, so the "
+                f"{place} has deleted the offsets {position} to {first - 1}, which were not read, so the "
                 "figures would be incomplete. To go on without them, set allow_gaps = true"
             )
 
-    def _find_places(self) -> list[PartitionKey]:
+    def _find_places(self) -> list[TopicPartition]:
         given = self._given
         if given.pattern is None:
             topics, errors = self._request(lambda client: describe_topics(client, given.topics)).split()
@@ -264,7 +264,7 @@ class Reader:
                 found = [message for message in found if not message.error()]
             messages += found
             for last in self._last_of_each_partition(found):
-                place = last.topic() or "", last.partition() or 0
+                place = TopicPartition(last.topic() or "", last.partition() or 0)
                 self.positions[place] = max(self.positions[place], (last.offset() or 0) + 1)
             # After the records, so that a gap is measured from the last one.
             self._take_events(events)
@@ -287,7 +287,7 @@ class Reader:
 
         for message in events:
             error = message.error()
-            place = message.topic() or "", message.partition() or 0
+            place = TopicPartition(message.topic() or "", message.partition() or 0)
             assert error is not None
             if error.code() == KafkaError._PARTITION_EOF:
                 # Behind the last record there can be marks of transactions.
@@ -298,20 +298,20 @@ class Reader:
             elif error.retriable() or error.code() in (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN):
                 log.warning("%s: %s", self._address, error.str())
             else:
-                raise TimelineError(f"cannot read {place[0]}-{place[1]} from {self._address}: {error.str()}")
+                raise TimelineError(f"cannot read {place} from {self._address}: {error.str()}")
 
     @property
     def _has_all(self) -> bool:
         return all(self._is_at_end(place) for place in self.positions)
 
-    def _is_at_end(self, place: PartitionKey) -> bool:
+    def _is_at_end(self, place: TopicPartition) -> bool:
         return self._ends.get(place, -1) >= self.positions[place]
 
-    def _pass_over_deleted(self, place: PartitionKey) -> None:
+    def _pass_over_deleted(self, place: TopicPartition) -> None:
         """The topic does not have the next record: it was deleted, or the whole topic was."""
-        from confluent_kafka import TopicPartition
+        import confluent_kafka
 
-        first, end = self._consumer.get_watermark_offsets(TopicPartition(*place), TIMEOUT_S)
+        first, end = self._consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*place), TIMEOUT_S)
         position = self.positions[place]
         if not self._verify({place[0]}):
             return
@@ -319,7 +319,7 @@ class Reader:
         self._missed += max(0, first - position)
         if position > end and not self._given.resets:
             raise TimelineError(
-                f"{place[0]}-{place[1]} of {self._address} ends at {end}, but the data set is at {position}. "
+                f"{place} of {self._address} ends at {end}, but the data set is at {position}. "
                 "If the topic was created again, delete the data set, or set resetOffsetAutomatically"
             )
         # A new leader can have the offset that the former one refused. Beginning again would count records twice.
@@ -327,8 +327,8 @@ class Reader:
             log.warning("%s-%d does not have offset %d: continuing at %d", *place, position, first)
             self.positions[place] = first
         self._ends.pop(place, None)
-        self._consumer.incremental_unassign([TopicPartition(*place)])
-        self._consumer.incremental_assign([TopicPartition(*place, self.positions[place])])
+        self._consumer.incremental_unassign([confluent_kafka.TopicPartition(*place)])
+        self._consumer.incremental_assign([confluent_kafka.TopicPartition(*place, self.positions[place])])
 
     def offsets(self) -> dict[str, dict[int, int]]:
         """The positions, for a manifest."""
@@ -338,21 +338,24 @@ class Reader:
         return dict(found)
 
     def _lag(self) -> int:
-        from confluent_kafka import TopicPartition
+        import confluent_kafka
 
         lag = 0
         for place, position in self.positions.items():
             if not self._is_at_end(place):
-                _, end = self._consumer.get_watermark_offsets(TopicPartition(*place), cached=True)
+                _, end = self._consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*place), cached=True)
                 lag += max(0, end - position)
         return lag
 
     def show_progress(self, offsets: Mapping[str, Mapping[int, int]]) -> None:
         """Commit offsets in Kafka, where other tools show them. Corral does not read them."""
-        from confluent_kafka import KafkaException, TopicPartition
+        import confluent_kafka
+        from confluent_kafka import KafkaException
 
         places = [
-            TopicPartition(topic, number, offset) for topic, each in offsets.items() for number, offset in each.items()
+            confluent_kafka.TopicPartition(topic, number, offset)
+            for topic, each in offsets.items()
+            for number, offset in each.items()
         ]
         if not places:
             return

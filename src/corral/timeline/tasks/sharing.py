@@ -13,10 +13,11 @@ import zlib
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.protocol.partitions import TopicPartition
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from corral.kafka.protocol.partitions import PartitionKey
     from corral.sync import Client
 
 ROOT: Final = "/corral_timeline"
@@ -29,7 +30,7 @@ class Share(NamedTuple):
     """Among the members. The first one also merges and deletes files."""
     members: int
 
-    def has(self, partition: PartitionKey) -> bool:
+    def has(self, partition: TopicPartition) -> bool:
         topic, number = partition
         return (zlib.crc32(topic.encode()) + number) % self.members == self.position
 

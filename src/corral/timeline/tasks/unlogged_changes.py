@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.admin.cluster import describe_topics
 from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
     from corral.kafka.client.client import KafkaClient
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import PartitionKey
 
 log = logging.getLogger("corral.timeline")
 
@@ -39,7 +39,7 @@ class Notices:
         self._group = group
         self._reported: set[str] = set()
 
-    async def find_partitions(self, client: KafkaClient, topics: Iterable[str]) -> list[PartitionKey]:
+    async def find_partitions(self, client: KafkaClient, topics: Iterable[str]) -> list[TopicPartition]:
         """Where notices about these topics can be. The replicator creates its topic with the first notice."""
         names = {f"{topic.rsplit('.', 2)[0]}.unlogged" for topic in topics if topic.count(".") >= 2}
         if not names:
@@ -51,16 +51,17 @@ class Notices:
                 log.warning("cannot read %s, so a TRUNCATE or a cascade may go unnoticed: %s", name, error)
         return [partition for topic in described.values() for partition in topic.topic_partitions]
 
-    def read(self, partitions: Collection[PartitionKey]) -> dict[str, str]:
+    def read(self, partitions: Collection[TopicPartition]) -> dict[str, str]:
         """The cause for each topic that has a notice. Raises KafkaException."""
-        from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
+        import confluent_kafka
+        from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException
 
         causes: dict[str, str] = {}
         if not partitions:
             return causes
         required = {"group.id": self._group, "enable.auto.commit": False, "enable.partition.eof": True}
         with closing(make_consumer(self._properties, required=required)) as consumer:
-            consumer.assign([TopicPartition(*partition, OFFSET_BEGINNING) for partition in partitions])
+            consumer.assign([confluent_kafka.TopicPartition(*partition, OFFSET_BEGINNING) for partition in partitions])
             unread, limit_s = set(partitions), time.monotonic() + _TIMEOUT_S
             while unread:
                 message = consumer.poll(max(0.0, limit_s - time.monotonic()))
@@ -73,7 +74,7 @@ class Notices:
                     )
                     causes[key] = value
                 elif error.code() == KafkaError._PARTITION_EOF:
-                    unread.discard((message.topic() or "", message.partition() or 0))
+                    unread.discard(TopicPartition(message.topic() or "", message.partition() or 0))
                 elif not error.retriable() and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
                     raise KafkaException(error)
         # A tombstone withdraws a notice.

@@ -1,11 +1,12 @@
 """The roll-up of ``bench.timeline``, by `corral timeline` and by Spark Structured Streaming from the same topic.
 
-    python -m bench.timeline_spark [--records 5000000]
+    python -m bench.timeline_spark [--records 4000000]
 
-Both write sums by minute, region and status to an Iceberg table in a folder, together with their offsets. Spark runs in
-local mode on all processors, with the default JIT compiler and a heap of 1 GB. It reads the topic as one micro-batch,
-which is its best case. Its first run is measured from the start of the JVM, as Corral's is. A second run over the
-same records shows the rate of a warm JVM. Spark comes from tools/peers.sh.
+Corral runs all cases. Spark does the work of ``iceberg-sums``: it writes sums by minute, region and status to an
+Iceberg table in a folder, together with its offsets. It runs in local mode on all processors, with the default JIT
+compiler and a heap of 1 GB. It reads the topic as one micro-batch, which is its best case. Its first run is measured
+from the start of the JVM, as Corral's is. A second run over the same records shows the rate of a warm JVM. Spark comes
+from tools/peers.sh.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from typing import Any
 import click
 from tests.support.interop.spark import connect_server
 
-from bench.timeline import fill_topic, measure_task
+from bench.timeline import CASES, fill_topic, measure_task
 from corral.testing import Broker
 
 RECORD = "at BIGINT, region STRING, status STRING, size BIGINT, duration DOUBLE"
@@ -83,12 +84,13 @@ def measure_spark(servers: str, records: int) -> None:
 
 
 @click.command()
-@click.option("--records", default=5_000_000, show_default=True)
+@click.option("--records", default=4_000_000, show_default=True)
 def main(records: int) -> None:
     """Roll up a topic that is full."""
     with Broker(in_process=False) as broker:
         fill_topic(str(broker.address), records)
-        measure_task("iceberg-sums", str(broker.address), records)
+        for case in CASES:
+            measure_task(case, str(broker.address), records)
         measure_spark(str(broker.address), records)
 
 

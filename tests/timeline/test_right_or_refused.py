@@ -237,3 +237,9 @@ def test_sketches_of_another_duckdb_are_refused(tmp_path, monkeypatch):
     assert stored_rows(tmp_path, "SELECT sum(n)") == [(1,)]
     with pytest.raises(duckdb.Error, match="computes them differently"):
         stored_rows(tmp_path, "SELECT users")
+
+
+def test_a_long_drops_the_fraction_in_any_notation(tmp_path):
+    given = short(measures={"n": "max(n) as long"})
+    store(tmp_path, given, [sent(*({"n": n} for n in (1.9, "1.9", "19e-1", "19E-1")))])
+    assert stored_rows(tmp_path) == [(1,)]

@@ -132,7 +132,9 @@ class Records:
         value = Value(field.text, ValueType.STRING)
         if kind is ColumnType.LONG:
             whole = f"TRY_CAST({value.sql} AS BIGINT)"
-            number = self._keep(f"CASE WHEN contains({value.sql}, '.') THEN {as_long(value)} ELSE {whole} END")
+            # The quick cast would round a fraction.
+            may_have_fraction = " OR ".join(f"contains({value.sql}, '{sign}')" for sign in ".eE")
+            number = self._keep(f"CASE WHEN {may_have_fraction} THEN {as_long(value)} ELSE {whole} END")
         else:
             double = self._keep(as_double(value))
             number = f"CASE WHEN isfinite({double}) THEN {double} END"

@@ -82,6 +82,13 @@ def test_there_is_no_new_import_cycle() -> None:
     graphlib.TopologicalSorter({module: imports[module] for module in imports.keys() - allowed - set(known)}).prepare()
 
 
+def test_only_the_broker_takes_plain_pairs_for_topic_partitions() -> None:
+    source = REPOSITORY / "src" / "corral"
+    tools = [path for path in source.rglob("*.py") if path.relative_to(source).parts[0] != "kafka"]
+    tools += [*source.glob("kafka/admin/*.py"), *source.glob("kafka/client/*.py")]
+    assert [path for path in tools if "PartitionKey" in path.read_text(encoding="utf-8")] == []
+
+
 def _imported(module: ast.Module) -> set[str]:
     names: set[str] = set()
     for node in ast.walk(module):

@@ -10,7 +10,12 @@ import pytest
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import BatchHeader, Record, build_batch
-from corral.kafka.transactions.coordinator import EXPIRY_INTERVAL_MS, TransactionCoordinator, TransactionSettings
+from corral.kafka.transactions.coordinator import (
+    BUSY_WAIT_MS,
+    EXPIRY_INTERVAL_MS,
+    TransactionCoordinator,
+    TransactionSettings,
+)
 from corral.kafka.transactions.markers import MarkerSender
 from corral.kafka.transactions.transaction import EPOCH_MAX, State, Transaction
 from corral.system.timers import Timers
@@ -360,3 +365,41 @@ def test_values_that_are_packed_by_hand_are_the_declared_ones() -> None:
             *identity, 60_000, rng.choice(list(State)), *times, partitions, *other_ids, rng.randrange(3)
         )
         assert value.encode() == value._encode_declared()
+
+
+def add_or_wait(world: World, producer: Identity, partition: int) -> list[ErrorCode]:
+    answers: list[ErrorCode] = []
+    world.coordinator.add_partitions("x", producer, [("t", partition)], answers.append, world.now_ms, may_wait=True)
+    return answers
+
+
+def test_the_next_transaction_waits_until_the_last_one_is_complete() -> None:
+    world = World()
+    _, producer = world.initialize()
+    world.add(producer, 0)
+    world.held = deque()
+    world.coordinator.end("x", producer, lambda *_: None, world.now_ms, is_commit=True, raises_epoch=False)
+    world.held.popleft()()
+    first, second = add_or_wait(world, producer, 1), add_or_wait(world, producer, 2)
+    for expected in (([], []), ([NONE], []), ([NONE], [NONE])):
+        world.held.popleft()()
+        assert (first, second) == expected
+    assert list(world.markers) == [("t", 0)]
+    assert world.coordinator.find("x").partitions == {("t", 1), ("t", 2)}
+
+
+def test_a_request_does_not_wait_long_for_a_marker_or_for_a_former_coordinator() -> None:
+    world = World()
+    _, producer = world.initialize()
+    world.add(producer, 0)
+    world.leaders["t", 0] = -1
+    world.end(producer, commit=True)
+    answers = add_or_wait(world, producer, 1)
+    assert not answers
+    world.wait(BUSY_WAIT_MS)
+    assert answers == add_or_wait(world, producer, 1) == [ErrorCode.CONCURRENT_TRANSACTIONS]
+
+    world.ahead_ms = -BUSY_WAIT_MS
+    answers = add_or_wait(world, producer, 1)
+    world.coordinator.unload(0)
+    assert answers == [ErrorCode.NOT_COORDINATOR]

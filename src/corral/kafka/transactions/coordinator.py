@@ -10,8 +10,9 @@ The time ``now_ms`` is of a monotonic clock, so that no transaction ends because
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Protocol
 
 from corral.kafka.protocol.errors import ErrorCode
@@ -45,10 +46,14 @@ EXPIRY_INTERVAL_MS: Final = 3_600_000
 _SHORTEST_EXPIRY_INTERVAL_MS: Final = 10_000
 _EXPIRY: Final = "expiry"
 """The timer for it."""
+_WAITING: Final = "waiting"
+"""With an entry, the timer of its waiting requests."""
 _SHORTEST_TIMEOUT_MS: Final = 1000
 """Kafka looks for late transactions every ten seconds only, so programs work there with a timeout of 100 ms."""
 WRITE_RETRY_MS: Final = 100
 """Pause before a change that must not be lost is written again."""
+BUSY_WAIT_MS: Final = 100
+"""How long a request that adds partitions waits for another change. Its broker's later requests wait with it."""
 
 Identity = tuple[int, int]
 """Producer id and epoch."""
@@ -74,7 +79,7 @@ class ProducerIds(Protocol):
 class Entry:
     """A transactional id: its state, and the change that is being written."""
 
-    __slots__ = ("cancel_markers", "current", "following", "key", "partition", "transactional_id")
+    __slots__ = ("cancel_markers", "current", "following", "key", "partition", "transactional_id", "waiting")
 
     def __init__(self, transactional_id: str, key: bytes, partition: int, current: Transaction) -> None:
         self.transactional_id = transactional_id
@@ -85,6 +90,8 @@ class Entry:
         self.following: Transaction | None = None
         """The next state, while it is being written."""
         self.cancel_markers: Callable[[], None] | None = None
+        self.waiting: tuple[Callable[..., None], ...] = ()
+        """Requests to repeat when no change is being written and the last transaction is complete."""
 
 
 class TransactionCoordinator:
@@ -165,6 +172,7 @@ class TransactionCoordinator:
             self._timers.cancel(entry)
             if entry.cancel_markers is not None:
                 entry.cancel_markers()
+            self._wake(entry, may_wait=False)
 
     def error_for(self, transactional_id: str) -> ErrorCode:
         """Why this coordinator cannot serve a transactional id; NONE if it can."""
@@ -284,25 +292,50 @@ class TransactionCoordinator:
         self,
         transactional_id: str,
         producer: Identity,
-        partitions: Iterable[PartitionKey],
+        partitions: Collection[PartitionKey],
         reply: Callable[[ErrorCode], None],
         now_ms: int,
         *,
         client_version: int = 0,
+        may_wait: bool = False,
     ) -> None:
-        """Make partitions part of a transaction; the first ones begin it."""
+        """Make partitions part of a transaction; the first ones begin it.
+
+        The next transaction mostly begins before the markers of the last one are replicated. With ``may_wait`` the
+        request waits for that, which costs less than CONCURRENT_TRANSACTIONS and retries.
+        """
         try:
             entry = self._entry(transactional_id)
             added = transitions.add_partitions(
                 entry.current, *producer, frozenset(partitions), self._wall_ms(), client_version
             )
         except RefusedError as error:
-            reply(error.code)
+            arguments = transactional_id, producer, partitions, reply, now_ms
+            again = partial(self.add_partitions, *arguments, client_version=client_version)
+            is_busy = error.code == ErrorCode.CONCURRENT_TRANSACTIONS
+            if not (may_wait and is_busy and self._wait(transactional_id, again, now_ms)):
+                reply(error.code)
             return
         if added is None:
             reply(ErrorCode.NONE)
         else:
             self._store(entry, added, reply, now_ms)
+
+    def _wait(self, transactional_id: str, again: Callable[..., None], now_ms: int) -> bool:
+        """Let a request wait for a busy id. False if the change that it would wait for seems to be stuck."""
+        entry = self._partitions[self.partition_of(transactional_id)][transactional_id]
+        if not 0 <= self._wall_ms() - (entry.following or entry.current).updated_ms < BUSY_WAIT_MS:
+            return False
+        if not entry.waiting:
+            self._timers.start((entry, _WAITING), now_ms + BUSY_WAIT_MS, lambda _: self._wake(entry, may_wait=False))
+        entry.waiting += (again,)
+        return True
+
+    def _wake(self, entry: Entry, *, may_wait: bool) -> None:
+        self._timers.cancel((entry, _WAITING))
+        waiting, entry.waiting = entry.waiting, ()
+        for again in waiting:
+            again(may_wait=may_wait)
 
     def begins_with_records(self, transactional_id: str) -> bool:
         """Whether the producer does not name its partitions beforehand, as in the second protocol.
@@ -414,6 +447,8 @@ class TransactionCoordinator:
                 elif following.state is State.ONGOING and not self._timers.is_running(entry):
                     self._watch_timeout(entry, now_ms)
             done(code)
+            if entry.waiting and entry.current.state not in ENDING:
+                self._wake(entry, may_wait=True)
 
         self._journal.append(entry.partition, [(entry.key, following.encode())], stored)
 

@@ -181,7 +181,13 @@ class TransactionHandlers:
             answer(_results(topics, lambda _: _known(code, knows_fencing=knows_fencing)))
 
         self.transactions.add_partitions(
-            transactional_id, producer, partitions, added, self.clock.monotonic_ms(), client_version=client_version
+            transactional_id,
+            producer,
+            partitions,
+            added,
+            self.clock.monotonic_ms(),
+            client_version=client_version,
+            may_wait=True,
         )
 
     def add_offsets(self, request: Request) -> None:
@@ -196,7 +202,7 @@ class TransactionHandlers:
         producer = message.producer_id, message.producer_epoch
         partition = OFFSETS, self.groups.partition_of(message.group_id)
         self.transactions.add_partitions(
-            message.transactional_id, producer, [partition], added, self.clock.monotonic_ms()
+            message.transactional_id, producer, [partition], added, self.clock.monotonic_ms(), may_wait=True
         )
 
     def commit_offsets(self, request: Request) -> None:

@@ -249,6 +249,7 @@ class TransactionAdmission:
                 lambda code: done(dict.fromkeys(partitions, code)),
                 self._clock.monotonic_ms(),
                 client_version=SECOND_PROTOCOL,
+                may_wait=True,
             )
         else:
             verify = self._transactions.verify_partition

@@ -22,10 +22,10 @@ from corral.cli.messaging.output_formats import (
     template_formatter,
 )
 from corral.cli.messaging.positions import Position, PositionType
-from corral.cli.messaging.reading import WAIT_S, Reading
 from corral.cli.messaging.schema_options import Decoders, SchemaOptions, schema_options
 from corral.cli.messaging.templates import PLACEHOLDERS
 from corral.cli.vocabulary import TermOption
+from corral.ops.records.reading import WAIT_S, Reading
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:

@@ -11,7 +11,6 @@ import click
 
 from corral.cli.combinations import Rule, enforce, given_options
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
-from corral.cli.messaging.delivery import PARTITIONERS, Delivery, DeliveryError
 from corral.cli.messaging.habits import TopicCommand
 from corral.cli.messaging.input_file import InputError, InputFile
 from corral.cli.messaging.input_formats import FORMATS, Layout, RecordReader
@@ -21,6 +20,7 @@ from corral.cli.messaging.schema_options import Encoders, SchemaOptions, schema_
 from corral.cli.messaging.templates import unescape
 from corral.cli.vocabulary import TermOption
 from corral.kafka.records.json_lines import NewRecord
+from corral.ops.records.delivery import PARTITIONERS, Delivery, DeliveryError
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:

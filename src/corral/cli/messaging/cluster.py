@@ -79,9 +79,21 @@ class Cluster:
         **kwargs: P.kwargs,
     ) -> T:
         """The result of an operation of :mod:`corral.kafka.admin`. Raises click.ClickException."""
-        client = self.check_access()
         with explain_errors(self):
-            return self._runner.run(operation(client, *args, **kwargs))
+            return self.call(operation, *args, **kwargs)
+
+    def call(
+        self,
+        operation: Callable[Concatenate[KafkaClient, P], Coroutine[Any, Any, T]],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T:
+        """As :meth:`run`, but the operation's errors are raised as they are."""
+        return self._runner.run(operation(self.check_access(), *args, **kwargs))
+
+    def notify(self, text: str) -> None:
+        """Show a line that is not part of the output."""
+        click.echo(text, err=True)
 
     def partitions_of(self, topic: str, chosen: Collection[int] = ()) -> list[TopicPartition]:
         """The chosen partitions of a topic, or all. Raises click.ClickException if one does not exist."""

@@ -12,7 +12,7 @@ from corral.cli.combinations import Rule, enforce
 from corral.cli.csv_output import spreadsheet_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
 from corral.cli.messaging.habits import TopicCommand
-from corral.cli.messaging.output import counted, printable, progress, split_names
+from corral.cli.messaging.output import printable, progress, split_names
 from corral.cli.messaging.output_formats import (
     BinaryFormatter,
     CsvFormatter,
@@ -21,11 +21,13 @@ from corral.cli.messaging.output_formats import (
     json_formatter,
     template_formatter,
 )
-from corral.cli.messaging.positions import Position, PositionType
+from corral.cli.messaging.positions import Position, PositionType, find_offsets
 from corral.cli.messaging.schema_options import Decoders, SchemaOptions, schema_options
 from corral.cli.messaging.templates import PLACEHOLDERS
 from corral.cli.vocabulary import TermOption
+from corral.ops.errors import OpsError
 from corral.ops.records.reading import WAIT_S, Reading
+from corral.ops.records.session import counted
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
@@ -172,7 +174,8 @@ def consume(
         reading = Reading(cluster, partitions, group, follow=follow, with_headers=with_headers)
     try:
         with explain_errors(cluster), progress("records", count, is_hidden=quiet) as advance:
-            reading.start(position)
+            offsets = None if position is None else find_offsets(cluster, partitions, position)
+            reading.start(offsets, None if position is None else position.text)
             reading.read(show, advance, count, wait_s or (None if follow else WAIT_S))
     except KeyboardInterrupt:
         pass
@@ -180,8 +183,8 @@ def consume(
         raise
     except OSError as error:
         raise click.ClickException(f"cannot write the output: {error.strerror}") from None
-    except click.ClickException as error:
-        raise click.ClickException(f"{error.message}; {counted(reading.count)} printed") from None
+    except (click.ClickException, OpsError) as error:
+        raise click.ClickException(f"{error}; {counted(reading.count)} printed") from None
     finally:
         reading.close()
     if isinstance(formatter, CsvFormatter) and reading.count and formatter.unseen_columns:

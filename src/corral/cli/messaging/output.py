@@ -50,11 +50,6 @@ def printable(text: str) -> str:
     return text if text.isprintable() else "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
 
 
-def counted(records: int) -> str:
-    """A number of records, with the noun."""
-    return f"{records} record{'' if records == 1 else 's'}"
-
-
 def split_names(context: click.Context, option: click.Parameter, text: str | None) -> tuple[str, ...]:
     """The callback of an option that takes different names with commas between them."""
     names = () if text is None else tuple(name.strip() for name in text.split(","))

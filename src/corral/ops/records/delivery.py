@@ -7,24 +7,23 @@ import time
 import zlib
 from typing import TYPE_CHECKING, Any, Final
 
-import click
-
-from corral.cli.messaging.output import counted
 from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
 from corral.kafka.admin.single_records import produce_record
 from corral.kafka.client.client import TIMEOUT_S
+from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import JAVA_PARTITIONER, explain, make_producer
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record
 from corral.kafka.records.compression import Codec
 from corral.kafka.records.partitioner import partition_for_key
+from corral.ops.records.session import counted
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError, Message
 
-    from corral.cli.messaging.cluster import Cluster
     from corral.kafka.records.json_lines import NewRecord
+    from corral.ops.records.session import Session
 
 PARTITIONERS: Final = {"murmur2": JAVA_PARTITIONER, "crc32": "consistent_random"}
 _QUEUED_KIB: Final = 64 * 1024
@@ -42,10 +41,10 @@ class DeliveryError(Exception):
 
 
 class Delivery:
-    """A producer for one topic. Raises DeliveryError, click.ClickException and KafkaException."""
+    """A producer for one topic. Raises DeliveryError, ClientError and KafkaException."""
 
-    def __init__(self, cluster: Cluster, topic: str, compression: str, partitioner: str | None) -> None:
-        self._cluster = cluster
+    def __init__(self, session: Session, topic: str, compression: str, partitioner: str | None) -> None:
+        self._session = session
         self._topic = topic
         self._codec = Codec[compression.upper()]
         self._partitioner = partitioner
@@ -62,15 +61,15 @@ class Delivery:
         if partitioner is not None:
             required["partitioner"] = PARTITIONERS[partitioner]
         defaults = {"queue.buffering.max.kbytes": _QUEUED_KIB, "batch.size": self._batch_bytes}
-        if cluster.properties.tuning.get("acks") in ("0", "1"):
+        if session.properties.tuning.get("acks") in ("0", "1"):
             # librdkafka refuses idempotence without acks=all.
             defaults["enable.idempotence"] = False
-        self._producer = make_producer(cluster.properties, defaults, required)
+        self._producer = make_producer(session.properties, defaults, required)
         self.partition_count = self._await_topic()
 
     def _read_config(self, resource: ConfigResource, name: str) -> str | None:
         """None also if this user may not read it."""
-        values, _ = self._cluster.run(describe_configs, [resource], [name], retry_s=0).split()
+        values, _ = self._session.call(describe_configs, [resource], [name], retry_s=0).split()
         entry = values.get(resource, {}).get(name)
         return None if entry is None else entry.value
 
@@ -96,7 +95,7 @@ class Delivery:
             time.sleep(_POLL_S)
 
     def _may_create_topics(self) -> bool:
-        broker_id = min(self._cluster.run(describe_cluster, with_topics=False).brokers)
+        broker_id = min(self._session.call(describe_cluster, with_topics=False).brokers)
         resource = ConfigResource(ConfigType.BROKER, str(broker_id))
         return self._read_config(resource, "auto.create.topics.enable") != "false"
 
@@ -162,9 +161,9 @@ class Delivery:
         moment = time.time_ns() // 1_000_000 if timestamp is None else timestamp
         try:
             target = TopicPartition(self._topic, partition)
-            self._cluster.run(produce_record, target, Record(0, moment, key, value, headers), self._codec)
-        except click.ClickException as error:
-            raise DeliveryError(f"{place}: {error.message}") from None
+            self._session.call(produce_record, target, Record(0, moment, key, value, headers), self._codec)
+        except ClientError as error:
+            raise DeliveryError(f"{place}: {error}") from None
         self.written += 1
 
     def partition_for(self, key: bytes) -> int:
@@ -191,7 +190,7 @@ class Delivery:
             self._answered_s = now_s
         elif now_s > self._answered_s + _SILENCE_S:
             self._answered_s = now_s
-            click.echo(f"Warning: no broker has acknowledged a record for {_SILENCE_S:g} s; still trying", err=True)
+            self._session.notify(f"Warning: no broker has acknowledged a record for {_SILENCE_S:g} s; still trying")
 
     def drain(self) -> None:
         """Wait for the outcome of all queued records."""

@@ -8,23 +8,21 @@ import sys
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-import click
-
-from corral.cli.messaging.positions import Position, find_offsets
 from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.admin.single_records import fetch_records
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.batch import Record
+from corral.ops.errors import OpsError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from confluent_kafka import Consumer, Message
 
-    from corral.cli.messaging.cluster import Cluster
     from corral.kafka.client.client import KafkaClient
+    from corral.ops.records.session import Session
 
 WAIT_S: Final = 60.0
 """It is longer than the session timeout, after which a group takes the partitions of a member that has crashed."""
@@ -34,12 +32,12 @@ _PROBE_S: Final = 5.0
 
 
 class Reading:
-    """Reads partitions of one topic, alone or in a group. Raises click.ClickException and KafkaException."""
+    """Reads partitions of one topic, alone or in a group. Raises OpsError, ClientError and KafkaException."""
 
     def __init__(
-        self, cluster: Cluster, partitions: list[TopicPartition], group: str | None, *, follow: bool, with_headers: bool
+        self, session: Session, partitions: list[TopicPartition], group: str | None, *, follow: bool, with_headers: bool
     ) -> None:
-        self._cluster = cluster
+        self._session = session
         self._partitions = partitions
         self._topic = partitions[0].topic
         self._group = group
@@ -53,7 +51,7 @@ class Reading:
         }
         # The end of a partition shows only when a fetch has waited in vain.
         defaults = {} if follow else {"fetch.wait.max.ms": 50}
-        self._consumer = make_consumer(cluster.properties, defaults, required)
+        self._consumer = make_consumer(session.properties, defaults, required)
         self._finished: set[int] = set()
         self._uncommitted: dict[int, int] = {}
         self._exact_records: dict[tuple[int, int], Record] = {}
@@ -62,14 +60,13 @@ class Reading:
         self.count = 0
         """The records that were shown."""
 
-    def start(self, position: Position | None) -> None:
-        """Begin at a position, or at the beginning. A group does so only where it has committed nothing."""
+    def start(self, offsets: Mapping[TopicPartition, int] | None, position: str | None) -> None:
+        """Begin at the offsets of a position, or at the beginning; a group only where it has committed nothing."""
         from confluent_kafka import OFFSET_BEGINNING
         from confluent_kafka import TopicPartition as Offset
 
-        offsets = dict.fromkeys(self._partitions, OFFSET_BEGINNING)
-        if position is not None:
-            offsets = find_offsets(self._cluster, self._partitions, position)
+        if offsets is None:
+            offsets = dict.fromkeys(self._partitions, OFFSET_BEGINNING)
         if self._group is None:
             self._consumer.assign([Offset(*partition, offset) for partition, offset in offsets.items()])
             return
@@ -80,10 +77,9 @@ class Reading:
                 return
             new = [row.partition for row in consumer.committed(partitions, timeout=WAIT_S) if row.offset < 0]
             if len(new) < len(partitions):
-                click.echo(
-                    f"Warning: {self._group} goes on at its committed offsets, not at {position.text}; to move it:"
-                    f" corral group seek {self._group} --topic {self._topic} --to {position.text}",
-                    err=True,
+                self._session.notify(
+                    f"Warning: {self._group} goes on at its committed offsets, not at {position}; to move it:"
+                    f" corral group seek {self._group} --topic {self._topic} --to {position}"
                 )
             # librdkafka reads the committed offsets after this callback.
             self._commit({index: offsets.get(TopicPartition(self._topic, index), 0) for index in new})
@@ -145,12 +141,12 @@ class Reading:
             if headers != () and (exact := self._fetch_exactly(partition, offset)) is not None:
                 return exact
             if headers is None:
-                raise click.ClickException(f"offset {offset} of partition {partition} was deleted while it was read")
+                raise OpsError(f"offset {offset} of partition {partition} was deleted while it was read")
         return Record(offset, message.timestamp()[1], message.key(), message.value(), headers)
 
     def _fetch_exactly(self, partition: int, offset: int) -> Record | None:
         """None if the record has been deleted since the library fetched it."""
-        records = self._cluster.run(fetch_records, TopicPartition(self._topic, partition), offset)
+        records = self._session.call(fetch_records, TopicPartition(self._topic, partition), offset)
         self._exact_records = {(partition, record.offset): record for record in records}
         return self._exact_records.get((partition, offset))
 
@@ -173,7 +169,7 @@ class Reading:
         if time.monotonic() < self._probed_s + interval_s:
             return
         awaited = assigned if self._follows else assigned - self._finished
-        problem = self._cluster.run(
+        problem = self._session.call(
             _probe, [TopicPartition(self._topic, index) for index in awaited] or self._partitions, interval_s
         )
         if problem is None and not assigned:
@@ -182,12 +178,12 @@ class Reading:
         if problem is None and self._follows:
             self._heard_s = self._probed_s
         elif wait_s is not None and self._probed_s >= self._heard_s + wait_s:
-            raise click.ClickException(f"nothing was read for {wait_s:g} s: {problem or 'the brokers send no records'}")
+            raise OpsError(f"nothing was read for {wait_s:g} s: {problem or 'the brokers send no records'}")
         self._report(problem)
 
     def _report(self, problem: str | None) -> None:
         if (problem is None) != (self._problem is None):
-            click.echo(f"Warning: {problem}; still waiting" if problem else "Reading goes on.", err=True)
+            self._session.notify(f"Warning: {problem}; still waiting" if problem else "Reading goes on.")
         self._problem = problem
 
     def close(self) -> None:

@@ -13,7 +13,6 @@ import time
 from typing import Final
 
 import confluent_kafka
-from confluent_kafka import Consumer, Producer
 
 from corral import client
 from corral.kafka.admin.acls import AclBinding, create_acls
@@ -21,6 +20,7 @@ from corral.kafka.admin.quotas import alter_quotas
 from corral.kafka.admin.topics import NewTopic, create_topics, wait_for_leaders
 from corral.kafka.admin.users import set_password
 from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.librdkafka import make_consumer, make_producer
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.ops.demo.orders import PRODUCTS, OrderEvents, OrderSource, OrderTable
@@ -52,16 +52,16 @@ class Shop:
     """The producers, consumers and lock holders, on one event loop. No call of a Kafka client waits."""
 
     def __init__(self, brokers: str, client_file: str | None) -> None:
-        self._brokers = brokers
+        self._properties = ClientProperties(bootstrap_servers=brokers)
         self._rng = random.Random()
-        self._producer = Producer({"bootstrap.servers": brokers, "partitioner": "murmur2_random", "linger.ms": 50})
+        self._producer = make_producer(self._properties, {"linger.ms": 50})
         self._source = OrderSource(self._rng)
         self._orders = OrderEvents(self._producer) if client_file is None else OrderTable(client_file, self._rng)
 
     async def prepare(self, zk: client.Client) -> int:
         """Create topics, users, ACLs, a quota, znodes, and a day of orders. Returns the number of orders."""
         topics = {**_TOPICS, self._orders.topic: NewTopic(3, 1)}
-        async with KafkaClient(ClientProperties(bootstrap_servers=self._brokers)) as admin:
+        async with KafkaClient(self._properties) as admin:
             (await create_topics(admin, topics)).complete("topic {}")
             for user in {user for user, *_ in _ACLS}:
                 await set_password(admin, user, "SCRAM-SHA-512", secrets.token_hex(), ITERATIONS_MIN)
@@ -104,12 +104,12 @@ class Shop:
             await asyncio.sleep(_TICK_S)
 
     def _settings(self, group: str) -> dict[str, str]:
-        return {"bootstrap.servers": self._brokers, "group.id": group, "client.id": f"{group}-1"}
+        return {"bootstrap.servers": self._properties.bootstrap_servers, "group.id": group, "client.id": f"{group}-1"}
 
     async def consume(self, group: str, topic: str | None, per_s: int) -> None:
         """Read a topic, or the orders, at no more than this rate."""
-        offsets = {"auto.offset.reset": "earliest", "auto.commit.interval.ms": 500}
-        consumer = Consumer({**self._settings(group), **offsets})
+        offsets = {"auto.offset.reset": "earliest", "enable.auto.commit": True, "auto.commit.interval.ms": 500}
+        consumer = make_consumer(self._properties, {**self._settings(group), **offsets})
         consumer.subscribe([topic or self._orders.topic])
         while True:
             consumer.consume(int(per_s * _TICK_S), 0)

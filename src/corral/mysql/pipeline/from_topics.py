@@ -8,11 +8,13 @@ import re
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from confluent_kafka import KafkaError, KafkaException, TopicPartition
+import confluent_kafka
+from confluent_kafka import KafkaError, KafkaException
 
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import make_consumer
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
@@ -96,7 +98,7 @@ class _Follower:
         """The table and the number of partitions of each topic that is read. That of the notices has no table."""
         self._skipped_notices: set[str] = set()
         """A skip covers all notices about a topic, until the task has caught up."""
-        self._behind: set[tuple[str, int]] = set()
+        self._behind: set[TopicPartition] = set()
         self._reporter = Reporter(report, lambda lag_s: Status(target.position, 0, 0, self._records, lag_s))
         self._records = 0
         self._refresh_due_s = 0.0
@@ -140,7 +142,7 @@ class _Follower:
                     " position without it reads it from its beginning"
                 )
             known = self._topics[topic.name][1] if topic.name in self._topics else 0
-            new = [(topic.name, number) for number in range(known, len(topic.partitions))]
+            new = [TopicPartition(topic.name, number) for number in range(known, len(topic.partitions))]
             if new:
                 if name and not is_rewound:
                     self._check_order(topic.name, new)
@@ -148,7 +150,7 @@ class _Follower:
                 self._assign(new, is_rewound=is_rewound)
         self._refresh_due_s = time.monotonic() + _REFRESH_S
 
-    def _check_order(self, topic: str, new: list[tuple[str, int]]) -> None:
+    def _check_order(self, topic: str, new: list[TopicPartition]) -> None:
         """With more partitions, keys move. So an older record of a row could be applied after a newer one."""
         old = [partition for partition in self._offsets if partition[0] == topic]
         was_current = topic in self._topics and self._behind.isdisjoint(old)
@@ -158,21 +160,23 @@ class _Follower:
                 " of order: `task rewind` to its position, let it catch up, and take a new snapshot at their producer"
             )
 
-    def _assign(self, partitions: list[tuple[str, int]], *, is_rewound: bool) -> None:
+    def _assign(self, partitions: list[TopicPartition], *, is_rewound: bool) -> None:
         for each in partitions:
             if each not in self._offsets:
                 self._offsets[each] = self._first_offset(each) if is_rewound else 0
         self._behind.update(partitions)
-        self._consumer.incremental_assign([TopicPartition(*each, self._offsets[each]) for each in partitions])
+        self._consumer.incremental_assign(
+            [confluent_kafka.TopicPartition(*each, self._offsets[each]) for each in partitions]
+        )
 
-    def _first_offset(self, partition: tuple[str, int]) -> int:
-        watermarks: Any = self._consumer.get_watermark_offsets(TopicPartition(*partition), TIMEOUT_S)
+    def _first_offset(self, partition: TopicPartition) -> int:
+        watermarks: Any = self._consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*partition), TIMEOUT_S)
         if watermarks is None or watermarks[0] < 0:
-            raise UnreachableError(f"the brokers do not tell the offsets of {partition[0]}-{partition[1]}")
+            raise UnreachableError(f"the brokers do not tell the offsets of {partition}")
         return int(watermarks[0])
 
     def _take(self, message: Any) -> None:
-        error, partition = message.error(), (message.topic(), message.partition())
+        error, partition = message.error(), TopicPartition(message.topic(), message.partition())
         if error is None:
             self._behind.add(partition)
             self._reporter.measure(message.timestamp()[1] / 1000)
@@ -232,8 +236,8 @@ class _Follower:
         self._target.commit()
 
 
-def _read_offsets(text: str) -> dict[tuple[str, int], int]:
+def _read_offsets(text: str) -> dict[TopicPartition, int]:
     matches = [_OFFSET.fullmatch(part.strip()) for part in text.split(",") if part]
     if not all(matches):
         raise ReplicationError(f"{text!r} is not a position in topics: `task rewind` to TOPIC:PARTITION:OFFSET,...")
-    return {(match[1], int(match[2])): int(match[3]) for match in matches if match}
+    return {TopicPartition(match[1], int(match[2])): int(match[3]) for match in matches if match}

@@ -167,13 +167,12 @@ class Pipeline:
         """As :meth:`handle`, if :attr:`takes_batches`."""
         sink, pending = self._sink, self._snapshot.pending
         sink.filter_batch(batch)
-        is_parent = cache(lambda name: self._source.foreign_keys(self._settings.selection).is_parent(name))
         direct: dict[Table, TableName | None] = {}
         """The tables whose rows go to the sink as they are. That holds until a cascade makes a table pending."""
         for transaction, events in batch.transactions:
             for event in events:
                 name = direct.get(event.table)
-                if name is None or pending or (event.change is not Change.INSERT and is_parent(name)):
+                if name is None or pending or (event.change is not Change.INSERT and self._is_parent(name)):
                     direct[event.table] = self._apply_rows(event, transaction)
                 else:
                     self._changed_rows += len(event.rows)
@@ -181,6 +180,9 @@ class Pipeline:
             self.last_applied = transaction.id
         self._tracker.follow_batch(batch)
         self._advance(is_end=True, has_more=has_more())
+
+    def _is_parent(self, name: TableName) -> bool:
+        return self._source.foreign_keys(self._settings.selection).is_parent(name)
 
     def _advance(self, *, is_end: bool, has_more: bool) -> None:
         """Between transactions: after the end of one, or at a heartbeat."""

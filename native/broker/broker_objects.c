@@ -16,7 +16,7 @@ SegmentSlots in_segment = {{"_file"},         {"_filesystem"}, {"_first_timestam
                            {"_next_offset"},  {"_read_ends"},  {"_unindexed_bytes"}, {"base_offset"},
                            {"checked_times"}, {"files"},       {"has_aborted"},      {"offset_index"},
                            {"size"},          {"time_index"}};
-IndexFileSlots in_index = {{"_last"}, {"_recent"}, {"_saved"}, {"count"}};
+IndexFileSlots in_index = {{"_last"}, {"_memory_entries"}, {"_recent"}, {"_saved"}, {"count"}};
 OpenFileSlots in_file = {{"descriptor"}, {"last_write"}, {"last_write_position"}};
 OpenFilesSlots in_files = {{"_segments"}, {"newest"}};
 LeaderEpochsSlots in_epochs = {{"_epochs"}};

@@ -45,7 +45,7 @@ typedef struct {
 extern SegmentSlots in_segment;
 
 typedef struct {
-    Slot last, recent, saved, count;
+    Slot last, memory_entries, recent, saved, count;
 } IndexFileSlots;
 extern IndexFileSlots in_index;
 

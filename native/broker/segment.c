@@ -6,7 +6,6 @@
 enum {
     OFFSET_ENTRY_BYTES = 8,
     TIME_ENTRY_BYTES = 12,
-    INDEX_MEMORY_ENTRIES = 128,
     READ_ENDS_MAX = 8,
     KEPT_WRITE_BYTES = 4 << 10,
     LONG_WRITE_BYTES = 64 << 10,
@@ -32,7 +31,8 @@ bool plan_segment(PyObject *segment, SegmentPlan *plan) {
 }
 
 static bool keeps_in_memory(PyObject *index, int64_t new_entries) {
-    return int_in(index, in_index.count) + new_entries - int_in(index, in_index.saved) < INDEX_MEMORY_ENTRIES;
+    return int_in(index, in_index.count) + new_entries - int_in(index, in_index.saved) <
+           int_in(index, in_index.memory_entries);
 }
 
 bool plan_batch(PyObject *log, PyObject *segment, const RecordBatch *batch, SegmentPlan *plan) {

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
 import gc
 import logging
+import os
 import resource
 import signal
+import sys
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from corral.system import supervision
 from corral.system.collector import shorten_pauses
+from corral.system.disk.open_files import descriptor_limit
 from corral.system.errors import StorageError
 from corral.system.event_loop import new_event_loop
 from corral.system.memory import save_address_space
@@ -23,6 +28,9 @@ log = logging.getLogger(__name__)
 
 MACOS_OPEN_MAX: Final = 10_240
 """macOS reports no hard limit, but allows a process no more open files than this."""
+_DESCRIPTOR_TABLE_SIZE: Final = 16_384
+_GIL_WAIT_S: Final = 0.0005
+"""How long the event loop waits for a thread that runs Python code, several times in each request. Python's is 5 ms."""
 
 
 class Program(Protocol):
@@ -61,6 +69,8 @@ def run(make: Callable[[], P], ready: Callable[[P], None] | None = None) -> int:
         OSError: the program cannot listen on one of its addresses.
     """
     allow_open_files()
+    _grow_descriptor_table()
+    sys.setswitchinterval(_GIL_WAIT_S)
     return run_on_fast_loop(_serve(make, ready))
 
 
@@ -74,6 +84,13 @@ def allow_open_files() -> None:
         with contextlib.suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
             return
+
+
+def _grow_descriptor_table() -> None:
+    """Linux doubles the table when it is full. Once there are threads, that blocks the process for 5 ms or more."""
+    with contextlib.suppress(OSError), Path(os.devnull).open("rb") as file:
+        highest = min(_DESCRIPTOR_TABLE_SIZE, descriptor_limit()) - 1
+        os.close(fcntl.fcntl(file, fcntl.F_DUPFD, highest))
 
 
 def run_on_fast_loop(main: Coroutine[None, None, int]) -> int:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 import struct
+import zlib
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +22,7 @@ from corral.system.disk.filesystem import FileSystem, write_fully
 from corral.system.errors import DiskError
 
 _MEMORY_ENTRIES: Final = 128
-"""An index writes to its file when it has this many new entries in memory."""
+"""An index writes to its file when it has this many new entries in memory, or up to half as many more."""
 _BLOCK_ENTRIES: Final = 256
 """The last steps of a search read this many entries at once."""
 
@@ -34,6 +35,7 @@ class IndexFile:
         "_block_start",
         "_filesystem",
         "_last",
+        "_memory_entries",
         "_recent",
         "_saved",
         "base_offset",
@@ -58,6 +60,9 @@ class IndexFile:
         self._saved = -1 if size is None else self.count
         # Entries that are not in the file yet, and some before them: most searches are for the end of the log.
         self._recent = bytearray()
+        # Partitions that fill at the same pace would otherwise all write their indexes during one request.
+        spread = zlib.crc32(os.fsencode(directory.name + self.ending))
+        self._memory_entries = _MEMORY_ENTRIES + spread % (_MEMORY_ENTRIES // 2)
         self._last: tuple[int, int] | None = None
         self._block = b""
         """The piece of the file in which the last search has ended: a consumer's next search mostly ends there, too."""
@@ -98,7 +103,7 @@ class IndexFile:
             self._save_if_many()
 
     def _save_if_many(self) -> None:
-        if self.count - self._saved >= _MEMORY_ENTRIES:
+        if self.count - self._saved >= self._memory_entries:
             self.save()
             del self._recent[: -_MEMORY_ENTRIES // 2 * self.entry.size]
 

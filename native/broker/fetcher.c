@@ -3,6 +3,7 @@
 #include "broker/append.h"
 #include "broker/fetch_codec.h"
 #include "broker/partition.h"
+#include "broker/prefetch.h"
 
 enum { DIVERGING_EPOCH_TAG = 0, DIVERGING_EPOCH_BYTES = 12, ABORTED_BYTES = 17 };
 
@@ -170,11 +171,40 @@ static Outcome replicate(PyObject *fetcher, PyObject *key, PyObject *partition, 
     return has_failed ? RAISED : HANDLED;
 }
 
-static int handle_fetched(PyObject *fetcher, PyObject *fetched) {
+/* Topic name and index. NULL if the topic is unknown, or with an exception. */
+static PyObject *key_of(PyObject *fetcher, PyObject *fetched) {
     PyObject *name = FIELD(fetched, RECORDS_TOPIC);
     if (!PyUnicode_GET_LENGTH(name))
         name = PyDict_GetItemWithError(SLOT(fetcher, in_fetcher.names), FIELD(fetched, RECORDS_TOPIC_ID));
-    PyObject *key = name ? PyTuple_Pack(2, name, FIELD(fetched, RECORDS_PARTITION)) : NULL;
+    return name ? PyTuple_Pack(2, name, FIELD(fetched, RECORDS_PARTITION)) : NULL;
+}
+
+/* The producer of a partition's first batch; -1 if there is none. */
+static int64_t first_producer(PyObject *fetched) {
+    PyObject *records = FIELD(fetched, RECORDS_RECORDS);
+    Py_buffer *data = PyMemoryView_Check(records) ? PyMemoryView_GET_BUFFER(records) : NULL;
+    RecordBatch batch;
+    return data && read_batch(data->buf, data->len, &batch) ? batch.producer_id : -1;
+}
+
+/* Prepares for the partitions of a response from one on. Returns -1 with an exception. */
+static int prefetch(PyObject *fetcher, PyObject *results, Py_ssize_t first) {
+    PyObject *partitions[PREFETCHED_MAX];
+    int count = 0;
+    int64_t producer_id = -1;
+    for (Py_ssize_t i = first; i < Py_MIN(first + PREFETCHED_MAX, PyList_GET_SIZE(results)); i++) {
+        PyObject *fetched = PyList_GET_ITEM(results, i);
+        partitions[count] = look_up(SLOT(fetcher, in_fetcher.partitions), key_of(fetcher, fetched));
+        if (PyErr_Occurred()) return -1;
+        count += partitions[count] != NULL;
+        if (producer_id < 0) producer_id = first_producer(fetched);
+    }
+    prefetch_for_append(partitions, count, producer_id);
+    return PyErr_Occurred() ? -1 : 0;
+}
+
+static int handle_fetched(PyObject *fetcher, PyObject *fetched) {
+    PyObject *key = key_of(fetcher, fetched);
     PyObject *partition = key ? Py_XNewRef(PyDict_GetItemWithError(SLOT(fetcher, in_fetcher.partitions), key)) : NULL;
     Outcome outcome = partition ? replicate(fetcher, key, partition, fetched) : PyErr_Occurred() ? RAISED : HANDLED;
     if (outcome == DECLINED && drop_result(PyObject_CallMethod(fetcher, "_handle", "OO", partition, fetched)) < 0)
@@ -188,7 +218,9 @@ static PyObject *replicate_fetched(PyObject *module, PyObject *const *args, Py_s
     (void)module;
     if (!has_arguments("replicate_fetched", count, 2)) return NULL;
     for (Py_ssize_t i = 0; i < PyList_Size(args[1]); i++)
-        if (handle_fetched(args[0], PyList_GET_ITEM(args[1], i)) < 0) return NULL;
+        if ((i % PREFETCHED_MAX == 0 && prefetch(args[0], args[1], i) < 0) ||
+            handle_fetched(args[0], PyList_GET_ITEM(args[1], i)) < 0)
+            return NULL;
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 

@@ -35,10 +35,11 @@ FetcherSlots in_fetcher = {{"_changed"},       {"_limits"},     {"_names"}, {"_p
                            {"_session_epoch"}, {"_session_id"}, {"lags"}};
 RateSlots in_rate = {{"_sums"}, {"_total"}, {"_window_ms"}, {"_windows"}};
 TopicTrafficSlots in_traffic = {{"bytes_out"}, {"fetch_requests"}, {"replication_bytes_out"}};
-FetchSessionSlots in_fetch_session = {{"due"},           {"epoch"},   {"is_follower"}, {"is_woken"}, {"positions"},
-                                      {"replica_epoch"}, {"request"}, {"session_id"},  {"used_ms"},  {"woken"}};
-FetchSlots in_fetch = {{"_answer"},  {"_context"},  {"_head"}, {"_reader"},  {"_request"},
-                       {"_session"}, {"_timeouts"}, {"_turn"}, {"_version"}, {"_wait_ms"}};
+FetchSessionSlots in_fetch_session = {{"due"},       {"epoch"},          {"is_follower"}, {"is_woken"},
+                                      {"positions"}, {"replica_epoch"},  {"request"},     {"session_id"},
+                                      {"used_ms"},   {"uses_topic_ids"}, {"woken"}};
+FetchSlots in_fetch = {{"_answer"},  {"_context"},  {"_first_results"}, {"_head"},    {"_reader"}, {"_request"},
+                       {"_session"}, {"_timeouts"}, {"_turn"},          {"_version"}, {"_wait_ms"}};
 ConnectionSlots in_kafka_connection = {
     {"_buffers"},  {"_is_handling"},  {"_is_muted"},         {"_outgoing"}, {"_output"}, {"_own"},
     {"_pending"},  {"_service"},      {"client_host"},       {"client_id"}, {"gate"},    {"is_closed"},
@@ -83,7 +84,7 @@ static const struct {
     {"Fetch", &broker.fetch, SLOTS(in_fetch)},
     {"FetchData", &broker.fetch_data},
     {"FetchReader", &broker.fetch_reader, SLOTS(in_fetch_reader)},
-    {"FetchSession", NULL, SLOTS(in_fetch_session)},
+    {"FetchSession", &broker.fetch_session, SLOTS(in_fetch_session)},
     {"FetchedPartition", &broker.fetched_partition},
     {"FetchedRecords", &broker.fetched_records},
     {"Fetcher", NULL, SLOTS(in_fetcher)},

@@ -111,12 +111,13 @@ typedef struct {
 extern TopicTrafficSlots in_traffic;
 
 typedef struct {
-    Slot due, epoch, is_follower, is_woken, positions, replica_epoch, request, session_id, used_ms, woken;
+    Slot due, epoch, is_follower, is_woken, positions, replica_epoch, request, session_id, used_ms, uses_topic_ids,
+        woken;
 } FetchSessionSlots;
 extern FetchSessionSlots in_fetch_session;
 
 typedef struct {
-    Slot answer, context, head, reader, request, session, timeouts, turn, version, wait_ms;
+    Slot answer, context, first_results, head, reader, request, session, timeouts, turn, version, wait_ms;
 } FetchSlots;
 extern FetchSlots in_fetch;
 
@@ -176,9 +177,9 @@ enum { SLICE_FILE, SLICE_POSITION, SLICE_SIZE };
 
 typedef struct {
     PyTypeObject *appended, *clock, *connection, *delayed_response, *ended_transaction, *fetch, *fetch_data,
-        *fetch_reader, *fetched_partition, *fetched_records, *file_system, *largest_timestamp, *partition_wait,
-        *pending_response, *position, *producer, *rate, *slice, *socket_output, *unacknowledged, *unfinished, *wanted,
-        *written_batch;
+        *fetch_reader, *fetch_session, *fetched_partition, *fetched_records, *file_system, *largest_timestamp,
+        *partition_wait, *pending_response, *position, *producer, *rate, *slice, *socket_output, *unacknowledged,
+        *unfinished, *wanted, *written_batch;
     PyObject *cluster_name, *consumer, *fetched_bytes, *follower, *handling_time, *produce, *internal_topics, *nothing,
         *no_error, *no_uuid, *produced_bytes, *append_in_python, *decompress, *finish_produce, *keepable_descriptors,
         *look_again, *new_inflater, *open_session, *perf_counter_ns;

@@ -86,10 +86,10 @@ static int has_replication_quota(PyObject *fetch) {
     return is_limited;
 }
 
-static int release(PyObject *fetch) {
+static void release(PyObject *fetch) {
     PyObject *session = SLOT(fetch, in_fetch.session);
     set_slot(SLOT(fetch, in_fetch.answer), in_response.on_lost, Py_NewRef(Py_None));
-    return int_in(session, in_fetch_session.session_id) ? 0 : call_python(session, "discard");
+    if (!int_in(session, in_fetch_session.session_id)) discard_positions(session);
 }
 
 static int send_results(PyObject *fetch) {
@@ -102,7 +102,8 @@ static int send_results(PyObject *fetch) {
     if (throttle_ms >= 0)
         parts = make_fetch_response(SLOT(fetch, in_fetch.head), partitions, (int)int_in(fetch, in_fetch.version),
                                     throttle_ms, 0, (int32_t)int_in(session, in_fetch_session.session_id));
-    int status = parts && release(fetch) == 0 ? send_response(SLOT(fetch, in_fetch.answer), parts, throttle_ms) : -1;
+    if (parts) release(fetch);
+    int status = parts ? send_response(SLOT(fetch, in_fetch.answer), parts, throttle_ms) : -1;
     Py_XDECREF(partitions);
     Py_XDECREF(parts);
     return status;
@@ -131,6 +132,8 @@ static int send_or_wait(PyObject *fetch) {
     set_slot(fetch, in_fetch.wait_ms, Py_NewRef(wait_ms));
     if (add_timeout(SLOT(fetch, in_fetch.timeouts), fetch, wait_ms) < 0) return -1;
     if (set_slot(SLOT(fetch, in_fetch.answer), in_response.on_lost, PyObject_GetAttr(fetch, names.lose)) < 0) return -1;
+    if (!int_in(session, in_fetch_session.session_id) && !is_set(session, in_fetch_session.is_follower))
+        set_slot(fetch, in_fetch.first_results, Py_NewRef(results));
     if (watch_results(session, results) < 0) return -1;
     return PyDict_GET_SIZE(SLOT(session, in_fetch_session.woken)) ? wake_fetch(fetch) : 0;
 }
@@ -145,15 +148,27 @@ static int start(PyObject *fetch) {
     return send_or_wait(fetch);
 }
 
+/* Adds the results for the partitions that have not changed. */
+static int add_unchanged(PyObject *fetch, PyObject *woken) {
+    PyObject *first_results = SLOT(fetch, in_fetch.first_results);
+    if (first_results == Py_None) {
+        PyObject *due = SLOT(SLOT(fetch, in_fetch.session), in_fetch_session.due);
+        return PyDict_GET_SIZE(due) > PyList_GET_SIZE(results_of(fetch)) ? read_keys(fetch, due, woken) : 0;
+    }
+    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(first_results); i++) {
+        PyObject *result = PyList_GET_ITEM(first_results, i);
+        if (!PyDict_Contains(woken, FIELD(result, RESULT_POSITION)) && PyList_Append(results_of(fetch), result) < 0)
+            return -1;
+    }
+    return 0;
+}
+
 static int look_at(PyObject *fetch, PyObject *woken) {
     PyObject *session = SLOT(fetch, in_fetch.session);
     if (begin(fetch) < 0 || read_keys(fetch, woken, NULL) < 0) return -1;
     if (!has_enough(fetch)) return rewatch_results(results_of(fetch));
     if (PyDict_GET_SIZE(SLOT(session, in_fetch_session.due)) > TURN_PARTITIONS) return call_python(fetch, "_finish");
-    if (stop(fetch) < 0) return -1;
-    PyObject *due = SLOT(session, in_fetch_session.due);
-    if (PyDict_GET_SIZE(due) > PyList_GET_SIZE(results_of(fetch)) && read_keys(fetch, due, woken) < 0) return -1;
-    return send_results(fetch);
+    return stop(fetch) < 0 || add_unchanged(fetch, woken) < 0 ? -1 : send_results(fetch);
 }
 
 static PyObject *look_again(PyObject *module, PyObject *fetch) {
@@ -189,6 +204,7 @@ static PyObject *new_fetch(const Arrival *arrival, PyObject *response, PyObject 
     set_slot(fetch, in_fetch.head, Py_NewRef(head));
     set_slot(fetch, in_fetch.request, Py_NewRef(arrival->request));
     set_slot(fetch, in_fetch.session, Py_NewRef(session));
+    set_slot(fetch, in_fetch.first_results, Py_NewRef(Py_None));
     set_slot(fetch, in_fetch.turn, Py_NewRef(Py_None));
     set_number(fetch, in_fetch.version, arrival->header.version);
     set_number(fetch, in_fetch.wait_ms, 0);
@@ -199,7 +215,8 @@ static PyObject *new_fetch(const Arrival *arrival, PyObject *response, PyObject 
 
 static int open_and_start(const Arrival *arrival, PyObject *response, PyObject *head) {
     PyObject *session;
-    Outcome outcome = continue_session(arrival->context, arrival->request, &session);
+    Outcome outcome = begin_without_session(arrival->request, &session);
+    if (outcome == DECLINED) outcome = continue_session(arrival->context, arrival->request, &session);
     if (outcome == DECLINED)
         session = PyObject_CallFunction(broker.open_session, "OOOiO", arrival->context, response, arrival->request,
                                         arrival->header.version, head);

@@ -3,6 +3,8 @@
 #include "broker/fetch.h"
 #include "broker/fetch_codec.h"
 
+enum { ALONE = -1 }; /* the session epoch of a request without a session */
+
 /* The watchers of its partition that a position belongs to while it waits. NULL if it has no partition. */
 static PyObject *watchers_of(PyObject *position) {
     PyObject *partition = SLOT(position, in_position.partition);
@@ -62,6 +64,13 @@ static Outcome move_position(PyObject *session, PyObject *wanted, bool may_add) 
     return status < 0 ? RAISED : HANDLED;
 }
 
+/* `FetchSession._move` */
+static int add_positions(PyObject *session, PyObject *partitions) {
+    for (Py_ssize_t i = 0; i < PyList_Size(partitions); i++)
+        if (move_position(session, PyList_GET_ITEM(partitions, i), true) == RAISED) return -1;
+    return PyErr_Occurred() ? -1 : 0;
+}
+
 static bool is_next_request(PyObject *session, PyObject *request) {
     int64_t epoch = int_field(request, REQUEST_SESSION_EPOCH);
     return epoch == int_in(session, in_fetch_session.epoch) && epoch < INT32_MAX &&
@@ -98,6 +107,35 @@ Outcome continue_session(PyObject *context, PyObject *request, PyObject **sessio
     if (outcome != HANDLED) Py_CLEAR(*session);
     Py_DECREF(sessions);
     return outcome;
+}
+
+Outcome begin_without_session(PyObject *request, PyObject **made) {
+    if (int_field(request, REQUEST_SESSION_EPOCH) != ALONE || int_field(request, REQUEST_SESSION_ID) ||
+        int_field(request, REQUEST_REPLICA_ID) >= 0)
+        return DECLINED;
+    PyObject *session = *made = broker.fetch_session->tp_alloc(broker.fetch_session, 0);
+    if (!session) return RAISED;
+    set_number(session, in_fetch_session.session_id, 0);
+    set_number(session, in_fetch_session.epoch, 1);
+    /* Only sessions in the cache need the next two. */
+    set_number(session, in_fetch_session.used_ms, 0);
+    set_flag(session, in_fetch_session.uses_topic_ids, false);
+    set_slot(session, in_fetch_session.replica_epoch, Py_NewRef(FIELD(request, REQUEST_REPLICA_EPOCH)));
+    set_slot(session, in_fetch_session.request, Py_NewRef(Py_None));
+    set_flag(session, in_fetch_session.is_follower, false);
+    set_flag(session, in_fetch_session.is_woken, false);
+    bool has_failed = set_slot(session, in_fetch_session.positions, PyDict_New()) < 0 ||
+                      set_slot(session, in_fetch_session.due, PyDict_New()) < 0 ||
+                      set_slot(session, in_fetch_session.woken, PyDict_New()) < 0 ||
+                      add_positions(session, FIELD(request, REQUEST_PARTITIONS)) < 0;
+    if (has_failed) Py_CLEAR(*made);
+    return has_failed ? RAISED : HANDLED;
+}
+
+void discard_positions(PyObject *session) {
+    PyDict_Clear(SLOT(session, in_fetch_session.positions));
+    PyDict_Clear(SLOT(session, in_fetch_session.due));
+    PyDict_Clear(SLOT(session, in_fetch_session.woken));
 }
 
 /* `Position.is_behind` */
@@ -168,9 +206,7 @@ PyObject *select_results(PyObject *session, PyObject *results) {
 static PyObject *move_positions(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
     if (!has_arguments("move_positions", count, 2)) return NULL;
-    for (Py_ssize_t i = 0; i < PyList_Size(args[1]); i++)
-        if (move_position(args[0], PyList_GET_ITEM(args[1], i), true) == RAISED) return NULL;
-    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    return add_positions(args[0], args[1]) < 0 ? NULL : Py_NewRef(Py_None);
 }
 
 static PyObject *watch_for_python(PyObject *module, PyObject *args) {

@@ -24,4 +24,10 @@ PyObject *select_results(PyObject *session, PyObject *results);
 /* `FetchSession.close` */
 int unwatch_positions(PyObject *session);
 
+/* `FetchSessions.open` for a consumer that wants no session, as librdkafka does. `*session` is a new reference. */
+Outcome begin_without_session(PyObject *request, PyObject **session);
+
+/* `FetchSession.discard` */
+void discard_positions(PyObject *session);
+
 #endif

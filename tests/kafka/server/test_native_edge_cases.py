@@ -117,6 +117,20 @@ def open_session(client: Client, **fields: Any) -> int:
     return response.session_id
 
 
+def test_a_request_without_a_session_gets_all_its_partitions(server: Server) -> None:
+    append(server, 0, 2)
+    client = Client(server)
+    client.write(fetch_frame(2, 0, session_epoch=-1))
+    append(server, 1)
+    server.broker.loop.run(0)
+    (response,) = client.responses()
+    results = messages.FetchResponse.decode(response, 12, 5).responses[0].partitions
+    assert [(each.partition_index, each.high_watermark, len(each.records)) for each in results] == [
+        (1, 1, len(BATCH)),
+        (0, 2, 0),
+    ]
+
+
 def test_a_request_outlives_its_session(server: Server) -> None:
     client = Client(server)
     session_id = open_session(client)

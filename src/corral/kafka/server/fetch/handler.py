@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
-    from corral.kafka.server.fetch.codec import FetchData
+    from corral.kafka.server.fetch.codec import FetchData, FetchedPartition
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import FetchSession, Position
     from corral.kafka.server.network.connection import PendingResponse, TryFetch
@@ -73,6 +73,7 @@ class Fetch:
     __slots__ = (
         "_answer",
         "_context",
+        "_first_results",
         "_head",
         "_reader",
         "_request",
@@ -102,6 +103,8 @@ class Fetch:
         self._wait_ms = 0
         self._turn: asyncio.TimerHandle | None = None
         """Set while the request is between two turns of :meth:`_read_in_turns`."""
+        self._first_results: list[tuple[Position, FetchedPartition]] | None = None
+        """What a consumer without a session found before it waited. That holds for partitions that have not changed."""
         session.is_woken = False
 
     def start(self) -> None:
@@ -120,6 +123,8 @@ class Fetch:
         self._wait_ms = wait_ms
         self._timeouts.add(self, wait_ms)
         self._answer.on_lost = self._lose
+        if not session.session_id and not session.is_follower:
+            self._first_results = self._reader.results
         session.watch(self._reader.results)
         if session.woken:
             self.wake()
@@ -146,7 +151,9 @@ class Fetch:
                 self._finish()
                 return
             self._stop()
-            if len(session.due) > len(self._reader.results):
+            if self._first_results is not None:
+                self._reader.results += [result for result in self._first_results if result[0] not in woken]
+            elif len(session.due) > len(self._reader.results):
                 self._reader.read([each for each in session.due if each not in woken])
             self._send()
             return

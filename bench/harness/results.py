@@ -103,7 +103,7 @@ def table(results: list[Result]) -> Table:
 def section(title: str, results: list[Result]) -> Section:
     """What a run prints."""
     how = "Median and range. The ratio is Corral's median over the best other one; bold where Corral is worse."
-    return Section(title.capitalize(), how, [table(results)])
+    return Section(title[0].upper() + title[1:], how, [table(results)])
 
 
 def load() -> list[Result]:

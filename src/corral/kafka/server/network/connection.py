@@ -114,7 +114,7 @@ class Service(Protocol):
 
     @property
     def try_fetch(self) -> TryFetch:
-        """Handles the request in ``data[start:end]`` if it is a Fetch that the C extension takes. Returns whether."""
+        """Handles a Fetch or an OffsetCommit in ``data[start:end]`` if the C extension takes it. Returns whether."""
 
 
 class Connection(asyncio.BufferedProtocol):

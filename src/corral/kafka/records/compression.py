@@ -254,7 +254,7 @@ def _decompress_snappy(data: Data, limit: int, budget: Budget) -> Data:
 
 def _snappy_blocks(data: Data) -> Iterator[memoryview]:
     view = memoryview(data)
-    if view[: len(_SNAPPY_BLOCKS)] != _SNAPPY_BLOCKS:
+    if data[: len(_SNAPPY_BLOCKS)] != _SNAPPY_BLOCKS:
         yield view
         return
     position = len(_SNAPPY_HEADER)

@@ -441,9 +441,10 @@ _native: Final = NATIVE
 """See ``native/broker/connection.c`` and ``frames.c``."""
 if _native is not None:
     _native.use_broker_objects(Connection=Connection, PendingResponse=PendingResponse, SocketOutput=SocketOutput)
+    _native_methods = _native.connection_methods()
 
     class _NativeConnection(Connection):
         """Runs no Python code for a usual request. After a wait, even a few lines of it cost many cache misses."""
 
         __slots__ = ()
-        get_buffer, buffer_updated = _native.connection_methods()
+        get_buffer, buffer_updated = _native_methods

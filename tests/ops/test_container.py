@@ -338,6 +338,8 @@ def test_bitnamis_jaas_file(tmp_path):
     texts = broker_of(given).config.texts
     assert texts["java.security.auth.login.config"] == str(path)
     assert not any(key.endswith("sasl.jaas.config") for key in texts)
+    without_users = {name: text for name, text in given.items() if "CLIENT" not in name and "ENABLED" not in name}
+    assert broker_of(without_users).config.texts["sasl.enabled.mechanisms"] == "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"
 
 
 def test_bitnamis_variables_for_zookeeper(tmp_path, mounts):

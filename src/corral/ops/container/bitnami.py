@@ -98,9 +98,11 @@ def follow_bitnami(settings: BrokerSettings) -> list[str]:
     if any(protocol.endswith("SSL") for protocol in listeners.values()):
         _follow_tls(settings, given)
     logins = [name for name in given if re.fullmatch(r"KAFKA_(CLIENT|INTER_BROKER|CONTROLLER)_(USER|PASSWORD)S?", name)]
+    secured = [name for name, protocol in listeners.items() if protocol.startswith("SASL_")]
+    if secured and (logins or _jaas_file(settings.environment)):
+        settings.set_default(_MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")
     if not logins:
         return []
-    secured = [name for name, protocol in listeners.items() if protocol.startswith("SASL_")]
     if not secured:
         raise OpsError(f"{logins[0]} would keep nobody out, because no listener has SASL; see KAFKA_CFG_LISTENERS")
     return _follow_sasl(settings, given, secured)
@@ -167,7 +169,6 @@ def _follow_sasl(settings: BrokerSettings, given: dict[str, str], listeners: lis
     if len(users) != len(passwords):
         raise OpsError("KAFKA_CLIENT_PASSWORDS needs one password for each name in KAFKA_CLIENT_USERS")
     clients = dict(zip(users, passwords, strict=True))
-    settings.set_default(_MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")
     mechanisms = [name.upper() for name in settings.items(_MECHANISMS)]
     roles = {name.upper(): "CONTROLLER" for name in settings.items("controller.listener.names")}
     inter_broker = settings.get("inter.broker.listener.name") or settings.get("security.inter.broker.protocol")

@@ -10,15 +10,17 @@ from typing import TYPE_CHECKING, Final
 from corral.client import ConnectionLoss, NoNodeError, SessionExpired, TransactionError
 from corral.kafka.controller.member import IdentityError
 from corral.kafka.kraft.importing import finish_takeover, was_taken_over
+from corral.kafka.kraft.takeover import Takeover
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.metadata.registration import random_id
 from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id, known_broker_path, uuid_text
 from corral.node.record import make_directory
+from corral.node.voters import voters_in
 from corral.system.disk.filesystem import replace_file
 from corral.system.errors import DiskError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Container, Mapping
     from pathlib import Path
 
     from corral.client import Client
@@ -42,6 +44,7 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
         with suppress(ConnectionLoss, SessionExpired, TransactionError):
             try:
                 stored = await zookeeper.get(CLUSTER_ID)
+                voters = voters_in((await zookeeper.get_config()).data.decode())
                 break
             except NoNodeError:
                 # A controller that was formatted has the first say.
@@ -61,19 +64,29 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
         await _make_known(zookeeper, storage.broker_id, has_run=storage.has_run)
     if storage.member is not None:
         write_identity(storage.directories[0], storage.member.node_id, cluster_id, machine)
-        _fence(storage.directories[0], machine)
-    for directory in storage.directories:
+        _fence_controller(storage.member.node_id, voters, storage.directories[0], machine)
+    for directory in storage.directories if storage.member is None else storage.directories[1:]:
         # The broker goes on without a directory whose disk has failed.
         with suppress(DiskError):
             _fence(directory, machine)
 
 
-def _fence(directory: Path, machine: Machine) -> None:
+def _fence_controller(node_id: int, voters: Container[int], directory: Path, machine: Machine) -> None:
+    """``kafka-metadata-quorum.sh add-controller`` must be able to read the file of an observer.
+
+    That is safe unless Apache's metadata makes the node a voter: Kafka changes no log before it has found a quorum.
+    """
+    takeover = Takeover.read(directory)
+    was_voter = takeover is not None and any(voter == node_id for voter, _, _ in takeover.voters)
+    _fence(directory, machine, is_fenced=was_voter or node_id in voters)
+
+
+def _fence(directory: Path, machine: Machine, *, is_fenced: bool = True) -> None:
     """Apache Kafka would run with its old metadata or none, and set the logs of all other topics aside."""
     path = directory / META_PROPERTIES
     identity = MetaProperties.read(path)
-    if identity is not None and not identity.is_fenced:
-        replace_file(path, replace(identity, is_fenced=True).encode(), machine.filesystem)
+    if identity is not None and identity.is_fenced != is_fenced:
+        replace_file(path, replace(identity, is_fenced=is_fenced).encode(), machine.filesystem)
 
 
 async def _make_known(zookeeper: Client, broker_id: int, *, has_run: bool) -> None:

@@ -23,6 +23,8 @@ from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.nodes import Nodes
 from tests.support.waiting import LIMIT_S, until
 
+META = "meta.properties"
+
 
 async def put(nodes: Nodes, node_id: int, path: str) -> None:
     async with client.connect(nodes.controllers[node_id], connect_timeout=LIMIT_S) as zookeeper:
@@ -120,6 +122,10 @@ def test_dynamic_voters_grow_shrink_and_restart(tmp_path: Path) -> None:
             assert (state.leader_id, len(state.observers), broker.member.cluster_id) == (1, 1, "one")
             with pytest.raises(QuorumError, match="start it first"):
                 await broker.quorum.add_voter(9, parse_address(nodes.controllers[3]))
+            # Kafka's tool reads this file to add the controller.
+            await until((nodes.data(3) / META).exists)
+            assert "used by Corral" not in (nodes.data(3) / META).read_text()
+            assert "used by Corral" in (nodes.data(1) / META).read_text()
             host, port = parse_address(nodes.controllers[3])
             listener = quorum.QuorumListener(name="CONTROLLER", host=host, port=port)
             async with await KafkaConnection.connect(parse_address(nodes.controllers[1]).port) as tool:

@@ -44,7 +44,7 @@ _TRUNCATED: Final = "__corral.truncated.partition"
 
 
 def limit_truncation(topic: str, partition: int | None, headers: Any) -> Image:
-    """The image of a truncate record. If it covers only its topic partition, its key ends as the topic's keys begin."""
+    """The image of a truncate record. One that covers only its partition appends the prefix of the topic's keys."""
     if dict(headers or ()).get(_TRUNCATED) != str(partition).encode():
         return TRUNCATION
     return TRUNCATION._replace(key=f"{TRUNCATION.key}[{json.dumps(topic)},")

@@ -21,13 +21,11 @@ _SEPARATOR: Final = "\x1e"
 """JSON text cannot contain it."""
 _PIECE: Final = 1024
 """Records in one text. DuckDB splits texts of this size three times as fast as one text with all."""
-_PIECES_AT_ONCE: Final = 16
-"""In one statement. DuckDB holds about six copies of its parameters."""
 _DEFAULTS: Final = {
     "message": "record",
     "kafka": "NULL",
     "weight": "1",
-    "row_key": "NULL",
+    "row_key": "NULL::VARCHAR",
     "topic_partition": "NULL",
     "sent_ms": "NULL",
 }
@@ -173,19 +171,16 @@ class Loader:
         joined = ", ".join(f"unnest(${number}::VARCHAR[]) AS {name}" for number, name in enumerate(texts, 1))
         split = ", ".join(f"unnest(string_split({name}, chr({ord(_SEPARATOR)}))) AS {name}" for name in texts)
         selected = {name: name if name in texts else default for name, default in _DEFAULTS.items()}
-        execute = self._connection.execute
-        execute(
-            "CREATE OR REPLACE TEMP TABLE messages (record BIGINT, message INTEGER, value VARCHAR, kafka VARCHAR, "
-            "weight INTEGER, row_key VARCHAR, topic_partition INTEGER, sent_ms BIGINT)"
+        self._connection.execute(
+            "CREATE OR REPLACE TEMP TABLE messages AS SELECT row_number() OVER () - 1 AS record, "
+            f"TRY_CAST({selected['message']} AS INTEGER) AS message, value, "
+            f"CAST({selected['kafka']} AS VARCHAR) AS kafka, "
+            f"TRY_CAST({selected['weight']} AS INTEGER) AS weight, {selected['row_key']} AS row_key, "
+            f"CAST({selected['topic_partition']} AS INTEGER) AS topic_partition, "
+            f"CAST({selected['sent_ms']} AS BIGINT) AS sent_ms "
+            f"FROM (SELECT {split} FROM (SELECT {joined}))",
+            list(texts.values()),
         )
-        for start in range(0, len(pieces), _PIECES_AT_ONCE):
-            execute(
-                f"INSERT INTO messages SELECT row_number() OVER () + {start * _PIECE - 1} AS record, "
-                f"{selected['message']}, value, {selected['kafka']}, TRY_CAST({selected['weight']} AS INTEGER), "
-                f"{selected['row_key']}, {selected['topic_partition']}, {selected['sent_ms']} "
-                f"FROM (SELECT {split} FROM (SELECT {joined}))",
-                [each[start : start + _PIECES_AT_ONCE] for each in texts.values()],
-            )
 
     def _kafka_text(self, message: Message) -> str:
         """The fields that Kafka adds, as JSON."""

@@ -189,3 +189,8 @@ def test_files_for_several_machines(tmp_path: Path) -> None:
     nodes = [read_text(tmp_path, file.content).config.node for file in files]
     assert [(node.node_id, node.is_controller) for node in nodes] == [(1, True), (2, True), (3, True), (4, False)]
     assert all(node.voters == {1: ("a", 9094), 2: ("b", 9094), 3: ("c", 9094)} for node in nodes)
+
+
+def test_empty_values_that_kafka_accepts(tmp_path: Path) -> None:
+    config, _ = read_text(tmp_path, SERVER, "controller.quorum.voters=1@:9093", "sasl.enabled.mechanisms=")
+    assert config.node.voters == {1: Address("localhost", 9093)}

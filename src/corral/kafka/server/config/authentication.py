@@ -57,11 +57,18 @@ MECHANISM_KEYS: Final = SHARED_KEYS | {_JAAS, _REAUTHENTICATION}
 _TIME: Final = Whole(0, LONG_MAX, decimal_only=True)
 
 
+class _Names(Text):
+    """It may be empty, as in Strimzi's files, where each listener with SASL names its own mechanisms."""
+
+    def admit(self, value: str | None) -> str | None:
+        return value
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuthenticationSettings:
     """What holds for all listeners with SASL that have no setting of their own."""
 
-    sasl_enabled_mechanisms: str = setting(_ENABLED, Text("names of mechanisms with commas"), "GSSAPI")
+    sasl_enabled_mechanisms: str = setting(_ENABLED, _Names("names of mechanisms with commas"), "GSSAPI")
     sasl_mechanism_inter_broker_protocol: str = setting(_BETWEEN_BROKERS, Text("the name of a mechanism"), "GSSAPI")
     connections_max_reauth_ms: int = setting(_REAUTHENTICATION, _TIME, 0)
     """How long a login counts; 0 is as long as the connection lasts."""

@@ -143,8 +143,12 @@ def parse_voters(items: tuple[str, ...], key: str = VOTERS) -> dict[int, Address
 
 
 def parse_controller(text: str, key: str) -> Address:
-    """Read ``HOST:PORT``. Kafka also takes the name of a listener in front. Raises ConfigError."""
+    """Read ``HOST:PORT``. Kafka also takes the name of a listener in front, and no host for this machine.
+
+    Raises ConfigError.
+    """
+    text = text.rpartition("://")[2]
     try:
-        return parse_address(text.rpartition("://")[2])
+        return parse_address(f"localhost{text}" if text.rfind(":") == 0 else text)
     except ValueError as error:
         raise ConfigError(f"{key} is refused: {error}", key) from None

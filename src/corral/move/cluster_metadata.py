@@ -109,7 +109,7 @@ class MetadataCopy:
             resource = ConfigResource(ConfigType.GROUP, name)
             settings = await read_settings(self._source, name)
             if not settings:
-                self._items.append(Item(f"configs of {resource}", "this user lacks the ACL DescribeConfigs"))
+                self._errors.append(f"configs of {resource}: none are shown; this user needs the ACL DescribeConfigs")
             await self._store(resource, str(resource), settings)
 
     async def _store(self, resource: ConfigResource, owner: str, settings: Mapping[str, str]) -> None:

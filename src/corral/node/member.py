@@ -80,7 +80,7 @@ class Member:
 
     async def start(self) -> None:
         """Listen, and open the data. Raises StorageError, OSError, ConfigError."""
-        has_data = (self._settings.directory / VERSION_DIRECTORY / CURRENT_EPOCH).exists()
+        has_data = self._has_data()
         # Until the data is open, other controllers must not take this one for empty.
         self._discovery.knows_history |= has_data
         try:
@@ -95,6 +95,10 @@ class Member:
             admission.warn_of_gaps()
         self._runner = asyncio.get_running_loop().create_task(self._run(), name="controller quorum")
 
+    def _has_data(self) -> bool:
+        """Whether the member has ever synced with a leader."""
+        return (self._settings.directory / VERSION_DIRECTORY / CURRENT_EPOCH).exists()
+
     async def _listen(self) -> None:
         config = self._settings.secured
         if config is None or config.node is None:
@@ -106,7 +110,7 @@ class Member:
 
         for listener, address in zip(config.node.listeners, self._settings.listens_at, strict=True):
             admission = ListenerAdmission(listener, config, self._read, self._machine)
-            admission.lacks_acls = lambda: self._discovery.has_cluster_acls and not self._is_serving
+            admission.lacks_acls = lambda: self._discovery.has_cluster_acls and not self._has_data()
             self._admissions.append(admission)
             await admission.authentication.start()
             await self._gate.listen(address, admission)

@@ -49,10 +49,10 @@ class MemberStatus(NamedTuple):
 
     @classmethod
     def decode(cls, payload: bytes) -> MemberStatus:
-        """Fields of newer versions are skipped. Raises ValueError."""
+        """Fields of newer versions are skipped, and older versions lack some. Raises ValueError."""
         try:
             fields = json.loads(payload)
-            status = cls(**{name: fields[name] for name in cls._fields})
+            status = cls(**{name: fields[name] for name in cls._fields if name in fields})
             learners = {int(node_id): zxid for node_id, zxid in fields["learners"].items()}
             return status._replace(voters=decode_voters(fields["voters"]), learners=learners)
         except (KeyError, TypeError, AttributeError) as error:

@@ -1,4 +1,4 @@
-/* OffsetCommit, from the frame to the response; see `corral/kafka/server/offset_commits.py`.
+/* OffsetCommit, from the frame to the response; see `corral/kafka/server/coordinators/offset_commits.py`.
  *
  * Python takes each request that would get an error, or whose batch needs more than `append.c` does.
  */

@@ -24,7 +24,7 @@ from corral.kafka.replication.fetcher import Fetcher
 from corral.kafka.replication.followers import Followers
 from corral.kafka.replication.journal import JournalLoader
 from corral.kafka.replication.partition import Partition
-from corral.kafka.server import offset_commits
+from corral.kafka.server.coordinators import offset_commits
 from corral.kafka.server.fetch import followers as follower_fetch
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.transactions.markers import MarkerSender

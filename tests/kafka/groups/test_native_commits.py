@@ -17,10 +17,10 @@ from corral.kafka.protocol.messages.offsets import (
 from corral.kafka.replication import journal
 from corral.kafka.security.acls import AclTable, Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.security.authorizer import Authorizer, AuthorizerSettings
-from corral.kafka.server.handlers.offsets import OffsetHandlers
+from corral.kafka.server.coordinators.offset_commits import CommitContext
+from corral.kafka.server.handlers.groups.offsets import OffsetHandlers
 from corral.kafka.server.network.connection import never_fetch, never_produce
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
-from corral.kafka.server.offset_commits import CommitContext
 from corral.kafka.server.requests.dispatch import Dispatcher
 from corral.system.native import NATIVE
 from tests.support.kafka.data_path import Client, frame_of

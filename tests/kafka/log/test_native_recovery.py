@@ -23,7 +23,7 @@ from corral.kafka.records.batch import (
     pack_batch,
 )
 from corral.kafka.records.compression import Codec
-from corral.kafka.server.marker_batches import marker_batch
+from corral.kafka.server.coordinators.marker_batches import marker_batch
 from corral.system.native import NATIVE
 from tests.support.kafka.compaction import COMPACT, compact
 

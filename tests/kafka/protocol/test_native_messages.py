@@ -12,7 +12,7 @@ from corral.kafka.protocol.messages.transactions import EndTxnRequest, WritableT
 from corral.kafka.protocol.primitives import LimitError, ProtocolError, Reader
 from corral.kafka.protocol.schema import Struct
 from corral.kafka.records import keyed
-from corral.kafka.server.marker_batches import marker_batch
+from corral.kafka.server.coordinators.marker_batches import marker_batch
 from corral.kafka.transactions.stored import TransactionLogValue
 from corral.system.native import NATIVE
 from tests.support.kafka.random_messages import ALL, draw

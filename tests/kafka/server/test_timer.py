@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from corral.kafka.server.timer import Timer
+from corral.kafka.server.coordinators.timer import Timer
 from corral.system.timers import Timers
 
 

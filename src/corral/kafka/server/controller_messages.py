@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.schema import Message
     from corral.kafka.replication.replicas import Replicas
+    from corral.kafka.server.coordinators.share_groups import ShareGroups
     from corral.kafka.server.log_ownership import LogOwnership
-    from corral.kafka.server.share_groups import ShareGroups
     from corral.kafka.tiers.tiers import Tiers
 
 

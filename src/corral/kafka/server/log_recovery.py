@@ -36,7 +36,7 @@ from corral.kafka.metadata.znodes import (
     uuid_text,
 )
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker
-from corral.kafka.server.marker_batches import marker_batch
+from corral.kafka.server.coordinators.marker_batches import marker_batch
 from corral.system.disk.filesystem import remove_if_present, replace_file
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import cluster, configs, groups, offsets, topics, transactions
 from corral.kafka.protocol.schema import Message, Struct
-from corral.kafka.server.handlers import offsets as offset_handlers
+from corral.kafka.server.handlers.groups import offsets as offset_handlers
 from corral.kafka.server.requests import dispatch
 from corral.kafka.server.requests.splitting import SPLITS
 from tests.support.kafka.broker_cluster import broker_cluster

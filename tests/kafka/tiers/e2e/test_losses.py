@@ -18,7 +18,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
-from corral.kafka.server.marker_batches import marker_batch
+from corral.kafka.server.coordinators.marker_batches import marker_batch
 from corral.kafka.tiers.contents import StoredSegment, StoredTopic
 from corral.kafka.tiers.marker import MARKER, MARKER_SEEN
 from corral.kafka.tiers.stores import Bucket, Folder, StoreError

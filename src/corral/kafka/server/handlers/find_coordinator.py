@@ -12,7 +12,7 @@ from corral.kafka.replication.coordinators import coordinator_partition
 
 if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
-    from corral.kafka.server.coordinator_topics import CoordinatorTopics
+    from corral.kafka.server.coordinators.topics import CoordinatorTopics
     from corral.kafka.server.requests.request import Request
 
 _TOPICS: Final = {0: OFFSETS, 1: TRANSACTIONS, 2: SHARE_GROUPS}

@@ -25,7 +25,7 @@ from corral.kafka.protocol.messages.transactions import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from corral.kafka.server.marker_batches import marker_batch
+from corral.kafka.server.coordinators.marker_batches import marker_batch
 from corral.kafka.transactions.transaction import SECOND_PROTOCOL
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE

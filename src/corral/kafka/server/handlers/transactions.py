@@ -36,7 +36,7 @@ from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
-from corral.kafka.server.handlers.groups import caller
+from corral.kafka.server.handlers.groups.classic import caller
 from corral.kafka.server.produce.transaction_admission import Refused
 from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, Transaction
 

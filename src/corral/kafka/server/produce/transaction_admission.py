@@ -20,7 +20,7 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
-from corral.kafka.server.gathered_requests import GatheredRequests
+from corral.kafka.server.coordinators.gathered_requests import GatheredRequests
 from corral.kafka.transactions.transaction import SECOND_PROTOCOL
 from corral.system.backoff import Backoff
 

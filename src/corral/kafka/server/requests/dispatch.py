@@ -44,10 +44,10 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
     from corral.kafka.quotas.throttling import Throttling
     from corral.kafka.security.authorizer import Authorizer
+    from corral.kafka.server.coordinators.offset_commits import CommitContext
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.metrics.requests import RequestMetrics
     from corral.kafka.server.network.connection import PendingResponse
-    from corral.kafka.server.offset_commits import CommitContext
     from corral.kafka.server.produce.context import ProduceContext
     from corral.kafka.server.requests.request import Handler
     from corral.kafka.server.self_fencing import SelfFencing

@@ -16,11 +16,11 @@ from corral.kafka.protocol.messages.transactions import (
     WriteTxnMarkersResponse,
 )
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
+from corral.kafka.server.coordinators.gathered_requests import GatheredRequests
+from corral.kafka.server.coordinators.timer import Timer
 from corral.kafka.server.deleted_topics import DeletedTopics
-from corral.kafka.server.gathered_requests import GatheredRequests
 from corral.kafka.server.handlers.markers import MarkerHandlers
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
-from corral.kafka.server.timer import Timer
 from corral.kafka.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from corral.kafka.transactions.markers import Failures, MarkerSender
 from corral.kafka.transactions.transaction import indexes_by_topic

@@ -17,7 +17,7 @@ from corral.kafka.protocol.messages.streams_groups import (
 )
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.security.acls import Operation, ResourceType
-from corral.kafka.server.handlers.groups import allow_all_operations, caller
+from corral.kafka.server.handlers.groups.classic import allow_all_operations, caller
 
 if TYPE_CHECKING:
     from corral.kafka.controller.topics import Topics

@@ -9,8 +9,8 @@ from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates, r
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
-from corral.kafka.server.gathered_requests import GatheredRequests
-from corral.kafka.server.handlers.share_state import answer_about_states
+from corral.kafka.server.coordinators.gathered_requests import GatheredRequests
+from corral.kafka.server.handlers.groups.share_state import answer_about_states
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest
-from corral.kafka.server.handlers.groups import allow_all_operations, caller
+from corral.kafka.server.handlers.groups.classic import allow_all_operations, caller
 
 if TYPE_CHECKING:
     from corral.kafka.groups.coordinator import GroupCoordinator

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from corral.kafka.groups.coordinator import GroupCoordinator
+    from corral.kafka.server.coordinators.share_state_store import ShareStateStore
     from corral.kafka.server.requests.request import Request
-    from corral.kafka.server.share_state_store import ShareStateStore
     from corral.system.clock import Clock
 
 _GROUP_OPERATIONS: Final = sum(1 << operation for operation in (3, 6, 8, 10, 11))

@@ -11,7 +11,7 @@ from corral.kafka.protocol.messages.offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestTopics,
 )
-from corral.kafka.server.handlers.groups import caller
+from corral.kafka.server.handlers.groups.classic import caller
 from corral.kafka.server.requests.splitting import find_split, handle_in_pieces
 from corral.system.turns import in_turns
 

@@ -30,17 +30,17 @@ from corral.kafka.protocol.messages.share_groups import (
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
 )
-from corral.kafka.server.handlers.groups import allow_all_operations, caller
+from corral.kafka.server.handlers.groups.classic import allow_all_operations, caller
 from corral.kafka.server.handlers.log_offsets import Time
 from corral.system.turns import gather_in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.groups.coordinator import GroupCoordinator
     from corral.kafka.metadata.cache import MetadataCache
-    from corral.kafka.server.coordinator_topics import CoordinatorTopics
+    from corral.kafka.server.coordinators.share_state_store import ShareStateStore
+    from corral.kafka.server.coordinators.topics import CoordinatorTopics
     from corral.kafka.server.offset_search import OffsetSearch
     from corral.kafka.server.requests.request import Request
-    from corral.kafka.server.share_state_store import ShareStateStore
     from corral.system.clock import Clock
 
 _PARTITION_US: Final = 50

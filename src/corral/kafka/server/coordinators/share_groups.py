@@ -15,9 +15,9 @@ from corral.kafka.metadata.features import FeatureLevels
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
+from corral.kafka.server.coordinators.share_state_store import ShareStateStore
+from corral.kafka.server.coordinators.timer import Timer
 from corral.kafka.server.group_configs import group_entity
-from corral.kafka.server.share_state_store import ShareStateStore
-from corral.kafka.server.timer import Timer
 from corral.system.timers import Timers
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
-    from corral.kafka.server.dead_letters import DeadLetters
+    from corral.kafka.server.coordinators.dead_letters import DeadLetters
     from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)

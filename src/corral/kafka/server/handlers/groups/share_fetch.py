@@ -36,8 +36,8 @@ from corral.kafka.security.acls import Operation, ResourceType
 if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.security.authorizer import Authorizer
+    from corral.kafka.server.coordinators.share_groups import ShareGroups
     from corral.kafka.server.requests.request import Request
-    from corral.kafka.server.share_groups import ShareGroups
     from corral.system.clock import Clock
 
 _STRICT: Final = 1

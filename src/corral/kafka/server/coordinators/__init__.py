@@ -1,0 +1,1 @@
+"""Connects the group, share and transaction coordinators to the rest of their broker."""

@@ -134,6 +134,38 @@ def test_everything_arrives_in_order(
     run(test())
 
 
+class Pausing(BufferedEcho):
+    """Has to wait before it can handle what it has received, as a broker with a large batch."""
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.transport.pause_reading()
+        asyncio.get_running_loop().call_soon(self.handle, nbytes)
+
+    def handle(self, nbytes: int) -> None:
+        self.handled = 0 if self.transport.is_closing() else nbytes
+        self.transport.resume_reading()
+
+
+@pytest.mark.parametrize("sends_close_notify", [False, True])
+def test_the_end_of_the_stream_waits_while_reading_is_paused(tmp_path: Path, sends_close_notify: bool) -> None:
+    async def test() -> None:
+        made = connections(tmp_path, Pausing)
+        served, client = await anext(made)
+        client.sendall(LARGE[:20_000])
+        if sends_close_notify:
+            client.setblocking(False)
+            with pytest.raises(ssl.SSLWantReadError):
+                client.unwrap()
+        else:
+            client.shutdown(socket.SHUT_WR)
+        await asyncio.wait_for(served.lost.wait(), 30)
+        assert served.handled == 20_000
+        client.close()
+        await made.aclose()
+
+    asyncio.run(test())
+
+
 def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path) -> None:
     async def test() -> None:
         made = connections(tmp_path, Echo)

@@ -105,6 +105,7 @@ class TlsTransport(asyncio.Transport):
         self._full = _FULL_BYTES
         self._is_full = False
         self._is_reading = False
+        self._has_read_eof = False
         self._is_closing = False
         self._is_lost = False
         self._farewell: asyncio.TimerHandle | None = None
@@ -158,7 +159,7 @@ class TlsTransport(asyncio.Transport):
         if not self._is_reading and not self._is_closing:
             self._is_reading = True
             self._loop.add_reader(self._secured, self._read)
-            if self._secured.pending():
+            if self._has_read_eof or self._secured.pending():
                 # The socket does not show what OpenSSL has read already.
                 self._loop.call_soon(self._read)
 
@@ -172,6 +173,9 @@ class TlsTransport(asyncio.Transport):
     def _receive(self) -> None:
         turn = 0
         while self._is_reading:
+            if self._has_read_eof:
+                self._client_left()
+                return
             protocol = self._protocol
             data = b""
             try:
@@ -192,8 +196,9 @@ class TlsTransport(asyncio.Transport):
             if then == _ALL_READ:
                 return
             if then == _CLIENT_LEFT:
-                self._client_left()
-                return
+                # As without TLS, a protocol that has paused learns it when it resumes: it may still hold requests.
+                self._has_read_eof = True
+                continue
             turn += count
             if turn >= _TURN_BYTES:
                 if self._engine.pending():

@@ -234,6 +234,14 @@ class BatchRules:
         raise AppendError(code, f"One or more records have been rejected: {reason}", errors)
 
 
+def with_append_time(admitted: Admitted, now_ms: int) -> Admitted:
+    """Renew the LogAppendTime of a batch that was admitted in a thread: others may have been appended meanwhile."""
+    batch, header = admitted
+    if not header.has_log_append_time:
+        return admitted
+    return _repack(header._replace(max_timestamp=now_ms), memoryview(batch)[HEADER_BYTES:])
+
+
 def _read_header(batch: Data) -> BatchHeader:
     if len(batch) < HEADER_BYTES:
         raise AppendError(ErrorCode.CORRUPT_MESSAGE, f"{len(batch)} bytes are too few for a record batch")

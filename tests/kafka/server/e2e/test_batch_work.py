@@ -90,6 +90,29 @@ def test_others_are_served_during_recompression_and_the_order_is_kept(tmp_path: 
     run(test())
 
 
+def test_append_times_do_not_go_back_after_a_thread(tmp_path: Path, gate: Gate) -> None:
+    def append_time(response: data.ProduceResponse) -> int:
+        return response.responses[0].partition_responses[0].log_append_time_ms
+
+    async def test() -> None:
+        async with (
+            running_broker(tmp_path) as services,
+            await KafkaConnection.open(services) as heavy,
+            await KafkaConnection.open(services) as other,
+        ):
+            await heavy.create_topic("t", message_timestamp_type="LogAppendTime", **STRONG)
+            number = heavy.send(request_of(LARGE), 9)
+            await gate.reached()
+            times = []
+            while len(set(times)) < 2:
+                times.append(append_time(await other.ask(request_of(SMALL), 9)))
+            gate.is_open.set()
+            assert append_time(await heavy.receive(request_of(), 9, number)) >= times[-1]
+            assert values_of(await other.fetch("t"))[-1] == (len(times), bytes(100_000))
+
+    run(test())
+
+
 def test_only_heavy_batches_are_checked_in_a_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     in_thread, real = [], checks.summarize
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import Origin
+from corral.kafka.log.validation import Admitted, with_append_time
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.quotas.throttling import PRODUCED_BYTES
@@ -37,7 +38,6 @@ from corral.system.native import NATIVE
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from corral.kafka.log.validation import Admitted
     from corral.kafka.server.network.connection import PendingResponse
     from corral.kafka.server.produce.context import ProduceContext
 
@@ -291,7 +291,8 @@ class Produce:
                     return refuse(data, ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 if isinstance(outcome, AppendError):
                     return explain(partition, data, outcome)
-                appended = partition.append_admitted(outcome, now_ms, version, is_copy=is_copy)
+                admitted = outcome if is_copy else with_append_time(outcome, now_ms)
+                appended = partition.append_admitted(admitted, now_ms, version, is_copy=is_copy)
             elif self._decompressed_bytes >= REQUEST_DECOMPRESSED_BYTES_MAX and is_compressed(batch):
                 return refuse(data, ErrorCode.INVALID_RECORD, _TOO_MUCH)
             elif partition.log.rules.is_heavy(batch):

@@ -86,6 +86,27 @@ def test_jaas_text():
     assert redact_text(text) == 'PlainLoginModule required username="ada" password=*** user_bob = *** clientSecret=***;'
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "azblob.account.key={}",
+        "AccountName=shop;AccountKey={};EndpointSuffix=example",
+        "No suitable driver found for jdbc:oracle:thin:{}@db:1521/shop",
+        '{{"type": "service_account", "private_key": "{}", "project_id": "shop"}}',
+        'Cannot start with {{"database.password":"{}"}}',
+        "key=-----BEGIN RSA PRIVATE KEY-----{}-----END RSA PRIVATE KEY-----",
+        "ConfigException: Invalid value {} for configuration snowflake.private.key: it is no key",
+    ],
+)
+def test_secrets_in_configs_and_traces_of_connectors(text):
+    assert redact_text(text.format("hu/sh")) == text.format("***")
+
+
+def test_text_without_secrets_stays():
+    text = 'Invalid value x for configuration tasks.max: {"topics": "a"} at jdbc:oracle:thin:@db:1521/shop'
+    assert redact_text(text) == text
+
+
 def test_properties_file():
     text = "tickTime=2000\nssl.keyStore.password = hu\\\n  sh\r\n# old.password hush\nurl=http://a:hush@b\n"
     shown = redact_properties(text)

@@ -51,7 +51,7 @@ async def _request(call: Call, path: str, method: str = "GET") -> dict[str, Any]
     except ValueError:
         content = None
     if not response.is_success:
-        reason = content.get("message") if isinstance(content, dict) else None
+        reason = redact_text(str(content.get("message") or "")) if isinstance(content, dict) else None
         # The worker's 401 must not look like one of the console.
         status = HTTPStatus.NOT_FOUND if response.status == HTTPStatus.NOT_FOUND else HTTPStatus.BAD_GATEWAY
         raise ConsoleError(f"{worker} responds {response.status}: {reason or response.reason}", status)

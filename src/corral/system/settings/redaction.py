@@ -13,13 +13,23 @@ REDACTED: Final = "***"
 
 _SECRET_NAME: Final = re.compile(
     r"password|passwd|passphrase|secret|jaas|credentials?$|super\.?digest|authorization$|cookie$|user\.info"
-    r"|keystore\.key$|ssl\.key\.pem|(?:private|api|access|master)\.?key$|(?:^|\.)(?:pwd?|pass)$|token$|headers$"
+    r"|keystore\.key$|ssl\.key\.pem|(?:private|api|access|account|license|master)\.?key$"
+    r"|(?:^|\.)(?:pwd?|pass)$|token$|headers$"
 )
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]{0,30}://"
 _URL: Final = re.compile(_SCHEME + r"\S+|(?<=url: )/\S+")
 """The second form is how urllib3 names a request in its errors."""
 _QUERY_VALUE: Final = re.compile(r"(^|&)([^&=]*=)?[^&]+")
 _JAAS_OPTION: Final = re.compile(r"""(?<![\w.-])([\w.-]+)(\s*=\s*)("(?:\\.|[^"\\])*"?|'(?:\\.|[^'\\])*'?|[^\s;]+)""")
+_NAMED_VALUES: Final = (
+    re.compile(r'"(?P<name>[\w.-]+)"\s*:\s*"(?P<value>(?:\\.|[^"\\])+)'),
+    re.compile(r"Invalid value (?P<value>(?s:.{1,20000}?)) for configuration (?P<name>[\w.-]+)"),
+)
+"""A member of a JSON object, and the message of Kafka's ConfigException."""
+_UNNAMED_SECRET: Final = re.compile(
+    r"(jdbc:oracle:\w+:)\S+(?=@)|(-----BEGIN [A-Z ]*PRIVATE KEY-----)(?s:.*?)(?=-----END|\Z)"
+)
+"""Oracle's URLs have USER/PASSWORD@ without a "//" before it."""
 _PROPERTY: Final = re.compile(r"(?m)^([ \t#!]*([^\s=:]+)(?:[ \t]*[=:]|[ \t])[ \t]*)((?:.*\\\r?\n)*[^\r\n]*)")
 
 
@@ -48,10 +58,20 @@ def redact_properties(text: str) -> str:
 
 
 def redact_text(text: str) -> str:
-    """Free text, such as a JAAS entry or a library's error: its URLs and ``password="…"`` options are redacted."""
+    """Free text, such as a JAAS entry or a library's error: URLs, private keys and named secrets are redacted."""
     if re.match(_SCHEME + r"[^\s/]*:[^@]*\s[^@]*@\S*$", text):
         return redact_url(text)  # A single URL with a space in its password.
+    text = _UNNAMED_SECRET.sub(rf"\1\2{REDACTED}", text)
+    for pattern in _NAMED_VALUES:
+        text = pattern.sub(_redact_named_value, text)
     return _JAAS_OPTION.sub(_redact_option, _URL.sub(lambda url: redact_url(url[0]), text))
+
+
+def _redact_named_value(match: re.Match[str]) -> str:
+    if not is_secret(match["name"]):
+        return match[0]
+    start, end = (index - match.start() for index in match.span("value"))
+    return match[0][:start] + REDACTED + match[0][end:]
 
 
 def _redact_option(option: re.Match[str]) -> str:

@@ -85,7 +85,10 @@ def test_secured_nodes(tmp_path: Path, monkeypatch) -> None:
         assert result.exit_code == 0, result.output
         secrets = [tmp_path / "hosts-admin.properties", *tmp_path.glob("it's/*/*.*")]
         assert [path.stat().st_mode & 0o777 for path in secrets] == [0o600] * 4
+        (properties,) = tmp_path.glob("it's/*/server.properties")
+        aside = properties.rename(tmp_path / "aside")
         assert "exists already" in run("init", "other", "--kraft", "--secure", *given).output
+        aside.rename(properties)
         assert not list(tmp_path.glob("other*admin*"))
         try:
             result = run("start", "hosts", *remote)

@@ -111,7 +111,8 @@ def write_remotely(files: Sequence[RemoteFile], remote: Remote) -> None:
 
 
 def _check_script(host: str, files: Sequence[RemoteFile], *, is_alone: bool) -> str:
-    paths = [shlex.quote(file.path) for file in files if file.is_configuration]
+    # The files of a secured node include its formatted data directory, which must not replace that of another cluster.
+    paths = [shlex.quote(file.path) for file in files if file.is_configuration or file.is_secret]
     checks = [f"if [ -e {path} ]; then echo {path} exists already; exit 1; fi" for path in paths]
     name = host_name(host)
     # Secured nodes listen on all addresses. The others listen on their name, which Debian maps to 127.0.1.1.

@@ -103,7 +103,7 @@ class Reading:
             for message in messages:
                 error, partition = message.error(), message.partition() or 0
                 if error is None:
-                    record = self._record_of(partition, message)
+                    record = self._record_of(partition, message, wait_s)
                     show(partition, record)
                     self.count += 1
                     self._finished.discard(partition)
@@ -126,7 +126,7 @@ class Reading:
                 return
             self._watch(assigned, wait_s)
 
-    def _record_of(self, partition: int, message: Message) -> Record:
+    def _record_of(self, partition: int, message: Message, wait_s: float | None) -> Record:
         offset = message.offset() or 0
         headers: Any = ()
         if self._with_headers:
@@ -138,15 +138,23 @@ class Reading:
             except (UnicodeDecodeError, SystemError):
                 headers = None
             # The library ends a name at byte 0, and nothing shows that. So records with headers are fetched again.
-            if headers != () and (exact := self._fetch_exactly(partition, offset)) is not None:
+            if headers != () and (exact := self._fetch_exactly(partition, offset, wait_s)) is not None:
                 return exact
             if headers is None:
                 raise OpsError(f"offset {offset} of partition {partition} was deleted while it was read")
         return Record(offset, message.timestamp()[1], message.key(), message.value(), headers)
 
-    def _fetch_exactly(self, partition: int, offset: int) -> Record | None:
+    def _fetch_exactly(self, partition: int, offset: int, wait_s: float | None) -> Record | None:
         """None if the record has been deleted since the library fetched it."""
-        records = self._session.call(fetch_records, TopicPartition(self._topic, partition), offset)
+        while True:
+            try:
+                records = self._session.call(fetch_records, TopicPartition(self._topic, partition), offset)
+                break
+            except ClientError as error:
+                # The library has records in stock when a broker stops, and the reader waits as for any other record.
+                if not error.is_retriable or (wait_s is not None and time.monotonic() >= self._heard_s + wait_s):
+                    raise
+                self._report(str(error))
         self._exact_records = {(partition, record.offset): record for record in records}
         return self._exact_records.get((partition, offset))
 

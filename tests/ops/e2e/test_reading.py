@@ -1,0 +1,41 @@
+"""The consumer of `corral topic consume`."""
+
+from corral.cli.messaging.cluster import Cluster
+from corral.kafka.admin.single_records import produce_record
+from corral.kafka.client.properties import read_client_properties
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.records.batch import Record
+from corral.kafka.records.compression import Codec
+from corral.ops.records.reading import Reading
+from corral.testing import Broker
+
+
+def test_a_record_with_headers_waits_for_a_broker_that_restarts(monkeypatch):
+    partition, headers = TopicPartition("t", 0), (("a\0b", b"c"),)
+    with Broker() as broker, Cluster(read_client_properties(None, {"bootstrap.servers": broker.address})) as cluster:
+        broker.create_topic("t")
+        cluster.call(produce_record, partition, Record(0, 1, None, b"v", headers), Codec.NONE)
+        shown, notices = [], []
+        fetch_exactly = Reading._fetch_exactly
+
+        def stop_and_fetch(*arguments):
+            broker.stop()
+            return fetch_exactly(*arguments)
+
+        def notify(text):
+            notices.append(text)
+            if len(notices) == 1:
+                broker.start()
+
+        reading = Reading(cluster, [partition], None, follow=True, with_headers=True)
+        monkeypatch.setattr(Reading, "_fetch_exactly", stop_and_fetch)
+        monkeypatch.setattr(Reading, "_watch", lambda *_: None)
+        monkeypatch.setattr(cluster, "notify", notify)
+        monkeypatch.setattr(cluster.check_access(), "retry_s", 0.1)
+        try:
+            reading.start(None, None)
+            reading.read(lambda _, record: shown.append(record.headers), lambda _: None, 1, None)
+        finally:
+            reading.close()
+    assert shown == [headers]
+    assert notices[0].endswith("still waiting")

@@ -70,7 +70,10 @@ class ReplicatorProcess:
     def _ended(self, task: asyncio.Task[Any]) -> None:
         """No part is of use without the others."""
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
-            log.error("the process ends", exc_info=error)
+            if isinstance(error, client.NoAuthError):
+                log.error("the process ends (%s): 'corral replicator task set-acl' must name its identity", error)
+            else:
+                log.error("the process ends", exc_info=error)
             self.failed = self.failed or error
         if self._server is not None:
             self.failed = self._server.failed or self.failed

@@ -10,7 +10,7 @@ import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from corral.client import CREATOR, OPEN, ConnectionLoss, NoNodeError, SessionExpired
+from corral.client import CREATOR, OPEN, ConnectionLoss, NoNodeError, SessionExpired, ThrottledError
 from corral.mysql.tasks.paths import ROOT
 
 if TYPE_CHECKING:
@@ -44,12 +44,12 @@ class InheritedAcl:
             self._acl = CREATOR if any(each.scheme != "ip" for each in identities) else OPEN
 
     async def follow(self, zk: Client) -> None:
-        """Keep the ACL up to date until this is cancelled."""
+        """Keep the ACL up to date until this is cancelled. Raises NoAuthError if it shuts this client out."""
         if self._has_credentials and any(each.scheme == "world" and "w" in each.permissions for each in self._acl):
             log.warning("every client can change the tasks in %s: run 'corral replicator task set-acl'", ROOT)
         while True:
             await asyncio.sleep(_REFRESH_S)
-            with suppress(ConnectionLoss, SessionExpired):
+            with suppress(ConnectionLoss, SessionExpired, ThrottledError):
                 await self.read(zk)
 
 

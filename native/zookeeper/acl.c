@@ -2,7 +2,8 @@
 
 #include "zookeeper/serving.h"
 
-enum { CACHED_ACL_BYTES_MAX = 1024 };
+/* The cache of completed ACLs outlives connections, so it only takes short ACLs and short identities. */
+enum { CACHED_LENGTH_MAX = 1024 };
 
 PyObject *open_acl, *open_acl_bytes;
 
@@ -50,14 +51,23 @@ int may_read(PyObject *connection, PyObject *acl) {
     return result;
 }
 
+static Py_ssize_t length_of_ids(PyObject *identities) {
+    Py_ssize_t length = 0;
+    for (Py_ssize_t i = 0; i < PyTuple_GET_SIZE(identities); i++)
+        length += PyUnicode_GET_LENGTH(PyTuple_GET_ITEM(PyTuple_GET_ITEM(identities, i), 1));
+    return length;
+}
+
 PyObject *complete_acl(PyObject *access, const uint8_t *requested, Py_ssize_t size, PyObject *identities) {
     if (is_open_acl(requested, size)) return Py_NewRef(completed_open_acl);
-    if (size > CACHED_ACL_BYTES_MAX) Py_RETURN_NONE;
-    PyObject *encoded = PyBytes_FromStringAndSize((const char *)requested, size);
-    PyObject *key = encoded ? PySequence_Tuple(identities) : NULL;
-    PyObject *completed = key ? PyObject_CallMethodObjArgs(access, completed_name, encoded, key, NULL) : NULL;
+    PyObject *key = PySequence_Tuple(identities), *encoded = NULL, *completed = NULL;
+    if (!key) return NULL;
+    if (size > CACHED_LENGTH_MAX || length_of_ids(key) > CACHED_LENGTH_MAX)
+        completed = Py_NewRef(Py_None);
+    else if ((encoded = PyBytes_FromStringAndSize((const char *)requested, size)))
+        completed = PyObject_CallMethodObjArgs(access, completed_name, encoded, key, NULL);
     Py_XDECREF(encoded);
-    Py_XDECREF(key);
+    Py_DECREF(key);
     return completed;
 }
 

@@ -11,6 +11,7 @@
 enum { EPHEMERAL = 1, SEQUENTIAL = 2, SEQUENCE_DIGITS = 10 };
 #define CONTAINER_OWNER INT64_MIN
 enum { TXN_DIGEST_BYTES = 12, DIGEST_VERSION = 2 };
+enum { EXPANSION_MAX_BYTES = 16 << 20 }; /* Python decides about a longer multi: see `tree/acl.py` */
 
 static struct {
     Slot states, enforce_quota, closing, new_ephemerals, tree, access;
@@ -479,7 +480,7 @@ static bool prepare_parts(Preparing *p, const Head *head, const uint8_t *at, con
         }
         Write write;
         if (!decode_plain(&write, (int32_t)get32(at), at + MULTI_HEADER_BYTES, end) ||
-            !prepare_part(p, head, &write, creates))
+            !prepare_part(p, head, &write, creates) || p->record.size > EXPANSION_MAX_BYTES)
             return false;
         at = write.tail + REQUEST_TAIL_BYTES;
     }

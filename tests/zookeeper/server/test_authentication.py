@@ -10,6 +10,7 @@ import pytest
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import OpCode
 from corral.jute.records import Acl, AuthPacket, Id, PathWatchRequest
+from corral.zookeeper.quorum.packets import PacketReader, pack_request
 from corral.zookeeper.server.authentication import digest_id
 from corral.zookeeper.server.config import AuthConfig
 from tests.support.zookeeper.in_process import Client, create, serving
@@ -53,6 +54,21 @@ def test_identities_gather(tmp_path: Path) -> None:
                 ("digest", digest_id(b"u:p")),
                 ("digest", digest_id(b"v:q")),
             ]
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("user_bytes", "accepted"), [(1, 999), (400_000, 2)])
+def test_a_connection_has_no_more_identities_than_a_leader_accepts(tmp_path, user_bytes, accepted) -> None:
+    async def scenario() -> None:
+        async with serving(tmp_path) as server:
+            client = Client(server)
+            await client.connect()
+            errors = [await authenticate(client, "digest", b"u" * user_bytes + b":%d" % i) for i in range(accepted + 1)]
+            assert errors == [0] * accepted + [ErrorCode.AUTH_FAILED]
+            reader = PacketReader()
+            reader.feed(pack_request(1, 1, OpCode.DELETE, b"", client.connection.identities))
+            assert len(reader.packets()[0][3]) == 1 + accepted
 
     asyncio.run(scenario())
 

@@ -136,6 +136,39 @@ def test_multis_watches_and_acls_stay_in_the_module(tmp_path: Path, monkeypatch:
     asyncio.run(run())
 
 
+def test_long_identities_are_not_kept_in_the_cache_of_acls(tmp_path: Path) -> None:
+    """The cache outlives the connection, and is filled before any permission is checked."""
+
+    async def run() -> None:
+        async with serving(tmp_path, seed=0) as server:
+            client = Client(server)
+            await client.connect()
+            await client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 2000 + b":secret"))
+            acl = [Acl(31, Id("auth", ""))]
+            assert (await client.ask(OpCode.CREATE, create(b"/a/b", acl=acl))).error == ErrorCode.NO_NODE
+            assert (await client.ask(OpCode.CREATE, create(b"/a", acl=acl))).error == ErrorCode.OK
+            assert server.access.completed.cache_info().currsize == 0
+
+    asyncio.run(run())
+
+
+def test_a_multi_whose_acls_expand_too_far_fails_as_a_whole(tmp_path: Path) -> None:
+    """No follower would accept its proposal, and the leader would lose its quorum."""
+    acl = [Acl(perms, Id("auth", "")) for perms in range(32)]
+    part = MultiHeader(OpCode.CREATE, False, -1).to_bytes() + create(b"/n", flags=2, acl=acl).to_bytes()
+
+    async def run() -> None:
+        async with serving(tmp_path, seed=0) as server:
+            client = Client(server)
+            await client.connect()
+            await client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 900 + b":secret"))
+            reply = await client.ask(OpCode.MULTI, part * 600 + MultiHeader(-1, True, -1).to_bytes())
+            assert MultiHeader(-1, False, ErrorCode.INVALID_ACL).to_bytes() in reply.body
+            assert (await client.ask(OpCode.CREATE, create(b"/n", flags=2))).body.endswith(b"/n0000000000")
+
+    asyncio.run(run())
+
+
 def damaged(entry: bytes, chance: random.Random) -> bytes:
     out = bytearray(entry)
     for _ in range(chance.randrange(1, 4)):

@@ -91,6 +91,17 @@ def test_a_wrong_password(
     assert "s3cret" not in caplog.text
 
 
+def test_a_login_beyond_the_limit_of_identities_is_refused(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with serving(tmp_path, auth=AuthConfig(sasl=USERS)) as server:
+            client = Client(server)
+            await client.connect()
+            client.connection.identities += [("digest", f"{number}:x") for number in range(999)]
+            assert (await log_in(client, "alice", "s3cret")).error == ErrorCode.AUTH_FAILED
+
+    asyncio.run(scenario())
+
+
 def test_clients_without_a_login_are_kept_out(tmp_path: Path) -> None:
     async def scenario() -> None:
         auth = AuthConfig(sasl=USERS, session_require_client_sasl_auth=True)

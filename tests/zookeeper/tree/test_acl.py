@@ -148,6 +148,14 @@ def test_an_acl_needs_entries_and_auth_somebody() -> None:
         ACCESS.complete(acl((31, "auth", "")), [HERE])
 
 
+def test_auth_expands_only_so_far() -> None:
+    long_name = ("digest", "u" * 1_000_000 + ":x")
+    entries = acl(*[(perms, "auth", "") for perms in range(17)])
+    assert len(ACCESS.complete(entries[:16], [long_name])) == 16
+    with pytest.raises(InvalidAclError, match="expands"):
+        ACCESS.complete(entries, [long_name])
+
+
 def test_the_encoding() -> None:
     assert OPEN_ACL_BYTES.hex() == "000000010000001f00000005776f726c6400000006616e796f6e65"
     assert decode_acl(Reader(encode_acl(READ_ONLY_ACL))) == list(READ_ONLY_ACL)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.jute.primitives import JuteError, encode_text
 from corral.system.native import NATIVE
+from corral.zookeeper.tree.acl import IDENTITIES_MAX, IDENTITIES_MAX_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -31,8 +32,6 @@ _BARE: Final = struct.Struct(">iqii")
 _NULL: Final = b"\xff\xff\xff\xff"
 DATA_MAX_BYTES: Final = 64 << 20
 """Packets with more data are invalid."""
-_IDENTITIES_MAX: Final = 1000
-_IDENTITIES_MAX_BYTES: Final = 1 << 20
 _REMEMBERED_MAX_BYTES: Final = 4096
 _TRANSACTIONS_PER_PIECE: Final = 500
 
@@ -283,7 +282,7 @@ class PacketReader:
         if end < position:
             return None
         count: int = _INT.unpack_from(data, tail)[0]
-        if not -1 <= count <= _IDENTITIES_MAX:
+        if not -1 <= count <= IDENTITIES_MAX:
             raise JuteError(f"a packet of type {kind} with {count} identities")
         texts: list[str] = []
         for _ in range(2 * count):
@@ -293,8 +292,8 @@ class PacketReader:
             size: int = max(_INT.unpack_from(data, position)[0], 0)
             position += _INT.size
             self._reach = position + size
-            if self._reach - tail > _IDENTITIES_MAX_BYTES:
-                raise JuteError(f"a packet of type {kind} with more than {_IDENTITIES_MAX_BYTES} bytes of identities")
+            if self._reach - tail > IDENTITIES_MAX_BYTES:
+                raise JuteError(f"a packet of type {kind} with more than {IDENTITIES_MAX_BYTES} bytes of identities")
             if end < self._reach:
                 return None
             texts.append(data[position : position + size].decode("utf-8", "replace"))

@@ -15,7 +15,7 @@ from corral.jute.primitives import JuteError, decode_text
 from corral.jute.records import AuthPacket
 from corral.system.tls.contexts import subject_name
 from corral.zookeeper.server.sasl import SASL, sasl_scheme
-from corral.zookeeper.tree.acl import DIGEST, IP, Identity, Scheme
+from corral.zookeeper.tree.acl import DIGEST, IP, Identity, Scheme, add_identities
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -88,7 +88,7 @@ class Authentication:
         try:
             packet = AuthPacket.from_bytes(body)
             scheme = packet.scheme or ""
-            proved = self._prove(connection, scheme, packet.auth)
+            self._authenticate(connection, scheme, packet.auth)
         except WrongEnsembleError as error:
             connection.server.limited_log.warn("ensemble", "%r is refused: %s", connection, error)
             # An answer would end the client for good. Without one it tries the next server in its list.
@@ -100,18 +100,16 @@ class Authentication:
             connection.reply_at_once(xid, 0, ErrorCode.AUTH_FAILED)
             connection.close_after_flush = True
             return
-        for identity in proved:
-            if identity not in connection.identities:
-                connection.identities.append(identity)
         connection.authenticated.add(scheme)
         connection.reply_at_once(xid, 0, ErrorCode.OK)
 
-    def _prove(self, connection: Connection, scheme: str, auth: bytes | None) -> list[Identity]:
+    def _authenticate(self, connection: Connection, scheme: str, auth: bytes | None) -> None:
         if scheme not in self.config.schemes:
             raise AuthenticationError(f"scheme {scheme!r} is not known here")
         if auth is None and scheme == "digest":
             raise AuthenticationError("user and password are missing")
-        return self._provers[scheme](connection, auth or b"")
+        if not add_identities(connection.identities, self._provers[scheme](connection, auth or b"")):
+            raise AuthenticationError("the connection has too many identities, or too long ones")
 
     def user_name(self, scheme: str, name: str) -> str:
         """The name that whoAmI shows, without the hash of a password."""

@@ -15,7 +15,7 @@ from corral.jute.records import GetSaslRequest, SetSaslResponse
 from corral.sasl.digest_md5 import DigestServer
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.kerberos import KerberosServer, short_name
-from corral.zookeeper.tree.acl import Identity, Scheme
+from corral.zookeeper.tree.acl import Identity, Scheme, add_identities
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -74,8 +74,9 @@ class SaslLogins:
             connection.login = None
             if users.kerberos is not None:
                 user = short_name(user, without_host=users.removes_host, without_realm=users.removes_realm)
-            proved = sasl_identities(users, user)
-            connection.identities += [each for each in proved if each not in connection.identities]
+            if not add_identities(connection.identities, sasl_identities(users, user)):
+                self._refuse(connection, xid, AuthenticationError("the connection has too many identities"))
+                return
             connection.authenticated.add(SASL)
         # Java's client waits for null at the end of a login with Kerberos.
         self._reply(connection, xid, ErrorCode.OK, token or (None if user else b""))

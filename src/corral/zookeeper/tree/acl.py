@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.errors import InvalidAclError, KeeperError, MarshallingError, NoAuthError
 from corral.jute.ops import Permission
-from corral.jute.primitives import Reader, write_int
+from corral.jute.primitives import Reader, encode_text, write_int
 from corral.jute.records import Acl, Id
 
 if TYPE_CHECKING:
@@ -22,10 +22,29 @@ if TYPE_CHECKING:
 
 Identity = tuple[str, str]
 
+IDENTITIES_MAX: Final = 1000
+IDENTITIES_MAX_BYTES: Final = 1 << 20
+"""Limits for one connection. A leader drops a learner that forwards a write with more."""
+EXPANSION_MAX_BYTES: Final = 16 << 20
+"""How much the ``auth`` entries of one request may add to its transaction. Learners refuse a very large one."""
+
 OPEN_ACL_ID: Final = -1
 """Stands for world:anyone with all permissions, without an entry in the table."""
 OPEN_ACL: Final = (Acl(int(Permission.ALL), Id("world", "anyone")),)
 READ_ONLY_ACL: Final = (Acl(int(Permission.READ), Id("world", "anyone")),)
+
+
+def _encoded_size(identities: Iterable[Identity]) -> int:
+    return sum(8 + len(encode_text(scheme + name)) for scheme, name in identities)
+
+
+def add_identities(identities: list[Identity], proved: Iterable[Identity]) -> bool:
+    """Add the new ones to those of a connection. Returns False, and adds none, if they would exceed the limits."""
+    together = list(dict.fromkeys((*identities, *proved)))
+    if len(together) > IDENTITIES_MAX or 4 + _encoded_size(together) > IDENTITIES_MAX_BYTES:
+        return False
+    identities[:] = together
+    return True
 
 
 def encode_acl(acl: Sequence[Acl]) -> bytes:
@@ -230,6 +249,7 @@ class AccessControl:
             if entry not in unique:
                 unique.append(entry)
         completed: list[Acl] = []
+        expansion = 0
         for entry in unique:
             scheme, name = entry.id.scheme, entry.id.id
             if name is None and (scheme == "world" or scheme in self.schemes):
@@ -238,13 +258,14 @@ class AccessControl:
                 completed.append(entry)
             elif scheme == "auth":
                 own = [
-                    Acl(entry.perms, Id(own_scheme, own_id))
-                    for own_scheme, own_id in identities
-                    if own_scheme in self.schemes and self.schemes[own_scheme].is_authenticated
+                    each for each in identities if each[0] in self.schemes and self.schemes[each[0]].is_authenticated
                 ]
                 if not own:
                     raise InvalidAclError("auth in an ACL needs a connection that has authenticated")
-                completed.extend(own)
+                expansion += _encoded_size(own)
+                if expansion > EXPANSION_MAX_BYTES:
+                    raise InvalidAclError(f"auth in an ACL expands to more than {EXPANSION_MAX_BYTES} bytes")
+                completed.extend(Acl(entry.perms, Id(*each)) for each in own)
             elif scheme is None or scheme not in self.schemes or not self.schemes[scheme].is_valid(name or ""):
                 raise InvalidAclError(f"{scheme}:{name} cannot stand in an ACL")
             else:

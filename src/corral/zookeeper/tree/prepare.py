@@ -16,6 +16,7 @@ from corral.jute.errors import (
     BadVersionError,
     EphemeralOnLocalSessionError,
     ErrorCode,
+    InvalidAclError,
     KeeperError,
     MarshallingError,
     NoChildrenForEphemeralsError,
@@ -58,7 +59,7 @@ from corral.jute.records import (
     SubTxn,
 )
 from corral.system.native import NATIVE
-from corral.zookeeper.tree.acl import OPEN_ACL, OPEN_ACL_BYTES, AccessControl, Identity, encode_acl
+from corral.zookeeper.tree.acl import EXPANSION_MAX_BYTES, OPEN_ACL, OPEN_ACL_BYTES, AccessControl, Identity, encode_acl
 from corral.zookeeper.tree.datatree import DataTree
 from corral.zookeeper.tree.digest import DIGEST_MASK, STAT_FOR_DIGEST
 from corral.zookeeper.tree.pending import Pending, PendingStates
@@ -517,12 +518,16 @@ class Preparer:
         states.begin_multi()
         txns: list[SubTxn] = []
         failed = False
+        expansion = 0
         for op, request in operations:
             if failed:
                 txns.append(SubTxn(ERROR, ErrorTxn(ErrorCode.RUNTIME_INCONSISTENCY).to_bytes()))
                 continue
             try:
                 record, _ = self.prepare(op, session_id, request, identities, zxid, time_ms)
+                expansion += len(record) - len(request)
+                if expansion > EXPANSION_MAX_BYTES:
+                    raise InvalidAclError(f"the ACLs of a multi expand to more than {EXPANSION_MAX_BYTES} bytes")
                 txns.append(SubTxn(op, record))
             except MarshallingError:
                 states.roll_back_multi()

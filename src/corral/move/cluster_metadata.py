@@ -18,7 +18,7 @@ from corral.kafka.admin.users import describe_users
 from corral.kafka.client.errors import ClientError, UnsupportedError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.security.acls import Filter, Operation, Permission, ResourceType
-from corral.move.group_offsets import read_settings, store_settings
+from corral.move.group_offsets import store_settings
 from corral.move.inventory import PROGRESS_TOPIC
 
 if TYPE_CHECKING:
@@ -107,9 +107,10 @@ class MetadataCopy:
             self._items.append(Item("configs of groups, if there are any", problem))
         for name in names or ():
             resource = ConfigResource(ConfigType.GROUP, name)
-            settings = await read_settings(self._source, name)
-            if not settings:
-                self._errors.append(f"configs of {resource}: none are shown; this user needs the ACL DescribeConfigs")
+            values, errors = (await describe_configs(self._source, [resource])).split()
+            self._errors += [f"cannot read the configs of {resource}: {error}" for error in errors.values()]
+            # Kafka still lists a group after its last config was deleted.
+            settings = {key: entry.value or "" for key, entry in values.get(resource, {}).items() if entry.is_own}
             await self._store(resource, str(resource), settings)
 
     async def _store(self, resource: ConfigResource, owner: str, settings: Mapping[str, str]) -> None:

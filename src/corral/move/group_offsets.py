@@ -61,7 +61,7 @@ def read_groups(endpoint: ClientProperties, topics: Iterable[str], only: Collect
                     str(group.type),
                     {partition: row.offset for partition, row in chosen.items()},
                     {partition: row.metadata for partition, row in chosen.items() if row.metadata},
-                    {} if group.type == GroupType.CLASSIC else await read_settings(client, group.name),
+                    {} if group.type == GroupType.CLASSIC else await _read_settings(client, group.name),
                     group.has_members,
                     frozenset(partition.topic for partition in stored[group.name]) - wanted,
                 )
@@ -80,7 +80,7 @@ async def _list_groups(client: MoveClient, only: Collection[str]) -> list[Listed
     return [described.group for name in only if (described := await describe_group(client, name))]
 
 
-async def read_settings(client: MoveClient, name: str) -> dict[str, str]:
+async def _read_settings(client: MoveClient, name: str) -> dict[str, str]:
     """The configs that were set for a group. Raises ClientError."""
     values, errors = (await describe_configs(client, [ConfigResource(ConfigType.GROUP, name)])).split()
     for error in errors.values():

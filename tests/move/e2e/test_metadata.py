@@ -3,6 +3,7 @@
 from click.testing import CliRunner
 
 from corral.cli.main import corral
+from corral.move import cluster_metadata
 from corral.testing import Broker
 from tests.support.move.commands import create, run
 
@@ -27,3 +28,20 @@ def test_defaults_are_not_copied_over_topics_that_only_the_target_has():
         create(source, "own")
         assert "Copied: log.retention.ms=12345 of all brokers" in metadata()
         assert "12345" in config(target, "describe")
+
+
+def test_a_group_without_configs_is_no_error_but_an_unreadable_one_is(monkeypatch):
+    async def list_as_kafka(_):
+        return ["emptied"]
+
+    monkeypatch.setattr(cluster_metadata, "list_configured_groups", list_as_kafka)
+    settings = {
+        "authorizer_class_name": "kafka.security.authorizer.AclAuthorizer",
+        "allow_everyone_if_no_acl_found": True,
+    }
+    with Broker(**settings) as source, Broker() as target:
+        arguments = ((source, target), "move", "metadata", "--dry-run")
+        assert "emptied" not in run(*arguments, has_topic=False)
+        acl = ["acl", "add", "--group", "emptied", "--allow-principal", "User:ann", "-b", source.address]
+        assert CliRunner().invoke(corral, acl).exit_code == 0
+        assert "cannot read the configs of" in run(*arguments, status=1, has_topic=False)

@@ -295,6 +295,19 @@ def test_a_skip_leaves_out_only_the_transaction_that_has_failed(source: Database
     assert target.run("SELECT id FROM skipped.t ORDER BY id") == ((1,), (2,), (4,))
 
 
+def test_a_conflict_before_another_failure_is_the_next_to_skip(source: Database, target: Database) -> None:
+    source.run("CREATE DATABASE twice", "CREATE TABLE twice.t (id INT PRIMARY KEY, v INT)")
+    with Task(source, target, "twice", include=("twice",)) as task:
+        task.catch_up()
+    insert = "INSERT INTO twice.t VALUES ({}, 0)".format
+    target.run("INSERT INTO twice.t VALUES (2, 9)")
+    # The statement fails first, while the rows before it are only queued.
+    source.run(insert(1), insert(2), "SET binlog_format = STATEMENT", insert(3), "SET binlog_format = ROW")
+    with task, pytest.raises(ConflictError):
+        task.fail()
+    assert target.run("SELECT id, v FROM twice.t ORDER BY id") == ((1, 0), (2, 9))
+
+
 def test_a_single_writer_commits_during_a_backlog(source: Database, monkeypatch: pytest.MonkeyPatch) -> None:
     source.run("CREATE DATABASE alone", "CREATE TABLE alone.t (id INT PRIMARY KEY, v LONGBLOB)")
     task = Task(source, source, "alone", include=("alone",), renamed={"alone": "alone_copy"})

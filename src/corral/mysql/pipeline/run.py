@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 __all__ = ["Replication", "Status"]
 
 _CAREFUL_S: Final = 60.0
+_REPETITIONS: Final = 2
+"""After a failure. The first one can fail earlier, because queued rows show their conflict only at its commit."""
 _CHECK_S: Final = 30.0
 """How often a source without changes is asked whether it has become a replica."""
 
@@ -93,6 +95,8 @@ class Replication:
         known, and the order is the source's."""
         self._commits_after: str | None = None
         """The transaction before the one that has failed. A skip leaves out the one after the checkpoint."""
+        self._repeated_to = ""
+        """As ``_commits_after``, but it stays after that commit."""
         self._pipeline: Pipeline | None = None
         self._stopped = Flag()
         self._stream: Stream | None = None
@@ -122,14 +126,14 @@ class Replication:
         taken over, UnreachableError if a server is away or has a problem, and pymysql.Error if a statement is wrong.
         """
         try:
-            try:
-                with ExitStack() as opened:
-                    self._run(opened)
-            except HopelessError as error:
-                if self._stopped.is_set() or not self._prepare_repetition(error):
-                    raise
-                with ExitStack() as opened:
-                    self._run(opened)
+            for repetitions_left in reversed(range(_REPETITIONS + 1)):
+                try:
+                    with ExitStack() as opened:
+                        self._run(opened)
+                    break
+                except HopelessError as error:
+                    if self._stopped.is_set() or not repetitions_left or not self._prepare_repetition(error):
+                        raise
         except Exception as error:
             if self._stopped.is_set():
                 return
@@ -144,11 +148,16 @@ class Replication:
 
     def _prepare_repetition(self, error: HopelessError) -> bool:
         """Whether the run must begin again, so that its checkpoint ends right before what has failed."""
+        if time.monotonic() < self._careful_until:
+            return False
         if isinstance(error, ConflictError):
             self._careful_until = time.monotonic() + _CAREFUL_S
-        elif self._pipeline is not None and self._pipeline.last_applied:
-            self._commits_after = self._pipeline.last_applied
-        return bool(self._careful_until or self._commits_after)
+            return True
+        applied = self._pipeline.last_applied if self._pipeline is not None else ""
+        if applied in ("", self._repeated_to):
+            return False
+        self._commits_after = self._repeated_to = applied
+        return True
 
     def _explain(self, error: pymysql.MySQLError) -> str:
         """What is wrong, and how to solve it if that is known."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pymysql
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 from corral.mysql.binlog.positions import Position
@@ -322,6 +322,44 @@ def test_a_task_to_topics_tells_of_each_truncate_and_stops_at_a_reset(broker, ma
     reset_log(mariadb)
     with writer, pytest.raises(ReplicationError, match="as after RESET MASTER"):
         writer.fail()
+
+
+def test_a_truncate_of_one_table_keeps_the_others_in_its_topic(broker, mariadb, mysql):
+    reader = FromTopic(broker, mysql, "shared")
+    create = "CREATE TABLE shards.{} (id INT PRIMARY KEY, v INT) SELECT {} AS id".format
+    mariadb.run("CREATE DATABASE shards", create("a", 1), create("b", 2))
+    renamed = dict.fromkeys(("shards.a", "shards.b"), "shared.t")
+    writer = Task(mariadb, mariadb, "shards", include=("shards",), renamed=renamed)
+    writer.settings = replace(writer.settings, topics=Topics(str(broker.address), "p"), truncates=True)
+    with writer, reader:
+        wait_for_rows(reader, reader.select, ((1,), (2,)))
+        mariadb.run("TRUNCATE shards.a", "INSERT INTO shards.a (id) VALUES (3)")
+        wait_for_rows(reader, reader.select, ((2,), (3,)))
+
+
+def test_a_truncate_record_that_creates_its_topic_is_in_each_partition(mariadb):
+    mariadb.run("CREATE DATABASE dumped")
+    writer = Task(mariadb, mariadb, "dumped", include=("dumped",))
+    headers = {}
+
+    def has_three():
+        assert writer.error is None
+        records = [record for record in consumer.consume(10, 0.2) if not record.error()]
+        headers.update({record.partition(): record.headers() for record in records})
+        return len(headers) == 3
+
+    with Broker(num_partitions=3) as broker:
+        writer.settings = replace(writer.settings, topics=Topics(str(broker.address), "p"), truncates=True)
+        with writer, closing(Consumer({"bootstrap.servers": broker.address, "group.id": "test"})) as consumer:
+            wait_until(lambda: writer.error or writer.status, limit_s=LIMIT_S)
+            mariadb.run(
+                "CREATE TABLE dumped.other (v INT CHECK (v OR REPLACE(v, 1, 2)))", "DROP TABLE IF EXISTS dumped.t"
+            )
+            wait_until(lambda: writer.error or "p.dumped.t" in broker.topics(), limit_s=LIMIT_S)
+            consumer.assign([TopicPartition("p.dumped.t", number, 0) for number in range(3)])
+            wait_until(has_three, limit_s=LIMIT_S)
+        assert "p.dumped.other" not in broker.topics()
+    assert headers == {number: [("__corral.truncated.partition", b"%d" % number)] for number in range(3)}
 
 
 def test_check_names_compacted_topics(broker, mariadb):

@@ -33,11 +33,12 @@ if TYPE_CHECKING:
 log = logging.getLogger("corral.replicator")
 
 _REMOVES_ROWS: Final = {
-    Action.CREATE_TABLE: [("OR", "REPLACE")],
+    Action.CREATE_TABLE: [("REPLACE", "TABLE")],
     Action.ALTER_TABLE: [
         ("DROP", "PARTITION"),
         ("TRUNCATE", "PARTITION"),
         ("IMPORT", "TABLESPACE"),
+        ("IMPORT", "PARTITION"),
         ("IGNORE", "TABLE"),
     ],
 }
@@ -130,6 +131,10 @@ class RecordSink(Sink):
             if statement.action in (Action.ALTER_TABLE, Action.MOVE_PARTITION) and name not in moves:
                 # The log does not tell which rows remain.
                 self.restart_snapshot(name)
+            for other in self._selection.sources(target):
+                # With ``rename``, tables can share a topic. The record removes the rows of all of them.
+                if other not in emptied and self._source.schema(other) is not None:
+                    self.restart_snapshot(other)
         names = statement.tables
         if self._snapshot.pending.keys().isdisjoint(names):
             names = list(moves.values())

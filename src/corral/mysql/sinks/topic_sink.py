@@ -320,18 +320,31 @@ class TopicSink(RecordSink):
     def write_truncate(self, table: TableName, records: list[Record], gtid: str | None) -> None:
         """Each partition gets the record, because only there is it in order with the rows that it removes."""
         topic = topic_name(self._prefix, table)
-        with self._explained():
+
+        def count_partitions() -> int:
             # Records that wait may be the first ones, which create the topic.
             self._producer.flush()
             client = KafkaClient(self._properties, CLIENT_ID)
-            partitions = run_blocking(client, lambda client: _list_partitions(client, topic))
-            if len(partitions) <= 1:
+            return len(run_blocking(client, lambda client: _list_partitions(client, topic)))
+
+        def write_to(partition: int) -> None:
+            for _, value, _ in records:
+                self._producer.produce(topic, value, partition=partition, headers=[(_TRUNCATED, str(partition))])
+
+        with self._explained():
+            count = count_partitions()
+            if count == 1:
                 self.write(table, records, gtid)
                 return
             self.write(table, [], gtid)  # begins the transaction
-            for _, number in partitions:
-                for _, value, _ in records:
-                    self._producer.produce(topic, value, partition=number, headers=[(_TRUNCATED, str(number))])
+            # This creates a missing topic, perhaps with several partitions.
+            write_to(0)
+            if not (count := count or count_partitions()):
+                if self._error is not None:
+                    raise KafkaException(self._error[0])
+                raise UnreachableError(f"the brokers do not list the partitions of {topic}")
+            for partition in range(1, count):
+                write_to(partition)
 
     def note_dropped_database(self, database: str, cause: str) -> None:
         with self._explained():

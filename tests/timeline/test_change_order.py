@@ -8,6 +8,7 @@ from collections import Counter
 
 import pytest
 
+from corral.timeline.errors import TimelineError
 from tests.support.timeline_messages import NOON_MS, Sent, short, store, stored_rows
 
 # Columns may have the names that the roll-up uses itself.
@@ -60,6 +61,12 @@ def test_a_truncate_record_in_each_partition_retracts_the_rows_of_that_partition
     while unread := [messages for messages in [partitions[0], *partitions] if messages]:
         read.append(chance.choice(unread).pop(0))
     check(tmp_path, table, read)
+
+
+def test_a_truncate_record_from_another_partition_stops_the_task(tmp_path):
+    copied = Sent(b'{"op": "t"}', more=[("__corral.truncated.partition", b"1")], topic_partition=0)
+    with pytest.raises(TimelineError, match="copied from another topic partition"):
+        store(tmp_path, GIVEN, [[copied]])
 
 
 def test_the_newest_change_counts_after_partitions_were_added(tmp_path):

@@ -44,9 +44,18 @@ _TRUNCATED: Final = "__corral.truncated.partition"
 
 
 def limit_truncation(topic: str, partition: int | None, headers: Any) -> Image:
-    """The image of a truncate record. One that covers only its partition appends the prefix of the topic's keys."""
-    if dict(headers or ()).get(_TRUNCATED) != str(partition).encode():
+    """The image of a truncate record. One that covers only its partition appends the prefix of the topic's keys.
+
+    Raises TimelineError for the record of another partition, which would remove rows that are newer than it.
+    """
+    written_to = dict(headers or ()).get(_TRUNCATED)
+    if written_to is None:
         return TRUNCATION
+    if written_to != str(partition).encode():
+        raise TimelineError(
+            "the truncate record was copied from another topic partition, so it is not known which changes came "
+            "before it. Read the replicator's topic, or a copy that keeps the partition of each record"
+        )
     return TRUNCATION._replace(key=f"{TRUNCATION.key}[{json.dumps(topic)},")
 
 

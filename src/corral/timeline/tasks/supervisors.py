@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import re
 import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -289,8 +288,7 @@ def _read(path: Path) -> dict[str, dict[str, Any]]:
 
 def _check_topics(offsets: Offsets, specification: Specification) -> None:
     for topic in offsets:
-        pattern = specification.pattern
-        if topic not in specification.topics and (pattern is None or not re.fullmatch(pattern, topic)):
+        if not specification.has_topic(topic):
             raise SpecificationError("partitions", f"{specification.name} does not read the topic {topic}")
 
 

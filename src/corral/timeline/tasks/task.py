@@ -338,8 +338,8 @@ class Task:
         if len(partitions) > 1:
             raise TimelineError(
                 f"a table of {self.name} was truncated, and among {len(partitions)} topic partitions it is not known "
-                f"which changes came before that. {describe_refill(self.name)}. Truncations are retracted in a topic "
-                "with one partition, and with Corral's replicator for any table with a primary key"
+                f"which changes came before that. {describe_refill(self.name)}. Truncations are retracted in a "
+                "single topic partition, and for a table with a primary key that Corral's replicator writes to several"
             )
 
     @staticmethod

@@ -308,6 +308,23 @@ def test_a_conflict_before_another_failure_is_the_next_to_skip(source: Database,
     assert target.run("SELECT id, v FROM twice.t ORDER BY id") == ((1, 0), (2, 9))
 
 
+def test_a_truncate_does_not_empty_a_table_that_others_share(source: Database, target: Database) -> None:
+    create = "CREATE TABLE merged.{} (id INT PRIMARY KEY)".format
+    source.run("CREATE DATABASE merged", create("a"), create("b"))
+    target.run("CREATE DATABASE merged", create("whole"))
+    renamed = dict.fromkeys(("merged.a", "merged.b"), "merged.whole")
+    task = Task(source, target, "merged", include=("merged",), renamed=renamed)
+    task.settings = replace(task.settings, first_copy=False)
+    with task:
+        task.catch_up()
+        source.run("INSERT INTO merged.b VALUES (1)", "TRUNCATE merged.a", "INSERT INTO merged.a VALUES (2)")
+        with pytest.raises(ReplicationError, match=r"also remove the rows of merged\.b"):
+            task.fail()
+    with task.skipping():
+        task.catch_up()
+    assert target.run("SELECT id FROM merged.whole ORDER BY id") == ((1,), (2,))
+
+
 def test_a_single_writer_commits_during_a_backlog(source: Database, monkeypatch: pytest.MonkeyPatch) -> None:
     source.run("CREATE DATABASE alone", "CREATE TABLE alone.t (id INT PRIMARY KEY, v LONGBLOB)")
     task = Task(source, source, "alone", include=("alone",), renamed={"alone": "alone_copy"})

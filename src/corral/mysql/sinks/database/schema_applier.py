@@ -83,6 +83,8 @@ class SchemaApplier:
         # After a rename that the runner before has made, the names at the target belong to other tables.
         if not (self._is_repeated(change) and len(statement.tables) > 1):
             self._adopt(statement)
+        if statement.action in (Action.TRUNCATE_TABLE, Action.DROP_TABLE):
+            self._refuse_shared(statement)
         self._tables.note_ddl(statement.tables)
         if statement.action is Action.DROP_TABLE:
             self._drop_tables(change)
@@ -96,6 +98,18 @@ class SchemaApplier:
             self._alter_table(change)
 
     # Tables
+
+    def _refuse_shared(self, statement: Statement) -> None:
+        """With ``rename``, tables can share one at the target. The statement would remove the rows of all of them."""
+        is_drop = statement.action is Action.DROP_TABLE
+        for name in filter(self._tables.is_complete if is_drop else self._selection.has, statement.tables):
+            target = self._selection.target(name)
+            for other in self._selection.sources(target):
+                if other not in statement.tables and self._source.schema(other) is not None:
+                    raise ReplicationError(
+                        f"{statement.text} would also remove the rows of {other} from {target}: delete those of"
+                        f" {name} there, and continue with `task skip`"
+                    )
 
     def _adopt(self, statement: Statement) -> None:
         """Register the tables that a statement proves to be the source's, if the task has not made them itself."""

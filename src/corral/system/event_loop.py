@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
@@ -11,4 +12,14 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
         import uvloop
     except ImportError:
         return asyncio.SelectorEventLoop()
-    return uvloop.new_event_loop()
+    loop = uvloop.new_event_loop()
+    loop.set_exception_handler(_report)
+    return loop
+
+
+def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """uvloop's TLS may write to a socket that has just closed, and calls that fatal. It is a usual disconnect."""
+    error = context.get("exception")
+    is_late_write = isinstance(error, RuntimeError) and str(error).endswith("the handler is closed")
+    if not (is_late_write and context["message"] == "Fatal error on SSL protocol"):
+        loop.default_exception_handler(context)

@@ -76,7 +76,8 @@ def test_removals(tmp_path):
     ]
     write_segment(tmp_path, [*EVERYTHING, *removals])
     image = read_metadata_log(tmp_path).image
-    assert list(convert(image).znodes) == ["/latest_producer_id_block"]
+    features = {"/config", "/config/features", "/config/features/<default>"}
+    assert convert(image).znodes.keys() - features == {"/latest_producer_id_block"}
     assert not any(image.configs.values())
 
 

@@ -120,6 +120,7 @@ class Links:
         self._login = login
         self._tls = tls
         self._links: dict[int, Link] = {}
+        self._is_closed = False
 
     def to(self, broker_id: int) -> Link:
         """The link to a broker."""
@@ -130,14 +131,18 @@ class Links:
 
     def new(self, broker_id: int) -> Link:
         """A link of one's own, for requests that may take long: a broker answers those of a connection in turn."""
-        return Link(lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls)
+        link = Link(lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls)
+        if self._is_closed:
+            link.close()
+        return link
 
     async def ask(self, broker_id: int, request: Message) -> Message | None:
         """Send a request once, and return the response; None if there is none."""
         return await response_of(lambda done: self.to(broker_id).send(request, done))
 
     def close(self) -> None:
-        """Give everything up."""
-        for link in self._links.values():
+        """Give everything up. A retry that comes later opens no connection."""
+        self._is_closed = True
+        for link in list(self._links.values()):
             link.close()
         self._links.clear()

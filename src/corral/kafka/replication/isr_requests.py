@@ -64,6 +64,11 @@ class IsrRequests:
         self._waiting: dict[Partition, None] = {}
         self._sent: tuple[Partition, ...] = ()
         """The partitions of the request that is not answered yet."""
+        self._is_closed = False
+
+    def close(self) -> None:
+        """Send nothing any more."""
+        self._is_closed = True
 
     def submit(self, partition: Partition) -> None:
         """Ask for the ISR that a partition wants."""
@@ -74,7 +79,7 @@ class IsrRequests:
     def _send(self) -> None:
         self._sent = tuple(each for each in self._waiting if _wanted(each) is not None)
         self._waiting.clear()
-        if self._sent:
+        if self._sent and not self._is_closed:
             self._connect(self._send_on)
 
     def _send_on(self, connection: BrokerConnection | None) -> None:

@@ -591,6 +591,7 @@ class Broker:
         self.zookeeper.off_state(self.self_fencing.state_changed)
         self.self_fencing.close()
         self._isr_expiry.close()
+        self.isr_requests.close()
         self.fetchers.close()
         self.controller_channel.close()
         self.links.close()

@@ -323,6 +323,27 @@ def test_a_truncate_does_not_empty_a_table_that_others_share(source: Database, t
     with task.skipping():
         task.catch_up()
     assert target.run("SELECT id FROM merged.whole ORDER BY id") == ((1,), (2,))
+    for statement in ("RENAME TABLE merged.a TO merged.c", "CREATE OR REPLACE TABLE merged.a (id INT PRIMARY KEY)"):
+        with task:
+            source.run(statement)
+            with pytest.raises(ReplicationError, match=r"also remove the rows of merged\.b"):
+                task.fail()
+        with task.skipping():
+            task.catch_up()
+    assert target.run("SELECT id FROM merged.whole ORDER BY id") == ((1,), (2,))
+
+
+def test_a_dropped_shard_does_not_take_the_rows_of_other_shards(source: Database, target: Database) -> None:
+    source.run("CREATE DATABASE shard1", "CREATE TABLE shard1.t (id INT PRIMARY KEY)", "CREATE DATABASE shard2")
+    source.run("INSERT INTO shard1.t VALUES (1)")
+    renamed = dict.fromkeys(("shard1", "shard2"), "shards")
+    with Task(source, target, "shards", include=("shard1", "shard2"), renamed=renamed) as task:
+        task.catch_up()
+        source.run("SET sql_log_bin = 0", "CREATE TABLE shard2.t (id INT PRIMARY KEY)", "SET sql_log_bin = 1")
+        source.run("DROP DATABASE shard1")
+        with pytest.raises(ReplicationError, match=r"also remove the rows of shard2\.t"):
+            task.fail()
+    assert target.run("SELECT id FROM shards.t") == ((1,),)
 
 
 def test_a_single_writer_commits_during_a_backlog(source: Database, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -44,6 +44,19 @@ class Action(Enum):
     UNKNOWN = "unknown"
 
 
+_REMOVES_ROWS: Final = {
+    Action.CREATE_TABLE: [("REPLACE", "TABLE")],
+    Action.ALTER_TABLE: [
+        ("DROP", "PARTITION"),
+        ("TRUNCATE", "PARTITION"),
+        ("IMPORT", "TABLESPACE"),
+        ("IMPORT", "PARTITION"),
+        ("IGNORE", "TABLE"),
+    ],
+}
+"""Keywords with which a statement can remove rows of its table."""
+
+
 @dataclass(slots=True)
 class Statement:
     """A statement of the log."""
@@ -82,6 +95,14 @@ class Statement:
             and any(each.name.lower() in used for each in self.tokens[index + 1 : index + 5])
             for index, token in enumerate(self.tokens)
         )
+
+    @property
+    def losing_rows(self) -> list[TableName]:
+        """The tables that lose rows by DDL other than a rename."""
+        if self.action in (Action.TRUNCATE_TABLE, Action.DROP_TABLE, Action.MOVE_PARTITION):
+            return self.tables
+        pairs = set(pairwise(token.word for token in self.tokens))
+        return [] if pairs.isdisjoint(_REMOVES_ROWS.get(self.action, ())) else self.tables[:1]
 
     @property
     def moves(self) -> dict[TableName, TableName]:

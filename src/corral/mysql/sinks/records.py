@@ -6,8 +6,7 @@ import logging
 import time
 from abc import abstractmethod
 from dataclasses import replace
-from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.findings import some
@@ -31,18 +30,6 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.change_records import Record
 
 log = logging.getLogger("corral.replicator")
-
-_REMOVES_ROWS: Final = {
-    Action.CREATE_TABLE: [("REPLACE", "TABLE")],
-    Action.ALTER_TABLE: [
-        ("DROP", "PARTITION"),
-        ("TRUNCATE", "PARTITION"),
-        ("IMPORT", "TABLESPACE"),
-        ("IMPORT", "PARTITION"),
-        ("IGNORE", "TABLE"),
-    ],
-}
-"""Keywords with which a statement can remove rows of its table."""
 
 
 class RecordSink(Sink):
@@ -118,7 +105,7 @@ class RecordSink(Sink):
             log.warning("rows have changed without records: %s", statement.text)
             self.note_dropped_database(database, f"the database {database} was dropped")
         moves = {} if _is_online_schema_change(statement.moves) else statement.moves
-        emptied = [name for name in (*_emptied(statement), *moves) if self._selection.has(name)]
+        emptied = [name for name in (*statement.losing_rows, *moves) if self._selection.has(name)]
         if emptied and not self._settings.truncates:
             log.warning("rows have changed without records (set truncates = true to get them): %s", statement.text)
             for name in emptied:
@@ -168,14 +155,6 @@ class RecordSink(Sink):
     def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
         """For a sink whose records have another format than plain JSON. Without ``encoder`` they have no rows."""
         return records
-
-
-def _emptied(statement: Statement) -> list[TableName]:
-    """The tables that lose rows by DDL other than a rename."""
-    if statement.action in (Action.TRUNCATE_TABLE, Action.DROP_TABLE, Action.MOVE_PARTITION):
-        return statement.tables
-    pairs = set(pairwise(token.word for token in statement.tokens))
-    return [] if pairs.isdisjoint(_REMOVES_ROWS.get(statement.action, ())) else statement.tables[:1]
 
 
 def _is_online_schema_change(moves: Mapping[TableName, TableName]) -> bool:

@@ -83,8 +83,7 @@ class SchemaApplier:
         # After a rename that the runner before has made, the names at the target belong to other tables.
         if not (self._is_repeated(change) and len(statement.tables) > 1):
             self._adopt(statement)
-        if statement.action in (Action.TRUNCATE_TABLE, Action.DROP_TABLE):
-            self._refuse_shared(statement)
+        self._refuse_shared(statement, [*statement.losing_rows, *statement.moves])
         self._tables.note_ddl(statement.tables)
         if statement.action is Action.DROP_TABLE:
             self._drop_tables(change)
@@ -99,16 +98,16 @@ class SchemaApplier:
 
     # Tables
 
-    def _refuse_shared(self, statement: Statement) -> None:
-        """With ``rename``, tables can share one at the target. The statement would remove the rows of all of them."""
-        is_drop = statement.action is Action.DROP_TABLE
-        for name in filter(self._tables.is_complete if is_drop else self._selection.has, statement.tables):
+    def _refuse_shared(self, statement: Statement, names: list[TableName]) -> None:
+        """With ``rename``, tables can share one at the target. The statement would take the rows of all of them."""
+        is_drop = statement.action is Action.DROP_TABLE or bool(statement.database)
+        for name in filter(self._tables.is_complete if is_drop else self._selection.has, names):
             target = self._selection.target(name)
             for other in self._selection.sources(target):
-                if other not in statement.tables and self._source.schema(other) is not None:
+                if other not in names and other not in statement.tables and self._source.schema(other) is not None:
                     raise ReplicationError(
-                        f"{statement.text} would also remove the rows of {other} from {target}: delete those of"
-                        f" {name} there, and continue with `task skip`"
+                        f"{statement.text} would also remove the rows of {other} from {target}: make the change for"
+                        f" those of {name} there, and continue with `task skip`"
                     )
 
     def _adopt(self, statement: Statement) -> None:
@@ -255,6 +254,7 @@ class SchemaApplier:
         statement = change.statement
         name = quoted(self._selection.target_database(statement.database))
         if statement.action is Action.DROP_DATABASE or statement.replaces:
+            self._refuse_shared(statement, list(self._tables.tables_of(statement.database)))
             self._drop_database(statement.database)
         options = statement.options
         if statement.action is Action.CREATE_DATABASE:

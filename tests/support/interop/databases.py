@@ -44,7 +44,7 @@ def _template(kind: str) -> Path:
         ]
     else:
         command = [str(DATABASES[kind]), "--no-defaults", "--initialize-insecure", f"--datadir={data}", "--user=root"]
-    done = subprocess.run(command, check=False, capture_output=True, timeout=START_LIMIT_S)
+    done = subprocess.run([*command, f"--tmpdir={new}"], check=False, capture_output=True, timeout=START_LIMIT_S)
     assert done.returncode == 0, f"{command} ended with {done.returncode}: {done.stderr.decode()[-2000:]}"
     (data / "auto.cnf").unlink(missing_ok=True)
     with suppress(OSError):  # Another process was faster.
@@ -107,6 +107,8 @@ class Database:
             "--no-defaults",
             f"--datadir={self.directory}",
             f"--socket={self._run / 's'}",
+            # A server that starts deletes the temporary tables that it finds there, and their owner crashes.
+            f"--tmpdir={self._run}",
             f"--port={self.port}",
             f"--bind-address={self.host}",
             f"--server-id={self._server_id}",

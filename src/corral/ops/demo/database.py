@@ -59,6 +59,8 @@ class Database:
         self.password = secrets.token_hex(16)
         self.port = 0
         self._options = ["--no-defaults", f"--datadir={children.directory / 'database'}", *_SMALL_AND_QUICK]
+        # A server that starts deletes the temporary tables that it finds, also those of the user's own server.
+        self._options.append(f"--tmpdir={children.directory}")
         # Both leave root without access over TCP: it needs the socket, or a random password.
         if self.product == "MariaDB":
             command = [self._find_installer(), *self._options, "--skip-test-db", "--skip-name-resolve"]

@@ -223,6 +223,7 @@ def test_either_kind_answers_the_same(tmp_path: Path) -> None:
     assert "Committed new configuration:" in printed[2]
 
 
+@pytest.mark.repeat_once("a leader of Apache that leaves sometimes closes a connection before its watch event")
 def test_clients_see_the_same_when_members_change(tmp_path: Path) -> None:
     async def main(layout: str) -> list[dict[str, str]]:
         settings = {"skipACL": "no", "DigestAuthenticationProvider.superDigest": SUPER_DIGEST}

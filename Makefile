@@ -42,13 +42,14 @@ sanitize: $(READY)
 	tools/sanitize.sh --numprocesses $(WORKERS) $(ARGS)
 
 slow: $(READY)
-	$(BIN)/pytest -m "(slow or interop) and not control" --numprocesses $(SLOW_WORKERS) --dist loadgroup --no-loadscope-reorder $(ARGS)
+	$(BIN)/pytest -m "(slow or interop) and not control and not soak" --numprocesses $(SLOW_WORKERS) --dist loadgroup --no-loadscope-reorder $(ARGS)
 
 control: $(READY)
 	$(BIN)/pytest -m control --numprocesses $(WORKERS) --dist loadgroup $(ARGS)
 
 soak: MINUTES = 60
 soak: $(READY)
+	$(BIN)/pytest -m soak --numprocesses $(WORKERS)
 	SIMULATION_SEEDS=1000 $(BIN)/pytest -m slow --numprocesses auto -k test_drawn_seeds tests/simulation
 	$(BIN)/corral simulate --seed $(SEED) --for $(MINUTES) --jobs $$(getconf _NPROCESSORS_ONLN) --keep-going --counts $(ARGS)
 

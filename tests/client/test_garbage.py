@@ -141,6 +141,7 @@ def test_damaged_answers_end_cleanly(pieces: list[bytes]) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 @DEEP
 @given(st.one_of(STREAMS, damaged_answers()))
 def test_garbage_for_long(pieces: list[bytes]) -> None:

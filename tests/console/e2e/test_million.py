@@ -13,7 +13,7 @@ from tests.support.zookeeper.snapshot_bytes import stat, write_snapshot
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.soak]
 
 MILLION = 1_000_000
 

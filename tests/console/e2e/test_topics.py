@@ -154,6 +154,7 @@ def test_viewers_change_nothing(cluster: Cluster, page: Page) -> None:
         assert answer == 403
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_ten_thousand_topics_by_keyboard() -> None:
     with Broker(num_partitions=1) as broker, running_console(Place("big", brokers=broker.address)) as url:

@@ -33,6 +33,7 @@ async def plant_many(address: str) -> None:
             await asyncio.gather(*[zk.create(f"/many/{branch}/{number}", b"x" * 20) for number in range(999)])
 
 
+@pytest.mark.soak
 def test_many_znodes(tmp_path: Path) -> None:
     with Server(in_process=False) as server, Server(in_process=False) as other:
         asyncio.run(plant_many(server.address))

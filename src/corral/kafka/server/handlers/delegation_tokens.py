@@ -93,6 +93,8 @@ class DelegationTokenHandlers:
         if not code:
             assert self.tokens is not None
             token_id = base64.urlsafe_b64encode(bytes.fromhex(self.nonce())[:_ID_BYTES]).decode().rstrip("=")
+            # Tools would take an id that begins with a dash for an option.
+            token_id = token_id[0].replace("-", "_") + token_id[1:]
             token = await self.tokens.create(token_id, owner, requester, renewers, message.max_lifetime_ms)
             response.issue_timestamp_ms = token.issued_ms
             response.expiry_timestamp_ms = token.expires_ms

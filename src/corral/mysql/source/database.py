@@ -274,7 +274,7 @@ class Source:
     def read_whole(
         self, schema: TableSchema, expressions: Sequence[str] = (), *, with_generated: bool = False
     ) -> tuple[Position, TableReader, Iterator[list[tuple[Any, ...]]]]:
-        """All rows of a table as they are at a position. Nobody can change the table for a moment.
+        """All rows of a table at one binlog position. Writes to the table are blocked for a moment.
 
         A table without transactions has no consistent reads, so it stays locked until it is read.
         The values of ``expressions`` follow those of the columns, as bytes.

@@ -451,7 +451,7 @@ class Target:
 
     @property
     def is_full(self) -> bool:
-        """Whether enough changes are queued to give them to a writer, or so many that some were sent."""
+        """Whether it is time to commit: a transaction is open at the target, or the queue is large enough."""
         return self._is_open or (self._writers_at_once is not None and self._queued_bytes > _UNIT_BYTES)
 
     def commit_soon(self) -> None:

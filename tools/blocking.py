@@ -27,7 +27,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.client.low_level import LowLevel
+from corral.client.operations.low_level import LowLevel
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,10 +11,10 @@ from functools import partial
 from bench.harness.bench import Bench
 from bench.harness.report import Section, Table, number
 from bench.harness.sides import REPOSITORY
+from corral.kafka.log.append.validation import BatchRules
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.results import Origin
-from corral.kafka.log.validation import BatchRules
 from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.budget import Budget
 from corral.kafka.records.compression import Codec

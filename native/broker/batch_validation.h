@@ -1,4 +1,4 @@
-/* What a leader checks in a producer's batch; see `corral/kafka/log/validation.py`. */
+/* What a leader checks in a producer's batch; see `corral/kafka/log/append/validation.py`. */
 #ifndef CORRAL_BATCH_VALIDATION_H
 #define CORRAL_BATCH_VALIDATION_H
 

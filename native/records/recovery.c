@@ -83,7 +83,7 @@ static bool has_right_timestamp(const StoredBatch *batch) {
            summary.largest_timestamp == batch->max_timestamp;
 }
 
-/* The usual case of `check_next` in `corral/kafka/log/checked_times.py`. */
+/* The usual case of `check_next` in `corral/kafka/log/recovery/checked_times.py`. */
 static PyObject *skip_right_timestamps(PyObject *module, PyObject *args) {
     (void)module;
     SegmentReader reader = {0};

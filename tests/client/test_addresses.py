@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from corral.client.addresses import HostList, parse_hosts
+from corral.client.session.addresses import HostList, parse_hosts
 from corral.system.net.address import Address
 
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from corral.client.connection import Connection
 from corral.client.errors import NoNodeError, ReplyTooLargeError
 from corral.client.results import NULL, decode_listing, decode_names, decode_znode
+from corral.client.session.connection import Connection
 from corral.jute.ops import OpCode, Xid
 from tests.support.zookeeper.client_peer import event, frame, names_body, reply, stat_body, welcome, znode_body
 from tests.support.zookeeper.client_wire import Told, Wire, ask, open_connection

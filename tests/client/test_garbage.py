@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from corral.client import connect
-from corral.client.connection import Connection
+from corral.client.session.connection import Connection
 from corral.client.states import State
 from corral.jute.ops import Xid
 from corral.jute.records import ConnectResponse

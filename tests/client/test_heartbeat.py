@@ -6,8 +6,8 @@ import threading
 from collections.abc import Callable
 from typing import cast
 
-from corral.client.connection import Connection
-from corral.client.heartbeat import Heartbeat
+from corral.client.session.connection import Connection
+from corral.client.session.heartbeat import Heartbeat
 
 
 class Quiet:

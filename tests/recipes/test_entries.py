@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from corral.client import EventKind, State, WatchEvent
-from corral.recipes import queue_window as module
-from corral.recipes.queue_window import Entries
+from corral.recipes.queues import queue_window as module
+from corral.recipes.queues.queue_window import Entries
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from corral.recipes.queue_of_claims import CURATOR, KAZOO, as_shared, blocker_of, in_order, strays_of
+from corral.recipes.locks.queue_of_claims import CURATOR, KAZOO, as_shared, blocker_of, in_order, strays_of
 
 OURS = "_c_" + "a" * 32 + "-"
 KAZOOS = "f" * 32

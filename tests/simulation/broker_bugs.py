@@ -14,7 +14,7 @@ import pytest
 from corral.kafka.controller.cluster import Cluster
 from corral.kafka.groups.consumer.member import ConsumerMember
 from corral.kafka.groups.offsets.committed import CommittedOffsets
-from corral.kafka.log import leader_append
+from corral.kafka.log.append import leader_append
 from corral.kafka.log.dirs import directory
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.producer_state.producers import Producers

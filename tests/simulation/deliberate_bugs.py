@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from corral.client.requests import Requests
+from corral.client.operations.requests import Requests
 from corral.jute.errors import BadVersionError
 from corral.jute.ops import OpCode
 from corral.jute.records import CloseSessionTxn

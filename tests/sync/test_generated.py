@@ -20,7 +20,7 @@ def written() -> tuple[dict[Path, str], list[str]]:
 def test_the_modules_are_what_the_tool_writes(written: tuple[dict[Path, str], list[str]]) -> None:
     files, _ = written
     assert [path for path, text in files.items() if path.read_text(encoding="utf-8") != text] == []
-    assert {*(blocking.ROOT / "src/corral/sync/recipes").glob("*.py")} <= files.keys()
+    assert {*(blocking.ROOT / "src/corral/sync/recipes").rglob("[!_]*.py")} <= files.keys()
 
 
 def test_everything_can_be_translated(written: tuple[dict[Path, str], list[str]]) -> None:
@@ -46,7 +46,7 @@ def test_an_import_loads_only_the_recipe_that_is_named() -> None:
         "print(*sorted(name for name in sys.modules if name.startswith('corral.sync.recipes.')), 'Queue' in vars(r))"
     )
     done = subprocess.run([sys.executable, "-c", command], capture_output=True, text=True, check=True)
-    loaded = [f"corral.sync.recipes.{name}" for name in ("acquisition", "lock", "ownership")]
+    loaded = [f"corral.sync.recipes.{name}" for name in ("locks", "locks.acquisition", "locks.lock", "ownership")]
     assert done.stdout.split() == [*loaded, "False"]
 
 

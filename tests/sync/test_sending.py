@@ -8,9 +8,9 @@ import struct
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from corral.client.calls import Call
-from corral.client.connection import Connection
 from corral.client.results import decode_nothing
+from corral.client.session.calls import Call
+from corral.client.session.connection import Connection
 from corral.jute.ops import OpCode, Xid
 from corral.sync.calls import Answer
 from corral.system.net.address import Address

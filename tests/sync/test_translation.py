@@ -105,8 +105,8 @@ def test_what_has_no_blocking_form_is_named(
 
 
 def test_two_things_of_one_name_are_told_apart(module: blocking.Module) -> None:
-    assert module.use("corral.recipes.dispatch", "KEPT") == "KEPT"
-    assert module.use("corral.recipes.dispatch", "KEPT", running=True) == "KEPT"
+    assert module.use("corral.recipes.workers.dispatch", "KEPT") == "KEPT"
+    assert module.use("corral.recipes.workers.dispatch", "KEPT", running=True) == "KEPT"
     assert module.use("corral.recipes.pubsub", "KEPT") == "PUBSUB_KEPT"
 
 
@@ -120,7 +120,7 @@ def test_two_things_of_one_name_are_told_apart(module: blocking.Module) -> None:
         ("print((await zk.get(path(1))).data)", "print(zk.get(path(1)).data)"),
         ("an async iterator", "an iterator"),
         ("corral.connect(...)", "corral.sync.connect(...)"),
-        (":class:`~corral.recipes.standby.HotStandby`", ":class:`~corral.sync.recipes.HotStandby`"),
+        (":class:`~corral.recipes.workers.standby.HotStandby`", ":class:`~corral.sync.recipes.HotStandby`"),
         (":mod:`corral.recipes.codecs`", ":mod:`corral.recipes.codecs`"),
     ],
 )

@@ -205,7 +205,7 @@ def _print_user(name: str, role: Role) -> None:
 
 def _checked(address: str) -> str:
     """The address, if it can be one. Raises click.ClickException."""
-    from corral.client.addresses import parse_hosts
+    from corral.client.session.addresses import parse_hosts
 
     if "=" in address:
         raise click.ClickException(f"{address} is not an address: write NAME=HOST:PORT")

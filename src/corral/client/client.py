@@ -6,10 +6,7 @@ import asyncio
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from corral.client.addresses import parse_hosts
 from corral.client.cache import Cache
-from corral.client.calls import CreateCall, ExistsCall
-from corral.client.encoding import INT, encode_version, with_length
 from corral.client.errors import (
     BadArgumentsError,
     ConnectionLoss,
@@ -19,13 +16,14 @@ from corral.client.errors import (
     SessionExpired,
 )
 from corral.client.follow import Follower
-from corral.client.keeper import SessionKeeper
 from corral.client.lifetimes import Startable
-from corral.client.linearizable import QuorumSync
-from corral.client.low_level import LowLevel
-from corral.client.multi import add_operation, decode_results, finish
-from corral.client.protected import ProtectedCreate
-from corral.client.requests import Requests
+from corral.client.operations.encoding import INT, encode_version, with_length
+from corral.client.operations.linearizable import QuorumSync
+from corral.client.operations.low_level import LowLevel
+from corral.client.operations.multi import add_operation, decode_results, finish
+from corral.client.operations.protected import ProtectedCreate
+from corral.client.operations.requests import Requests
+from corral.client.operations.tree import delete_tree, ensure, walk
 from corral.client.results import (
     OPEN,
     Created,
@@ -43,10 +41,12 @@ from corral.client.results import (
     decode_znode,
     encode_acl,
 )
+from corral.client.session.addresses import parse_hosts
+from corral.client.session.calls import CreateCall, ExistsCall
+from corral.client.session.keeper import SessionKeeper
 from corral.client.settings import Settings
 from corral.client.states import State
 from corral.client.transaction import Transaction
-from corral.client.tree import delete_tree, ensure, walk
 from corral.client.watch import Watch
 from corral.client.watches import Lasting, OneShot
 from corral.jute.errors import ErrorCode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from corral.client.errors import KeeperError, RuntimeInconsistencyError, TransactionError
-from corral.client.multi import add_operation, decode_results, finish
+from corral.client.operations.multi import add_operation, decode_results, finish
 from corral.client.results import OPEN, Created, Stat
 from corral.jute.ops import CHECK, DELETE, MULTI, SET_DATA
 

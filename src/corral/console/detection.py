@@ -6,7 +6,7 @@ import asyncio
 import struct
 from typing import TYPE_CHECKING, Final
 
-from corral.client.addresses import parse_hosts
+from corral.client.session.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import ask_word
 

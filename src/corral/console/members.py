@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlencode
 
-from corral.client.addresses import parse_hosts
+from corral.client.session.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import WORDS, ask_word
 from corral.system.http.client import fetch

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral import client
 from corral.client import OPEN, Acl, Client
-from corral.client.addresses import parse_hosts
+from corral.client.session.addresses import parse_hosts
 from corral.jute.paths import ZOOKEEPER
 from corral.kafka.security.znode_acls import BROKER_TREES, broker_acl, read_acls, walk_acls, world_permissions
 from corral.ops.errors import OpsError

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, TypeVar
 from corral.client import OPEN, ClientClosedError
 from corral.client.lifetimes import Startable
 from corral.client.streams import Publisher
-from corral.recipes.lock import QueueContender
+from corral.recipes.locks.lock import QueueContender
+from corral.recipes.locks.queue_of_claims import KAZOO
 from corral.recipes.ownership import OwnershipLostError
-from corral.recipes.queue_of_claims import KAZOO
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
     from typing import Self
 
     from corral.client import Acl, Client
+    from corral.recipes.locks.queue_of_claims import Dialect
     from corral.recipes.ownership import Held
-    from corral.recipes.queue_of_claims import Dialect
 
 _T = TypeVar("_T")
 

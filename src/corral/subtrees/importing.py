@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from corral.client.encoding import Encoder
+from corral.client.operations.encoding import Encoder
 from corral.jute.owner import OwnerKind
 from corral.subtrees.copying import HIDDEN, REFUSE, Place, delete_extra, hides_passwords, ignore, prepare_target
 from corral.subtrees.errors import SubtreeError

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 from corral.client.caller import CALLING_THREAD
 from corral.client.client import Client
 from corral.client.errors import ClientClosedError
-from corral.client.requests import Requests
+from corral.client.operations.requests import Requests
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.client.calls import Call
+    from corral.client.session.calls import Call
 
 CLOSED = "the client is closed"
 

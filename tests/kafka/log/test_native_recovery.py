@@ -5,13 +5,14 @@ import shutil
 
 import pytest
 
-from corral.kafka.log import checked_times, loading, segment
+from corral.kafka.log import segment
 from corral.kafka.log.cleaner import key_offsets
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.files import LOG, file_name
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.producer_state import replay
+from corral.kafka.log.recovery import checked_times, loading
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker
 from corral.kafka.records.batch import (
     HEADER_BYTES,

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from corral.kafka.log import checked_times
 from corral.kafka.log.cleaner.cleaner import find_candidate
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.recovery import checked_times
 from corral.kafka.log.retention import retain
 from corral.kafka.records.compression import Codec
 from tests.support.kafka.compaction import batches, compact

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from corral.kafka.log import leader_append
+from corral.kafka.log.append import leader_append
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.results import Origin

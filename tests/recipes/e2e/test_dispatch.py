@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import corral
-from corral.recipes.dispatch import Answer, AnswerState, Command, CommandReceiver, Console
+from corral.recipes.workers.dispatch import Answer, AnswerState, Command, CommandReceiver, Console
 from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
 
 if TYPE_CHECKING:

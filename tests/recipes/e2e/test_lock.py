@@ -14,16 +14,16 @@ import pytest
 
 from corral.client import Acl, Client, ClientClosedError, ConnectionLoss, Created, NoAuthError, connect
 from corral.client.errors import BadArgumentsError, NoNodeError
-from corral.client.requests import Requests
+from corral.client.operations.requests import Requests
 from corral.recipes import CURATOR, KAZOO, Lock, OwnershipLostError, ReadWriteLock
-from corral.recipes.acquisition import Acquisition
+from corral.recipes.locks.acquisition import Acquisition
 from tests.support.paths import REPOSITORY
 from tests.support.zookeeper.forced_faults import Fault, faulty_client
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
 from tests.support.zookeeper.recipe_runs import PATIENCE_S, run
 
 if TYPE_CHECKING:
-    from corral.client.calls import Call
+    from corral.client.session.calls import Call
     from corral.recipes import Dialect, Held
     from corral.testing import Address
 

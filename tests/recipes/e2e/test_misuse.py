@@ -20,9 +20,9 @@ from corral.recipes import (
     PriorityQueue,
     Queue,
     ReadWriteLock,
-    acquisition,
     notify,
 )
+from corral.recipes.locks import acquisition
 from tests.support.zookeeper.owners import until_children
 from tests.support.zookeeper.recipe_runs import run
 

@@ -9,7 +9,7 @@ import pytest
 
 import corral
 from corral.recipes.membership import MemberEventKind, Registration
-from corral.recipes.progress import Progress, ProgressBoard, ProgressReporter
+from corral.recipes.workers.progress import Progress, ProgressBoard, ProgressReporter
 from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
 
 if TYPE_CHECKING:

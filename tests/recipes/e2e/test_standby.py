@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 import corral
-from corral.recipes.cold_standby import ColdStandby
 from corral.recipes.ownership import OwnershipLostError
-from corral.recipes.standby import HotStandby, Instance, InstanceState, instances, register_task
+from corral.recipes.workers.cold_standby import ColdStandby
+from corral.recipes.workers.standby import HotStandby, Instance, InstanceState, instances, register_task
 from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from corral import Client
-    from corral.recipes.execution import Execution
+    from corral.recipes.workers.execution import Execution
     from corral.testing import Address
 
 TASK = "/tasks/orders"

@@ -4,10 +4,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from corral.kafka.log import checked_times
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.partition_log import LastStop, Origin, PartitionLog
+from corral.kafka.log.recovery import checked_times
 from tests.support.kafka.odd_batches import NOW_MS
 
 HOUR_MS = 3_600_000

@@ -6,9 +6,9 @@ import asyncio
 import struct
 from typing import TYPE_CHECKING, Any
 
-from corral.client.calls import Call
-from corral.client.connection import Connection
 from corral.client.results import decode_nothing
+from corral.client.session.calls import Call
+from corral.client.session.connection import Connection
 from corral.jute.ops import OpCode
 from corral.system.net.address import Address
 

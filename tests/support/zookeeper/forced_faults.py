@@ -9,13 +9,13 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 from corral.client import Client, connect
-from corral.client.requests import Requests
+from corral.client.operations.requests import Requests
 from corral.jute.primitives import JuteError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from corral.client.calls import Call
+    from corral.client.session.calls import Call
     from corral.testing import Server
 
 PATIENCE_S = 90.0

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.cli.shell.command import Command, CommandError, Option
 from corral.cli.shell.ensemble import client_addresses
 from corral.client import KeeperError
-from corral.client.addresses import parse_hosts
+from corral.client.session.addresses import parse_hosts
 from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
+from corral.kafka.log.append.validation import BatchRules, decompress_records
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.files import OpenFile, OpenFiles, keepable_descriptors
 from corral.kafka.log.indexes import IndexFile
@@ -11,7 +12,6 @@ from corral.kafka.log.leader_epochs import LeaderEpochs
 from corral.kafka.log.results import NOTHING, Appended, Slice
 from corral.kafka.log.segment import LargestTimestamp, Segment
 from corral.kafka.log.segments import Segments
-from corral.kafka.log.validation import BatchRules, decompress_records
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.budget import Budget, OverBudgetError
 from corral.kafka.records.compression import new_inflater

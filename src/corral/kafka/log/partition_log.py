@@ -5,25 +5,25 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.log import checked_times
+from corral.kafka.log.append.follower_append import append_replicated
+from corral.kafka.log.append.leader_append import append_admitted, append_admitted_copy
+from corral.kafka.log.append.rolling import draw_roll_age, is_roll_due
+from corral.kafka.log.append.validation import BatchRules
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
 from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
 from corral.kafka.log.flushing import Flush, SyncState
-from corral.kafka.log.follower_append import append_replicated
-from corral.kafka.log.leader_append import append_admitted, append_admitted_copy
-from corral.kafka.log.loading import LastStop, LoadedLog, load
 from corral.kafka.log.native import bind_log
 from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import Marker, Producers
 from corral.kafka.log.producer_state.replay import find_snapshots, from_offset, load_producers
+from corral.kafka.log.recovery import checked_times
+from corral.kafka.log.recovery.loading import LastStop, LoadedLog, load
 from corral.kafka.log.results import NOTHING, Appended, Origin, Slice
-from corral.kafka.log.rolling import draw_roll_age, is_roll_due
 from corral.kafka.log.segment import UNCHECKED, CheckedTimes, Segment
 from corral.kafka.log.segments import Segments
-from corral.kafka.log.validation import BatchRules
 from corral.kafka.records.batch import BatchHeader
 from corral.kafka.records.budget import Budget
 from corral.system.disk.filesystem import Data, FileSystem, replace_file

@@ -84,7 +84,7 @@ class LargestTimestamp(NamedTuple):
 
 
 class CheckedTimes(NamedTuple):
-    """What reading the records of a segment has shown so far; see :mod:`corral.kafka.log.checked_times`."""
+    """What reading the records of a segment has shown so far; see :mod:`corral.kafka.log.recovery.checked_times`."""
 
     size: int = 0
     """The position up to which the records were read."""

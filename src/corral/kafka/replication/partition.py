@@ -10,15 +10,15 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final, Protocol
 
-from corral.kafka.log.leader_append import append_admitted, append_admitted_copy
+from corral.kafka.log.append.leader_append import append_admitted, append_admitted_copy
 from corral.kafka.log.partition_log import Appended, Origin, PartitionLog, Slice
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.followers import Follower, Followers
 from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
+    from corral.kafka.log.append.validation import Admitted
     from corral.kafka.log.producer_state.producers import Producers
-    from corral.kafka.log.validation import Admitted
     from corral.kafka.protocol.messages.brokers import LeaderAndIsrPartitionState
     from corral.kafka.records.budget import Budget
     from corral.system.disk.filesystem import Data

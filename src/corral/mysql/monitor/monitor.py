@@ -12,7 +12,7 @@ from corral.mysql.monitor.channels import sentence
 from corral.mysql.monitor.problems import find_problems
 from corral.mysql.tasks.paths import ROOT
 from corral.recipes.retry import retry
-from corral.recipes.standby import HotStandby
+from corral.recipes.workers.standby import HotStandby
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from corral.mysql.monitor.channels import Channel
     from corral.mysql.monitor.problems import Limits
     from corral.mysql.tasks.registry import Registry
-    from corral.recipes.execution import Execution
+    from corral.recipes.workers.execution import Execution
 
 INTERVAL_S: Final = 2.0
 

@@ -11,9 +11,9 @@ from corral.client import NoNodeError
 from corral.mysql.tasks.paths import ROOT, group_path, task_path
 from corral.mysql.tasks.runner import GivenUpError, Runner
 from corral.mysql.tasks.shares import Share
-from corral.recipes.cold_standby import ColdStandby
 from corral.recipes.retry import retry
-from corral.recipes.standby import HotStandby
+from corral.recipes.workers.cold_standby import ColdStandby
+from corral.recipes.workers.standby import HotStandby
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

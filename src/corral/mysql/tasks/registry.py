@@ -23,7 +23,7 @@ from corral.mysql.tasks.paths import (
 )
 from corral.mysql.tasks.secrets import hide, keep_secrets
 from corral.mysql.tasks.states import Comparison, Control, Failures, Report, State, Wanted, read_znode
-from corral.recipes.standby import instances
+from corral.recipes.workers.standby import instances
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.mysql.pipeline.status import Status
     from corral.mysql.tasks.secrets import Vault
-    from corral.recipes.execution import Execution
+    from corral.recipes.workers.execution import Execution
 
 __all__ = ["GivenUpError", "HopelessError", "MakeRun", "Run", "Runner"]
 

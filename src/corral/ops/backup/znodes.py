@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from corral import client
-from corral.client.encoding import Encoder
+from corral.client.operations.encoding import Encoder
 from corral.jute.owner import OwnerKind
 from corral.ops.backup.archive import ZNODES, BackupError
 from corral.subtrees.copying import Policy, hides_passwords

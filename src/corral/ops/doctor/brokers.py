@@ -8,7 +8,7 @@ import socket
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from corral.client.addresses import parse_hosts
+from corral.client.session.addresses import parse_hosts
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.log.dirs.directory import LOCK_FILE

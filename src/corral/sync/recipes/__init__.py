@@ -23,64 +23,64 @@ if TYPE_CHECKING:
     from corral.recipes.counter import Change as Change
     from corral.recipes.counter import Layout as Layout
     from corral.recipes.counter import Reading as Reading
-    from corral.recipes.dispatch import Answer as Answer
-    from corral.recipes.dispatch import AnswerState as AnswerState
-    from corral.recipes.dispatch import Command as Command
+    from corral.recipes.locks.queue_of_claims import CURATOR as CURATOR
+    from corral.recipes.locks.queue_of_claims import KAZOO as KAZOO
+    from corral.recipes.locks.queue_of_claims import Dialect as Dialect
     from corral.recipes.membership import Member as Member
     from corral.recipes.membership import MemberEvent as MemberEvent
     from corral.recipes.membership import MemberEventKind as MemberEventKind
     from corral.recipes.notification import Notice as Notice
     from corral.recipes.ownership import OwnershipLostError as OwnershipLostError
-    from corral.recipes.progress import Progress as Progress
-    from corral.recipes.progress import Report as Report
-    from corral.recipes.progress import ReportEvent as ReportEvent
     from corral.recipes.pubsub import Message as Message
     from corral.recipes.pubsub import Missed as Missed
-    from corral.recipes.queue_of_claims import CURATOR as CURATOR
-    from corral.recipes.queue_of_claims import KAZOO as KAZOO
-    from corral.recipes.queue_of_claims import Dialect as Dialect
-    from corral.recipes.standby import Instance as Instance
-    from corral.recipes.standby import InstanceState as InstanceState
+    from corral.recipes.workers.dispatch import Answer as Answer
+    from corral.recipes.workers.dispatch import AnswerState as AnswerState
+    from corral.recipes.workers.dispatch import Command as Command
+    from corral.recipes.workers.progress import Progress as Progress
+    from corral.recipes.workers.progress import Report as Report
+    from corral.recipes.workers.progress import ReportEvent as ReportEvent
+    from corral.recipes.workers.standby import Instance as Instance
+    from corral.recipes.workers.standby import InstanceState as InstanceState
     from corral.sync.recipes.balancing import Balancer as Balancer
     from corral.sync.recipes.barrier import Barrier as Barrier
     from corral.sync.recipes.barrier import DoubleBarrier as DoubleBarrier
-    from corral.sync.recipes.cold_standby import ColdStandby as ColdStandby
     from corral.sync.recipes.configuration import Configuration as Configuration
     from corral.sync.recipes.counter import AtomicBytes as AtomicBytes
     from corral.sync.recipes.counter import AtomicFloat as AtomicFloat
     from corral.sync.recipes.counter import AtomicValue as AtomicValue
     from corral.sync.recipes.counter import Counter as Counter
-    from corral.sync.recipes.delay_queue import DelayQueue as DelayQueue
-    from corral.sync.recipes.dispatch import CommandReceiver as CommandReceiver
-    from corral.sync.recipes.dispatch import Console as Console
-    from corral.sync.recipes.dispatch import SentCommand as SentCommand
     from corral.sync.recipes.election import Election as Election
     from corral.sync.recipes.election import LeaderLatch as LeaderLatch
-    from corral.sync.recipes.execution import Execution as Execution
-    from corral.sync.recipes.lease import Lease as Lease
-    from corral.sync.recipes.lock import Lock as Lock
-    from corral.sync.recipes.locking_queue import ClaimedItem as ClaimedItem
-    from corral.sync.recipes.locking_queue import LockingQueue as LockingQueue
+    from corral.sync.recipes.locks.lease import Lease as Lease
+    from corral.sync.recipes.locks.lock import Lock as Lock
+    from corral.sync.recipes.locks.read_write_lock import ReadLock as ReadLock
+    from corral.sync.recipes.locks.read_write_lock import ReadWriteLock as ReadWriteLock
+    from corral.sync.recipes.locks.read_write_lock import WriteLock as WriteLock
+    from corral.sync.recipes.locks.semaphore import Semaphore as Semaphore
     from corral.sync.recipes.membership import Members as Members
     from corral.sync.recipes.membership import Registration as Registration
     from corral.sync.recipes.naming import Names as Names
     from corral.sync.recipes.notification import Listener as Listener
     from corral.sync.recipes.notification import notify as notify
     from corral.sync.recipes.ownership import Held as Held
-    from corral.sync.recipes.progress import ProgressBoard as ProgressBoard
-    from corral.sync.recipes.progress import ProgressReporter as ProgressReporter
     from corral.sync.recipes.pubsub import Subscription as Subscription
     from corral.sync.recipes.pubsub import Topic as Topic
-    from corral.sync.recipes.queue import PriorityQueue as PriorityQueue
-    from corral.sync.recipes.queue import Queue as Queue
-    from corral.sync.recipes.read_write_lock import ReadLock as ReadLock
-    from corral.sync.recipes.read_write_lock import ReadWriteLock as ReadWriteLock
-    from corral.sync.recipes.read_write_lock import WriteLock as WriteLock
-    from corral.sync.recipes.semaphore import Semaphore as Semaphore
-    from corral.sync.recipes.standby import HotStandby as HotStandby
-    from corral.sync.recipes.standby import instances as instances
-    from corral.sync.recipes.standby import register_task as register_task
+    from corral.sync.recipes.queues.delay_queue import DelayQueue as DelayQueue
+    from corral.sync.recipes.queues.locking_queue import ClaimedItem as ClaimedItem
+    from corral.sync.recipes.queues.locking_queue import LockingQueue as LockingQueue
+    from corral.sync.recipes.queues.queue import PriorityQueue as PriorityQueue
+    from corral.sync.recipes.queues.queue import Queue as Queue
     from corral.sync.recipes.unique_ids import UniqueIds as UniqueIds
+    from corral.sync.recipes.workers.cold_standby import ColdStandby as ColdStandby
+    from corral.sync.recipes.workers.dispatch import CommandReceiver as CommandReceiver
+    from corral.sync.recipes.workers.dispatch import Console as Console
+    from corral.sync.recipes.workers.dispatch import SentCommand as SentCommand
+    from corral.sync.recipes.workers.execution import Execution as Execution
+    from corral.sync.recipes.workers.progress import ProgressBoard as ProgressBoard
+    from corral.sync.recipes.workers.progress import ProgressReporter as ProgressReporter
+    from corral.sync.recipes.workers.standby import HotStandby as HotStandby
+    from corral.sync.recipes.workers.standby import instances as instances
+    from corral.sync.recipes.workers.standby import register_task as register_task
 
 NAMES = {
     "corral.recipes.balancing": ("Load", "NobodyThereError", "Policy"),
@@ -92,37 +92,37 @@ NAMES = {
         "Revision",
     ),
     "corral.recipes.counter": ("Change", "Layout", "Reading"),
-    "corral.recipes.dispatch": ("Answer", "AnswerState", "Command"),
+    "corral.recipes.locks.queue_of_claims": ("CURATOR", "Dialect", "KAZOO"),
     "corral.recipes.membership": ("Member", "MemberEvent", "MemberEventKind"),
     "corral.recipes.notification": ("Notice",),
     "corral.recipes.ownership": ("OwnershipLostError",),
-    "corral.recipes.progress": ("Progress", "Report", "ReportEvent"),
     "corral.recipes.pubsub": ("Message", "Missed"),
-    "corral.recipes.queue_of_claims": ("CURATOR", "Dialect", "KAZOO"),
-    "corral.recipes.standby": ("Instance", "InstanceState"),
+    "corral.recipes.workers.dispatch": ("Answer", "AnswerState", "Command"),
+    "corral.recipes.workers.progress": ("Progress", "Report", "ReportEvent"),
+    "corral.recipes.workers.standby": ("Instance", "InstanceState"),
     "corral.sync.recipes.balancing": ("Balancer",),
     "corral.sync.recipes.barrier": ("Barrier", "DoubleBarrier"),
-    "corral.sync.recipes.cold_standby": ("ColdStandby",),
     "corral.sync.recipes.configuration": ("Configuration",),
     "corral.sync.recipes.counter": ("AtomicBytes", "AtomicFloat", "AtomicValue", "Counter"),
-    "corral.sync.recipes.delay_queue": ("DelayQueue",),
-    "corral.sync.recipes.dispatch": ("CommandReceiver", "Console", "SentCommand"),
     "corral.sync.recipes.election": ("Election", "LeaderLatch"),
-    "corral.sync.recipes.execution": ("Execution",),
-    "corral.sync.recipes.lease": ("Lease",),
-    "corral.sync.recipes.lock": ("Lock",),
-    "corral.sync.recipes.locking_queue": ("ClaimedItem", "LockingQueue"),
+    "corral.sync.recipes.locks.lease": ("Lease",),
+    "corral.sync.recipes.locks.lock": ("Lock",),
+    "corral.sync.recipes.locks.read_write_lock": ("ReadLock", "ReadWriteLock", "WriteLock"),
+    "corral.sync.recipes.locks.semaphore": ("Semaphore",),
     "corral.sync.recipes.membership": ("Members", "Registration"),
     "corral.sync.recipes.naming": ("Names",),
     "corral.sync.recipes.notification": ("Listener", "notify"),
     "corral.sync.recipes.ownership": ("Held",),
-    "corral.sync.recipes.progress": ("ProgressBoard", "ProgressReporter"),
     "corral.sync.recipes.pubsub": ("Subscription", "Topic"),
-    "corral.sync.recipes.queue": ("PriorityQueue", "Queue"),
-    "corral.sync.recipes.read_write_lock": ("ReadLock", "ReadWriteLock", "WriteLock"),
-    "corral.sync.recipes.semaphore": ("Semaphore",),
-    "corral.sync.recipes.standby": ("HotStandby", "instances", "register_task"),
+    "corral.sync.recipes.queues.delay_queue": ("DelayQueue",),
+    "corral.sync.recipes.queues.locking_queue": ("ClaimedItem", "LockingQueue"),
+    "corral.sync.recipes.queues.queue": ("PriorityQueue", "Queue"),
     "corral.sync.recipes.unique_ids": ("UniqueIds",),
+    "corral.sync.recipes.workers.cold_standby": ("ColdStandby",),
+    "corral.sync.recipes.workers.dispatch": ("CommandReceiver", "Console", "SentCommand"),
+    "corral.sync.recipes.workers.execution": ("Execution",),
+    "corral.sync.recipes.workers.progress": ("ProgressBoard", "ProgressReporter"),
+    "corral.sync.recipes.workers.standby": ("HotStandby", "instances", "register_task"),
 }
 """The names of each module."""
 

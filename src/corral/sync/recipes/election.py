@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, TypeVar
 from corral.client import OPEN
 from corral.recipes.election import Election as AsyncElection
 from corral.recipes.election import LeaderLatch as AsyncLeaderLatch
-from corral.recipes.queue_of_claims import KAZOO
+from corral.recipes.locks.queue_of_claims import KAZOO
 from corral.sync.client import Client
 from corral.sync.lifetimes import Startable
-from corral.sync.recipes.lock import QueueContender
+from corral.sync.recipes.locks.lock import QueueContender
 from corral.sync.recipes.ownership import Held
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from typing import Self
 
     from corral.client import Acl
-    from corral.recipes.queue_of_claims import Dialect
+    from corral.recipes.locks.queue_of_claims import Dialect
 
 _T = TypeVar("_T")
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from corral.kafka.log import validation as checks
+from corral.kafka.log.append import validation as checks
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest

@@ -10,8 +10,8 @@ from corral.cli.progress import counting_bar
 from corral.cli.shell.command import CommandError, Option
 from corral.cli.shell.paths import check_path
 from corral.client import ClientClosedError, ConnectionLoss, KeeperError
-from corral.client.addresses import parse_hosts
 from corral.client.errors import ReplyTooLargeError, RequestTooLargeError
+from corral.client.session.addresses import parse_hosts
 from corral.subtrees.copying import Place
 from corral.subtrees.errors import SubtreeError
 

@@ -22,8 +22,8 @@ from corral.kafka.log.checkpoints import (
     encode_offsets,
     read_offsets,
 )
-from corral.kafka.log.loading import LastStop
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.recovery.loading import LastStop
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.disk.filesystem import FileSystem, remove_if_present, replace_file, sync_path
 from corral.system.disk.lock import DirectoryLock

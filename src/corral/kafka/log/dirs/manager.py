@@ -28,8 +28,8 @@ from corral.kafka.log.dirs.schedule import Steps
 from corral.kafka.log.dirs.startup import KEPT, RecoveryProgress, scan
 from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
 from corral.kafka.log.files import OpenFiles
-from corral.kafka.log.loading import LastStop
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.recovery.loading import LastStop
 from corral.kafka.log.settings import ManagerSettings
 from corral.kafka.log.trash import Trash
 from corral.system.disk.filesystem import replace_file

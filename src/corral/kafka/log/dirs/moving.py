@@ -16,8 +16,8 @@ from corral.kafka.log.context import LogContext
 from corral.kafka.log.dirs.directory import FUTURE, LogDirectory, marked_name
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
 from corral.kafka.log.files import OpenFiles, may_keep_open
-from corral.kafka.log.loading import LastStop
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.recovery.loading import LastStop
 from corral.kafka.log.results import Slice
 from corral.kafka.log.segment import Segment
 from corral.kafka.records.batch import BatchHeader

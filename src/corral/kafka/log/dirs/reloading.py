@@ -9,8 +9,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from corral.kafka.log.loading import LastStop
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.recovery.loading import LastStop
 from corral.system.errors import DiskError, StorageError
 
 if TYPE_CHECKING:

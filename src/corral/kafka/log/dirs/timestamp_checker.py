@@ -1,11 +1,11 @@
-"""Runs the checks of :mod:`corral.kafka.log.checked_times` in a thread, one log after the other."""
+"""Runs the checks of :mod:`corral.kafka.log.recovery.checked_times` in a thread, one log after the other."""
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.kafka.log.checked_times import check_next
+from corral.kafka.log.recovery.checked_times import check_next
 from corral.system.errors import StorageError, as_storage_error
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ import logging
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.log.append.validation import Admitted, with_append_time
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import Origin
-from corral.kafka.log.validation import Admitted, with_append_time
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.quotas.throttling import PRODUCED_BYTES

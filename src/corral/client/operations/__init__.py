@@ -1,0 +1,1 @@
+"""Encodes and sends the client's operations, also those that take several requests."""

@@ -1,0 +1,1 @@
+"""Keeps a session over one connection after another."""

@@ -1,0 +1,371 @@
+"""Opening the files of a partition, after a clean stop and after a crash.
+
+After a clean stop the indexes are complete and only the end of the log is read. After a crash every batch that may not
+have been synced is checked: the log is cut at the first one that is not whole, and the indexes are built again.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import count, zip_longest
+from pathlib import Path
+from typing import Final
+
+from corral.kafka.log.config import LogConfig
+from corral.kafka.log.context import LogContext
+from corral.kafka.log.files import (
+    LOG,
+    OFFSET_INDEX,
+    PRODUCER_SNAPSHOT,
+    TIME_INDEX,
+    TRANSACTION_INDEX,
+    OpenFiles,
+    file_name,
+)
+from corral.kafka.log.leader_epochs import FILE as EPOCHS
+from corral.kafka.log.leader_epochs import LeaderEpochs
+from corral.kafka.log.producer_state.producers import Producers
+from corral.kafka.log.producer_state.replay import from_offset, load_producers
+from corral.kafka.log.recovery import checked_times, unfinished
+from corral.kafka.log.segment import Segment
+from corral.kafka.records.batch import CRC_START, HEADER_BYTES, BatchHeader
+from corral.system.disk.filesystem import FileSystem, write_fully
+from corral.system.errors import DiskError, StorageError
+from corral.system.native import NATIVE
+
+log = logging.getLogger(__name__)
+
+_CHUNK_BYTES: Final = 1 << 20
+"""Batches are checked in pieces of this size, because a damaged length may claim gigabytes."""
+_MAX_RELATIVE_OFFSET: Final = 2**31
+_MAGIC_POSITION: Final = 16
+_TRIES_MAX: Final = 100
+"""With more possible batches after a damaged one, the bytes are kept without computing further checksums."""
+_KEPT: Final = ".damaged"
+"""Ending of files with what was cut off behind a damaged batch."""
+
+
+@dataclass(slots=True)
+class LoadedLog:
+    """What the files of a partition hold."""
+
+    segments: list[Segment]
+    epochs: LeaderEpochs
+    producers: Producers
+    start_offset: int
+    end_offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class LastStop:
+    """What is known of the last stop of the broker. By default nothing is: then everything is checked."""
+
+    is_clean: bool = False
+    recovery_point: int = 0
+    """Everything below this offset was synced."""
+    start_offset: int = 0
+    """Records below this offset were deleted by a client."""
+    has_recovery_points: bool = False
+    """Whether those of the directory are known. Then whatever is not below one was written a short time before."""
+
+
+def load(
+    directory: Path,
+    context: LogContext,
+    last_stop: LastStop,
+    config: LogConfig,
+    now_ms: int,
+    progress: Callable[[int], None] | None = None,
+) -> LoadedLog:
+    """Open a partition's directory, or begin a log in it.
+
+    It may run in a thread. ``progress`` is called with numbers of bytes that were checked. Raises StorageError.
+    """
+    # Other threads use the open files of the context.
+    files = OpenFiles(4)
+    loading = _Loading(directory, context.filesystem, files, config, now_ms, progress or _ignore)
+    try:
+        loaded = loading.run(last_stop)
+        for segment in loaded.segments:
+            segment.release()
+            segment.files = context.files
+    except OSError as error:
+        raise DiskError("open the log", error, directory) from error
+    return loaded
+
+
+def _ignore(size: int) -> None:
+    """The caller does not want to know."""
+
+
+class _Loading:
+    def __init__(
+        self,
+        directory: Path,
+        filesystem: FileSystem,
+        files: OpenFiles,
+        config: LogConfig,
+        now_ms: int,
+        progress: Callable[[int], None],
+    ) -> None:
+        self._directory = directory
+        self._filesystem = filesystem
+        self._files = files
+        self._index_interval = config.index_interval_bytes
+        self._may_have_gaps = config.is_compacted or bool(config.corral_copied_by)
+        self._now_ms = now_ms
+        self._progress = progress
+        self._synced_end = 0
+
+    def run(self, last_stop: LastStop) -> LoadedLog:
+        self._synced_end = last_stop.recovery_point
+        sizes = unfinished.finish(self._directory, self._filesystem)
+        segments = self._open_segments(sizes, last_stop.start_offset)
+        epochs, has_epochs = self._load_epochs(sizes)
+        unchecked = [] if last_stop.is_clean else from_offset(segments, last_stop.recovery_point)
+        # Old segments may be from a time when the topic was compacted.
+        self._may_have_gaps |= not last_stop.has_recovery_points
+        # After the cut at a damaged batch the later segments are gone.
+        for segment, following in zip_longest(unchecked, unchecked[1:]):
+            if segment in segments and self._check(segment, None if following is None else following.base_offset):
+                self._drop_after(segments, segment)
+        for segment in segments:
+            if segment not in unchecked and not _has_indexes(segment, is_active=segment is segments[-1]):
+                log.warning("%s: building the indexes again", segment.path(LOG))
+                self._build_indexes(segment)
+        try:
+            end = self._find_end(segments[-1])
+        except DiskError:
+            raise
+        except StorageError as error:
+            log.warning("%s, although the broker stopped cleanly", error)
+            self._check(segments[-1])
+            end = self._find_end(segments[-1])
+        start = max(last_stop.start_offset, segments[0].base_offset)
+        if end < start:
+            log.warning("%s: the log ends at %d, before its start %d: it is empty now", self._directory, end, start)
+            for segment in segments:
+                self._delete(segment)
+            segments = [self._create(start)]
+            end = start
+            sizes = {}
+        self._update_epochs(epochs, segments, None if has_epochs else segments[0], unchecked, start, end)
+        checked = [each for each in segments if each in unchecked]
+        snapshots = [int(name[:20]) for name in sizes if name.endswith(PRODUCER_SNAPSHOT)]
+        producers = load_producers(self._directory, segments, snapshots, end, self._filesystem, checked)
+        checked_times.restore(self._directory, segments, end, self._filesystem)
+        return LoadedLog(segments, epochs, producers, start, end)
+
+    # Segments
+
+    def _create(self, offset: int) -> Segment:
+        return Segment.create(self._directory, offset, self._filesystem, self._files, self._now_ms)
+
+    def _open_segments(self, sizes: dict[str, int], start_offset: int) -> list[Segment]:
+        segments = []
+        for name in sorted(name for name in sizes if name.endswith(LOG)):
+            offset = int(name[:20])
+            segment = Segment(
+                self._directory,
+                offset,
+                self._filesystem,
+                self._files,
+                sizes=(
+                    sizes[name],
+                    sizes.get(file_name(offset, OFFSET_INDEX)),
+                    sizes.get(file_name(offset, TIME_INDEX)),
+                ),
+                has_aborted=file_name(offset, TRANSACTION_INDEX) in sizes,
+                created_ms=self._now_ms,
+            )
+            segments.append(segment)
+        return segments or [self._create(start_offset)]
+
+    def _delete(self, segment: Segment) -> None:
+        segment.release()
+        for path in segment.paths:
+            self._filesystem.unlink(path)
+
+    def _check(self, segment: Segment, end: int | None = None) -> bool:
+        """Check all batches of a segment and build its indexes. True if it has lost its end, or was cut.
+
+        ``end`` is where the next segment begins, if there is one. All offsets have to be below: the checksums of
+        batches do not cover them.
+        """
+        segment.clear_indexes()
+        limit = segment.base_offset + _MAX_RELATIVE_OFFSET if end is None else end
+        position = 0
+        next_offset = segment.base_offset
+        reason = ""
+        try:
+            while True:
+                start = position
+                position, next_offset = segment.index_intact(start, next_offset, limit, self._index_interval)
+                if position == start:
+                    break
+                self._progress(position - start)
+            for position, header in segment.headers(start):
+                if not next_offset <= header.base_offset <= header.last_offset < limit:
+                    reason = f"its offset is {header.base_offset}, not from {next_offset} to {limit}"
+                elif segment.file().checksum(position + CRC_START, position + header.size) != header.crc:
+                    reason = "its checksum is wrong"
+                if reason:
+                    break
+                segment.index(position, header.size, header.last_offset, header.max_timestamp, self._index_interval)
+                next_offset = header.last_offset + 1
+                self._progress(header.size)
+        except DiskError:
+            # It says nothing about the records.
+            raise
+        except StorageError as error:
+            position = error.offset or 0
+            reason = "it is not complete"
+        if reason:
+            self._cut(segment, position, reason, was_synced=next_offset < self._synced_end)
+        elif end is not None and next_offset < end and not self._may_have_gaps:
+            # A disk may have written the next segment before the end of this one.
+            reason = "its last records are missing"
+            log.error("%s: %s. The log ends at offset %d now", segment.path(LOG), reason, next_offset)
+        segment.seal()
+        return bool(reason)
+
+    def _cut(self, segment: Segment, position: int, reason: str, *, was_synced: bool) -> None:
+        """Truncate a segment at a damaged batch. Only what a crash has evidently torn is discarded."""
+        path = segment.path(LOG)
+        if was_synced or self._has_batch_after(segment, position):
+            kept = _unused_name(path)
+            log.error(
+                "%s: the record batch at position %d is damaged: %s. The log ends before it now; what followed is kept "
+                "in %s",
+                path,
+                position,
+                reason,
+                kept.name,
+            )
+            self._keep(segment, position, kept)
+        else:
+            log.warning("%s: cut off the last %d bytes: %s", path, segment.size - position, reason)
+        segment.size = position
+        try:
+            self._filesystem.truncate(segment.file().descriptor, position)
+        except OSError as error:
+            raise DiskError("shorten the log", error, path, position) from error
+
+    def _has_batch_after(self, segment: Segment, position: int) -> bool:
+        """Whether an intact batch follows the damaged one, whose length may be wrong, too."""
+        # The magic byte, with the upper half of the base offset in its place before it.
+        upper = segment.base_offset >> 32
+        either = b"|".join(re.escape(half.to_bytes(4)) for half in (upper, upper + 1))
+        magic = re.compile(b"\x02(?<=(?:%b).{13})" % either, re.DOTALL)
+        tries = 0
+        for start in range(position + 1, segment.size, _CHUNK_BYTES):
+            chunk = segment.read(start, min(_CHUNK_BYTES + HEADER_BYTES, segment.size - start))
+            for match in magic.finditer(chunk):
+                at = match.start() - _MAGIC_POSITION
+                if at + HEADER_BYTES > len(chunk):
+                    break
+                header = BatchHeader.at(chunk, at)
+                if HEADER_BYTES <= header.size <= segment.size - start - at:
+                    tries += 1
+                    checked = start + at + CRC_START, start + at + header.size
+                    if tries > _TRIES_MAX or segment.file().checksum(*checked) == header.crc:
+                        return True
+        return False
+
+    def _keep(self, segment: Segment, position: int, path: Path) -> None:
+        descriptor = self._filesystem.create(path)
+        try:
+            start = position
+            while start < segment.size:
+                data = segment.read(start, min(_CHUNK_BYTES, segment.size - start))
+                write_fully(self._filesystem, descriptor, data, start - position)
+                start += len(data)
+            self._filesystem.sync_data(descriptor)
+        finally:
+            self._filesystem.close(descriptor)
+        self._filesystem.sync_directory(self._directory)
+
+    def _drop_after(self, segments: list[Segment], last: Segment) -> None:
+        """Remove the segments after the last one, because no record may follow a gap that a leader could fill."""
+        while segments[-1] is not last:
+            segment = segments.pop()
+            path = segment.path(LOG)
+            if segment.size:
+                log.error("%s: no longer part of the log, which ends earlier; kept with the ending %s", path, _KEPT)
+                self._filesystem.rename(path, _unused_name(path))
+            self._delete(segment)
+
+    def _build_indexes(self, segment: Segment) -> None:
+        segment.clear_indexes()
+        segment.index_from(0, self._index_interval)
+        segment.seal()
+
+    def _find_end(self, segment: Segment) -> int:
+        end = segment.base_offset
+        if not segment.size:
+            return end
+        last = segment.offset_index.last
+        for _, header in segment.headers(last[1] if last else 0):
+            end = header.last_offset + 1
+            segment.seen(header)
+        return end
+
+    # Leader epochs
+
+    def _load_epochs(self, sizes: dict[str, int]) -> tuple[LeaderEpochs, bool]:
+        if sizes.get(EPOCHS) == 0:
+            # Apache's broker creates the file empty. After a power cut it may also have lost its content.
+            return LeaderEpochs.none(self._directory, self._filesystem), False
+        try:
+            return LeaderEpochs.load(self._directory, self._filesystem), True
+        except DiskError:
+            raise
+        except StorageError as error:
+            log.warning("%s; finding the leader epochs in the log", error)
+            return LeaderEpochs.none(self._directory, self._filesystem), False
+
+    def _update_epochs(
+        self,
+        epochs: LeaderEpochs,
+        segments: list[Segment],
+        first: Segment | None,
+        unchecked: Sequence[Segment],
+        start: int,
+        end: int,
+    ) -> None:
+        """Add the epochs of the batches from a segment on, and drop those of batches that are gone."""
+        epochs.truncate_to(end)
+        for segment in segments if first is not None else [each for each in segments if each in unchecked]:
+            position = 0
+            while newer := _next_epoch(segment, position, -1 if epochs.latest is None else max(epochs.latest, -1)):
+                position, header = newer
+                epochs.assign(header.leader_epoch, header.base_offset)
+                position += header.size
+        epochs.delete_before(start)
+
+
+def _next_epoch(segment: Segment, position: int, epoch: int) -> tuple[int, BatchHeader] | None:
+    """The first batch from a position on with a newer leader epoch."""
+    if NATIVE is not None and position < segment.size:
+        position = NATIVE.skip_leader_epoch(segment.file().descriptor, position, segment.size, epoch)
+    return next((batch for batch in segment.headers(position) if batch[1].leader_epoch > epoch), None)
+
+
+def _unused_name(path: Path) -> Path:
+    """A name for what is kept of a log file. It must not replace what an earlier recovery has kept."""
+    names = (path.with_name(f"{path.name}.{number}{_KEPT}" if number else path.name + _KEPT) for number in count())
+    return next(name for name in names if not name.exists())
+
+
+def _has_indexes(segment: Segment, *, is_active: bool) -> bool:
+    """Whether the index files can be used. Operators delete them to have them built again."""
+    if not segment.size:
+        return True
+    offsets, times = segment.offset_index, segment.time_index
+    if not (offsets.has_file and times.has_file and offsets.is_whole and times.is_whole):
+        return False
+    last = offsets.last if is_active else None
+    return last is None or (last[0] >= 0 and 0 <= last[1] < segment.size)

@@ -1,0 +1,1 @@
+"""Queues: in order, by priority, delayed, and with claims."""

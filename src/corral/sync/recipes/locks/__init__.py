@@ -1,0 +1,1 @@
+"""The blocking twins of :mod:`corral.recipes.locks`."""

@@ -111,7 +111,7 @@ def test_messages_for_the_process_before_are_not_obeyed() -> None:
     replies: list = []
     controller = SimpleNamespace(broker_epoch=-1, when_registered=calls.append)
     handlers = ControllerMessageHandlers(controller, controller_messages=None)
-    handlers.handle(SimpleNamespace(message=LeaderAndIsrRequest(broker_epoch=5), reply=replies.append))
+    handlers.handle(SimpleNamespace(reply=replies.append), LeaderAndIsrRequest(broker_epoch=5))
     assert replies == []
     controller.broker_epoch = 6
     calls[0]()

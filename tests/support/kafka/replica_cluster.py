@@ -213,7 +213,7 @@ class Broker:
         else:
             handler = LogOffsetHandlers(None, *parts).list_offsets
         answers: list[Any] = []
-        handler(SimpleNamespace(message=message, version=version, reply=answers.append))
+        handler(SimpleNamespace(version=version, reply=answers.append), message)
         return answers
 
     def stop(self) -> None:

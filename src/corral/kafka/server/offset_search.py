@@ -41,7 +41,7 @@ class OffsetSearch:
         leader = self.metadata.leader(topic, partition)
         if leader == self.node_id:
             answers: list[Message | bytes] = []
-            search = self.log_offsets.list_offsets(Request(request, _VERSION, answers.append))
+            search = self.log_offsets.list_offsets(Request(request, _VERSION, answers.append), request)
             if search is not None:
                 await search
             response: Message | bytes | None = answers[0]

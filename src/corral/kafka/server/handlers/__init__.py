@@ -1,6 +1,7 @@
 """Request handlers, a file for each family. A family is a class whose fields are the broker's parts that it uses.
 
-A handler is a method, or a coroutine method, that responds with ``request.reply``, at once or later. To add one:
+A handler is a method, or a coroutine method. It gets the request and its decoded message, and responds with
+``request.reply``, at once or later. To add one:
 
 1. Declare request and response in ``protocol/messages/``, and list them in ``protocol/apis.py``.
 2. Give the request a row in ``requests/authorization.py``. With an authorizer, a request without one is denied.

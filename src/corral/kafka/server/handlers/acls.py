@@ -61,10 +61,8 @@ class AclHandlers:
     acls: AclStore | None
     peers: PeerFeatures
 
-    async def describe(self, request: Request) -> None:
+    async def describe(self, request: Request, message: DescribeAclsRequest) -> None:
         """List the ACLs that a filter matches."""
-        message = request.message
-        assert isinstance(message, DescribeAclsRequest)
         if self.acls is None:
             text = "No Authorizer is configured on the broker"
             request.reply(DescribeAclsResponse(error_code=ErrorCode.SECURITY_DISABLED, error_message=text))
@@ -90,10 +88,8 @@ class AclHandlers:
             )
         request.reply(DescribeAclsResponse(error_message=None, resources=list(resources.values())))
 
-    async def create(self, request: Request) -> None:
+    async def create(self, request: Request, message: CreateAclsRequest) -> None:
         """Create ACLs. Each has a result of its own."""
-        message = request.message
-        assert isinstance(message, CreateAclsRequest)
         if self.acls is None:
             result = AclCreationResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_AUTHORIZER)
             request.reply(CreateAclsResponse(results=[result] * len(message.creations)))
@@ -120,10 +116,8 @@ class AclHandlers:
                     result.error_code, result.error_message = code, text
         request.reply(CreateAclsResponse(results=results))
 
-    async def delete(self, request: Request) -> None:
+    async def delete(self, request: Request, message: DeleteAclsRequest) -> None:
         """Remove the ACLs that filters match. One that several match belongs to the first of them."""
-        message = request.message
-        assert isinstance(message, DeleteAclsRequest)
         if self.acls is None:
             refused = DeleteAclsFilterResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_AUTHORIZER)
             request.reply(DeleteAclsResponse(filter_results=[refused] * len(message.filters)))

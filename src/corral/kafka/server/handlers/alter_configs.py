@@ -53,16 +53,14 @@ class AlterConfigsHandlers:
     node_id: int
     topic_configs: TopicConfigs
 
-    async def alter(self, request: Request) -> None:
+    async def alter(self, request: Request, message: AlterConfigsRequest) -> None:
         """Replace all settings of resources."""
-        assert isinstance(request.message, AlterConfigsRequest)
-        responses = await self._alter_all(request.message, AlterConfigsResourceResponse)
+        responses = await self._alter_all(message, AlterConfigsResourceResponse)
         request.reply(AlterConfigsResponse(responses=responses))
 
-    async def alter_incrementally(self, request: Request) -> None:
+    async def alter_incrementally(self, request: Request, message: IncrementalAlterConfigsRequest) -> None:
         """Change single settings of resources."""
-        assert isinstance(request.message, IncrementalAlterConfigsRequest)
-        responses = await self._alter_all(request.message, IncrementalAlterConfigsResourceResponse)
+        responses = await self._alter_all(message, IncrementalAlterConfigsResourceResponse)
         request.reply(IncrementalAlterConfigsResponse(responses=responses))
 
     async def _alter_all(

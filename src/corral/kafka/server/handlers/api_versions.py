@@ -48,10 +48,8 @@ class ApiVersionsHandlers:
     _encoded: dict[int, tuple[tuple[int, int, bool], bytes]] = field(default_factory=dict, init=False)
     """Responses to ApiVersions by version: each connection begins with this request."""
 
-    def api_versions(self, request: Request) -> None:
+    def api_versions(self, request: Request, message: ApiVersionsRequest) -> None:
         """List the requests that this broker answers."""
-        message = request.message
-        assert isinstance(message, ApiVersionsRequest)
         if request.version >= _NAMES_SOFTWARE_SINCE and not (
             _SOFTWARE.fullmatch(message.client_software_name) and _SOFTWARE.fullmatch(message.client_software_version)
         ):
@@ -78,10 +76,9 @@ class ApiVersionsHandlers:
         pending = () if self.peers.have_new_transactions else (TRANSACTION_VERSION,)
         return list_versions(self.versions, version, self.peers.levels.stored, self.peers.epoch, pending)
 
-    async def update_features(self, request: Request) -> None:
+    async def update_features(self, request: Request, message: UpdateFeaturesRequest) -> None:
         """Change levels for the whole cluster."""
-        assert isinstance(request.message, UpdateFeaturesRequest)
-        request.reply(await update_features(self.peers.levels, request.message))
+        request.reply(await update_features(self.peers.levels, message))
 
     def guard(self, kind: type[Message], handler: Handler) -> Handler:
         """``handler``, which refuses requests while the feature that they need has level 0."""
@@ -89,12 +86,12 @@ class ApiVersionsHandlers:
         if feature is None:
             return handler
 
-        def handle(request: Request) -> Awaitable[None] | None:
+        def handle(request: Request, message: Message) -> Awaitable[None] | None:
             if levels[feature]:
-                return handler(request)
+                return handler(request, message)
             code, text = ErrorCode.UNSUPPORTED_VERSION, f"{feature} is 0; kafka-features.sh upgrade turns it on."
             response = refuse_undecoded(request.api_key, request.version, code, text)
-            request.reply(response or refuse_all(request.message, request.version, code))
+            request.reply(response or refuse_all(message, request.version, code))
             return None
 
         return handle

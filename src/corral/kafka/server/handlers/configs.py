@@ -47,10 +47,8 @@ class DescribeConfigsHandlers:
     node_id: int
     topic_configs: TopicConfigs
 
-    def describe(self, request: Request) -> None:
+    def describe(self, request: Request, message: DescribeConfigsRequest) -> None:
         """The settings of resources, with their sources."""
-        message = request.message
-        assert isinstance(message, DescribeConfigsRequest)
         results = []
         for resource in message.resources:
             result = DescribeConfigsResult(resource_type=resource.resource_type, resource_name=resource.resource_name)
@@ -92,10 +90,8 @@ class DescribeConfigsHandlers:
             ErrorCode.INVALID_REQUEST, f"Resources of type {resource.resource_type} have no configuration here"
         )
 
-    def list_resources(self, request: Request) -> None:
+    def list_resources(self, request: Request, message: ListConfigResourcesRequest) -> None:
         """The resources that have settings of their own. Version 0 asks for client metrics, of which there are none."""
-        message = request.message
-        assert isinstance(message, ListConfigResourcesRequest)
         found = []
         if request.version > 0:
             wanted = set(message.resource_types) or {TOPIC, BROKER, LOGGER, CLIENT_METRICS, GROUP}

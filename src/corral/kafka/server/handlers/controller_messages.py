@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
@@ -39,13 +39,14 @@ class ControllerMessageHandlers:
     controller: Controller
     controller_messages: ControllerMessages
 
-    def handle(self, request: Request) -> None:
+    def handle(
+        self, request: Request, message: LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
+    ) -> None:
         """Do what the controller says, unless the message was meant for this broker before its last start."""
-        message = cast("LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest", request.message)
         controller = self.controller
         if controller.broker_epoch < 0 <= message.broker_epoch:
             # Only the registration tells which of the two it is.
-            controller.when_registered(lambda: self.handle(request))
+            controller.when_registered(lambda: self.handle(request, message))
             return
         if -1 < message.broker_epoch < controller.broker_epoch:
             request.reply(_RESPONSES[type(message)](error_code=ErrorCode.STALE_BROKER_EPOCH))

@@ -79,10 +79,8 @@ class ControllerHandlers:
     topics: Topics
     zookeeper: Client
 
-    async def alter_partition(self, request: Request) -> None:
+    async def alter_partition(self, request: Request, message: AlterPartitionRequest) -> None:
         """A leader wants another set of in-sync replicas."""
-        message = request.message
-        assert isinstance(message, AlterPartitionRequest)
         try:
             cluster, response = await self.controller.submit(
                 lambda cluster: propose_isr_changes(cluster, message, request.version)
@@ -93,10 +91,8 @@ class ControllerHandlers:
             complete_response(cluster, message, response)
         request.reply(response)
 
-    async def controlled_shutdown(self, request: Request) -> None:
+    async def controlled_shutdown(self, request: Request, message: ControlledShutdownRequest) -> None:
         """A broker wants to stop: answer with the partitions that no other broker could take over."""
-        message = request.message
-        assert isinstance(message, ControlledShutdownRequest)
 
         def stop(cluster: Cluster) -> ErrorCode:
             live = cluster.brokers.get(message.broker_id)
@@ -122,10 +118,8 @@ class ControllerHandlers:
             )
         )
 
-    async def allocate_producer_ids(self, request: Request) -> None:
+    async def allocate_producer_ids(self, request: Request, message: AllocateProducerIdsRequest) -> None:
         """Give a broker a block of producer ids."""
-        message = request.message
-        assert isinstance(message, AllocateProducerIdsRequest)
         if not self.controller.is_active:
             request.reply(AllocateProducerIdsResponse(error_code=ErrorCode.NOT_CONTROLLER))
             return
@@ -136,10 +130,8 @@ class ControllerHandlers:
             return
         request.reply(AllocateProducerIdsResponse(producer_id_start=block.first, producer_id_len=BLOCK_SIZE))
 
-    async def elect_leaders(self, request: Request) -> None:
+    async def elect_leaders(self, request: Request, message: ElectLeadersRequest) -> None:
         """Make the preferred replica the leader, or any replica of a partition without a leader."""
-        message = request.message
-        assert isinstance(message, ElectLeadersRequest)
         if message.election_type not in (_PREFERRED, _UNCLEAN):
             request.reply(ElectLeadersResponse(error_code=ErrorCode.INVALID_REQUEST))
             return
@@ -180,10 +172,8 @@ class ControllerHandlers:
         )
         request.reply(ElectLeadersResponse(replica_election_results=_election_results(codes)))
 
-    async def alter_reassignments(self, request: Request) -> None:
+    async def alter_reassignments(self, request: Request, message: AlterPartitionReassignmentsRequest) -> None:
         """Begin to move partitions to other brokers, or end that."""
-        message = request.message
-        assert isinstance(message, AlterPartitionReassignmentsRequest)
 
         def reassign(cluster: Cluster) -> list[ReassignableTopicResponse]:
             responses = []
@@ -235,10 +225,8 @@ class ControllerHandlers:
         configs = self.entity_configs
         return [each for each in target or () if each not in current and ALL_CORDONED in configs[f"brokers/{each}"]]
 
-    async def list_reassignments(self, request: Request) -> None:
+    async def list_reassignments(self, request: Request, message: ListPartitionReassignmentsRequest) -> None:
         """The partitions that are being moved."""
-        message = request.message
-        assert isinstance(message, ListPartitionReassignmentsRequest)
         wanted = message.topics
 
         def find(cluster: Cluster) -> list[OngoingTopicReassignment]:

@@ -58,10 +58,8 @@ class DelegationTokenHandlers:
     def _may(self, request: Request, operation: Operation, resource_type: ResourceType, name: str, api: str) -> bool:
         return self.authorizer is None or self.authorizer.demand(request, operation, resource_type, name, api=api)
 
-    async def create(self, request: Request) -> None:
+    async def create(self, request: Request, message: CreateDelegationTokenRequest) -> None:
         """Make a token for the client, or for another user."""
-        message = request.message
-        assert isinstance(message, CreateDelegationTokenRequest)
         requester = owner = request.principal
         if message.owner_principal_name:
             owner = f"{message.owner_principal_type}:{message.owner_principal_name}"
@@ -114,10 +112,8 @@ class DelegationTokenHandlers:
             return ErrorCode.DELEGATION_TOKEN_NOT_FOUND
         return token if token.belongs_to(request.principal) else ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH
 
-    async def renew(self, request: Request) -> None:
+    async def renew(self, request: Request, message: RenewDelegationTokenRequest) -> None:
         """Let a token live longer. Without a period it is the one of the settings."""
-        message = request.message
-        assert isinstance(message, RenewDelegationTokenRequest)
         found = self._find(request, message.hmac)
         code, expires_ms = ErrorCode.NONE, -1
         if isinstance(found, ErrorCode):
@@ -131,10 +127,8 @@ class DelegationTokenHandlers:
             expires_ms = await self.tokens.set_expiry(found, period_ms if period_ms >= 0 else usual_ms)
         request.reply(RenewDelegationTokenResponse(error_code=code, expiry_timestamp_ms=expires_ms))
 
-    async def expire(self, request: Request) -> None:
+    async def expire(self, request: Request, message: ExpireDelegationTokenRequest) -> None:
         """End a token after a period, or at once if the period is negative."""
-        message = request.message
-        assert isinstance(message, ExpireDelegationTokenRequest)
         found = self._find(request, message.hmac)
         code, expires_ms = ErrorCode.NONE, -1
         if isinstance(found, ErrorCode):
@@ -150,10 +144,8 @@ class DelegationTokenHandlers:
             expires_ms = await self.tokens.set_expiry(found, message.expiry_time_period_ms)
         request.reply(ExpireDelegationTokenResponse(error_code=code, expiry_timestamp_ms=expires_ms))
 
-    def describe(self, request: Request) -> None:
+    def describe(self, request: Request, message: DescribeDelegationTokenRequest) -> None:
         """The tokens that the client may see: its own, those that it may renew, and those that an ACL shows it."""
-        message = request.message
-        assert isinstance(message, DescribeDelegationTokenRequest)
         if not self._is_allowed(request):
             code = ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
         elif self.tokens is None:

@@ -45,10 +45,8 @@ class DeleteRecordsHandlers:
     replicas: Replicas
     tiers: Tiers | None
 
-    def delete_records(self, request: Request) -> Awaitable[None] | None:
+    def delete_records(self, request: Request, message: DeleteRecordsRequest) -> Awaitable[None] | None:
         """Delete the records before an offset of each partition."""
-        message = request.message
-        assert isinstance(message, DeleteRecordsRequest)
         response = DeleteRecordsResponse()
         deletion = _Deletion(self.loop, self.metadata, request, response)
         of_store = []

@@ -27,10 +27,8 @@ class FindCoordinatorHandlers:
     coordinator_topics: CoordinatorTopics
     metadata: MetadataCache
 
-    async def find_coordinator(self, request: Request) -> None:
+    async def find_coordinator(self, request: Request, message: FindCoordinatorRequest) -> None:
         """The first request for a kind of coordinator creates its topic."""
-        message = request.message
-        assert isinstance(message, FindCoordinatorRequest)
         topic = _TOPICS.get(message.key_type)
         keys = message.coordinator_keys if request.version >= _SEVERAL_KEYS else [message.key]
         error = ErrorCode.NONE if topic else ErrorCode.INVALID_REQUEST

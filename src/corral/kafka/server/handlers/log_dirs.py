@@ -38,10 +38,8 @@ class LogDirHandlers:
 
     logs: LogManager
 
-    async def describe(self, request: Request) -> None:
+    async def describe(self, request: Request, message: DescribeLogDirsRequest) -> None:
         """The size of each replica, by directory."""
-        message = request.message
-        assert isinstance(message, DescribeLogDirsRequest)
         wanted = None
         if message.topics is not None:
             wanted = {(topic.topic, index) for topic in message.topics for index in topic.partitions}
@@ -80,10 +78,8 @@ class LogDirHandlers:
             result.total_bytes, result.usable_bytes = usage.total, usage.free
         return result
 
-    def alter(self, request: Request) -> None:
+    def alter(self, request: Request, message: AlterReplicaLogDirsRequest) -> None:
         """Begin to move replicas to other directories of this broker. DescribeLogDirs shows how far they are."""
-        message = request.message
-        assert isinstance(message, AlterReplicaLogDirsRequest)
         results: dict[str, AlterReplicaLogDirTopicResult] = {}
         for wanted in message.dirs:
             for topic in wanted.topics:

@@ -88,10 +88,8 @@ class LogOffsetHandlers:
     replicas: Replicas
     tiers: Tiers | None
 
-    def list_offsets(self, request: Request) -> Awaitable[None] | None:
+    def list_offsets(self, request: Request, message: ListOffsetsRequest) -> Awaitable[None] | None:
         """Look offsets up. A small request for the start or the end of logs is answered at once."""
-        message = request.message
-        assert isinstance(message, ListOffsetsRequest)
         response = ListOffsetsResponse()
         pending: list[_Pending] = []
         steps = self._begin(message, request.version, response, pending)
@@ -158,10 +156,8 @@ class LogOffsetHandlers:
             await resolve(each)
         request.reply(response)
 
-    def offset_for_leader_epoch(self, request: Request) -> None:
+    def offset_for_leader_epoch(self, request: Request, message: OffsetForLeaderEpochRequest) -> None:
         """Say where leader epochs end: a consumer or follower finds out with it whether the log was truncated."""
-        message = request.message
-        assert isinstance(message, OffsetForLeaderEpochRequest)
         topics = []
         for topic in message.topics:
             results = []

@@ -122,10 +122,8 @@ class MarkerHandlers:
         is_known = self.metadata.partition(topic, index) is not None
         return ErrorCode.NOT_LEADER_OR_FOLLOWER if is_known else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
-    def write_txn_markers(self, request: Request) -> None:
+    def write_txn_markers(self, request: Request, message: WriteTxnMarkersRequest) -> None:
         """A transaction coordinator on another broker tells how transactions ended."""
-        message = request.message
-        assert isinstance(message, WriteTxnMarkersRequest)
         results: dict[int, WritableTxnMarkerResult] = {}
 
         def appended(number: int, failures: Failures) -> None:
@@ -139,10 +137,8 @@ class MarkerHandlers:
             keys = [(topic.name, index) for topic in marker.topics for index in topic.partition_indexes]
             self.append(marker, keys, partial(appended, number))
 
-    def describe_producers(self, request: Request) -> None:
+    def describe_producers(self, request: Request, message: DescribeProducersRequest) -> None:
         """The producers that partitions know."""
-        message = request.message
-        assert isinstance(message, DescribeProducersRequest)
         request.reply(
             DescribeProducersResponse(
                 topics=[

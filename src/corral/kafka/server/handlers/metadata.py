@@ -73,10 +73,8 @@ class MetadataHandlers:
     metadata: MetadataCache
     topics: Topics
 
-    async def describe_topics(self, request: Request) -> None:
+    async def describe_topics(self, request: Request, message: MetadataRequest) -> None:
         """Describe topics, and create those that are missing if the client allows it."""
-        message = request.message
-        assert isinstance(message, MetadataRequest)
         cache = self.metadata
         authorizer = self.authorizer
         turn = Turn()
@@ -210,10 +208,8 @@ class MetadataHandlers:
                 topic.answers[key] = encoded
         return encoded
 
-    async def describe_partitions(self, request: Request) -> None:
+    async def describe_partitions(self, request: Request, message: DescribeTopicPartitionsRequest) -> None:
         """One page of partitions, by topic name and index, from the request's cursor on."""
-        message = request.message
-        assert isinstance(message, DescribeTopicPartitionsRequest)
         named, cursor = {topic.name for topic in message.topics}, message.cursor
         if cursor is not None and (cursor.partition_index < 0 or (named and cursor.topic_name not in named)):
             invalid = [
@@ -285,10 +281,8 @@ class MetadataHandlers:
             await turn.spend(_PARTITION_US)
         return described
 
-    def describe_cluster(self, request: Request) -> None:
+    def describe_cluster(self, request: Request, message: DescribeClusterRequest) -> None:
         """Describe the brokers and the controller."""
-        message = request.message
-        assert isinstance(message, DescribeClusterRequest)
         cache = self.metadata
         if message.endpoint_type != _BROKERS_ONLY:
             code = ErrorCode.UNSUPPORTED_ENDPOINT_TYPE

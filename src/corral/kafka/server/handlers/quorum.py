@@ -38,10 +38,8 @@ class QuorumHandlers:
     quorum: Quorum | None
     zookeeper: Client
 
-    async def describe(self, request: Request) -> None:
+    async def describe(self, request: Request, message: DescribeQuorumRequest) -> None:
         """The leader's view of the ensemble."""
-        message = request.message
-        assert isinstance(message, DescribeQuorumRequest)
         response = DescribeQuorumResponse()
         response.error_code, text = await outcome_of(self._describe(message, response))
         response.error_message = text or ""
@@ -52,15 +50,12 @@ class QuorumHandlers:
         state = await quorum.describe()
         describe_quorum(message, response, state, quorum.listener, self.metadata.brokers, self.clock.wall_ms())
 
-    async def change_voters(self, request: Request) -> None:
+    async def change_voters(self, request: Request, message: AddRaftVoterRequest | RemoveRaftVoterRequest) -> None:
         """Add or remove a voter."""
-        assert isinstance(request.message, AddRaftVoterRequest | RemoveRaftVoterRequest)
-        request.reply(await change_voters(self.quorum, self.cluster_id, request.message))
+        request.reply(await change_voters(self.quorum, self.cluster_id, message))
 
-    async def unregister_broker(self, request: Request) -> None:
+    async def unregister_broker(self, request: Request, message: UnregisterBrokerRequest) -> None:
         """A registration ends with the broker's session, so this only notes that a stopped one is gone."""
-        message = request.message
-        assert isinstance(message, UnregisterBrokerRequest)
         code, text = await outcome_of(self._unregister_broker(message.broker_id))
         request.reply(UnregisterBrokerResponse(error_code=code, error_message=text))
 
@@ -79,10 +74,8 @@ class QuorumHandlers:
                 raise unknown
             await self.zookeeper.set(known_broker_path(broker_id), b"unregistered")
 
-    async def unregister_controller(self, request: Request) -> None:
+    async def unregister_controller(self, request: Request, message: UnregisterControllerRequest) -> None:
         """Nothing is stored about a controller without a vote, so this only confirms that it has none."""
-        message = request.message
-        assert isinstance(message, UnregisterControllerRequest)
         code, text = await outcome_of(self._unregister_controller(message.controller_id))
         request.reply(UnregisterControllerResponse(error_code=code, error_message=text))
 

@@ -43,10 +43,8 @@ class QuotaHandlers:
 
     entity_configs: EntityConfigs
 
-    async def describe(self, request: Request) -> None:
+    async def describe(self, request: Request, message: DescribeClientQuotasRequest) -> None:
         """The quotas of those users, clients and addresses that a filter matches."""
-        message = request.message
-        assert isinstance(message, DescribeClientQuotasRequest)
         try:
             wanted = check_filter(
                 [(each.entity_type, Match(each.match_type, each.match)) for each in message.components]
@@ -71,10 +69,8 @@ class QuotaHandlers:
                 )
         request.reply(DescribeClientQuotasResponse(entries=entries))
 
-    async def alter(self, request: Request) -> None:
+    async def alter(self, request: Request, message: AlterClientQuotasRequest) -> None:
         """Set and remove quotas."""
-        message = request.message
-        assert isinstance(message, AlterClientQuotasRequest)
         entries = []
         for entry in message.entries:
             code, text = await self._alter(entry, validate_only=message.validate_only)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.security import SaslHandshakeResponse
+from corral.kafka.protocol.schema import Message
 from corral.kafka.server.network.authentication import already_authenticated
 from corral.kafka.server.network.connection import Connection
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 class SaslHandlers:
     """SaslHandshake (KIP-43) and SaslAuthenticate (KIP-152)."""
 
-    def handshake(self, request: Request) -> None:
+    def handshake(self, request: Request, _: Message) -> None:
         """Choose a mechanism. Only listeners with SASL have any."""
         connection = request.connection
         if isinstance(connection, Connection) and connection.login is not None:
@@ -24,7 +25,7 @@ class SaslHandlers:
         else:
             request.reply(SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE))
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: Request, _: Message) -> None:
         """Take a token of the chosen mechanism."""
         connection = request.connection
         if isinstance(connection, Connection) and connection.login is not None:

@@ -38,10 +38,8 @@ class ScramHandlers:
 
     entity_configs: EntityConfigs
 
-    async def describe_scram(self, request: Request) -> None:
+    async def describe_scram(self, request: Request, message: DescribeUserScramCredentialsRequest) -> None:
         """Which users have passwords for SCRAM."""
-        message = request.message
-        assert isinstance(message, DescribeUserScramCredentialsRequest)
         configs = self.entity_configs
         if message.users:
             counts = Counter(user.name for user in message.users)
@@ -65,10 +63,8 @@ class ScramHandlers:
             result.credential_infos = [] if result.error_code else found
         request.reply(DescribeUserScramCredentialsResponse(results=results))
 
-    async def alter_scram(self, request: Request) -> None:
+    async def alter_scram(self, request: Request, message: AlterUserScramCredentialsRequest) -> None:
         """Set and delete passwords. A user with one wrong change keeps all passwords as they are."""
-        message = request.message
-        assert isinstance(message, AlterUserScramCredentialsRequest)
         configs = self.entity_configs
         changed: dict[str, dict[str, str]] = {}
         results: dict[str, AlterUserScramCredentialsResult] = {}

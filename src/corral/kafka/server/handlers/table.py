@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
     from corral.kafka.server.requests.request import Handler, Request
 
-HANDLERS: Final[Mapping[type, Mapping[type[Message], Callable[[Any, Request], Awaitable[None] | None]]]] = {
+HANDLERS: Final[Mapping[type, Mapping[type[Message], Callable[[Any, Request, Any], Awaitable[None] | None]]]] = {
     ApiVersionsHandlers: {
         cluster.ApiVersionsRequest: ApiVersionsHandlers.api_versions,
         cluster.UpdateFeaturesRequest: ApiVersionsHandlers.update_features,

@@ -63,10 +63,8 @@ class TopicHandlers:
     topic_configs: TopicConfigs
     topics: Topics
 
-    async def create_topics(self, request: Request) -> None:
+    async def create_topics(self, request: Request, message: CreateTopicsRequest) -> None:
         """Create topics, and answer when all partitions have leaders."""
-        message = request.message
-        assert isinstance(message, CreateTopicsRequest)
         counts = Counter(topic.name for topic in message.topics)
         results: dict[str, CreatableTopicResult] = {}
         created: dict[str, range] = {}
@@ -110,10 +108,8 @@ class TopicHandlers:
             for entry in describe_topic(configs, LogConfig.from_texts(overrides, configs.defaults), overrides)
         ]
 
-    async def create_partitions(self, request: Request) -> None:
+    async def create_partitions(self, request: Request, message: CreatePartitionsRequest) -> None:
         """Give topics more partitions, and answer when the new ones have leaders."""
-        message = request.message
-        assert isinstance(message, CreatePartitionsRequest)
         counts = Counter(topic.name for topic in message.topics)
         results: dict[str, CreatePartitionsTopicResult] = {}
         grown: dict[str, range] = {}
@@ -139,10 +135,8 @@ class TopicHandlers:
                 results[name].error_code, results[name].error_message = ErrorCode.REQUEST_TIMED_OUT, _TIMED_OUT
         request.reply(CreatePartitionsResponse(results=list(results.values())))
 
-    async def delete_topics(self, request: Request) -> None:
+    async def delete_topics(self, request: Request, message: DeleteTopicsRequest) -> None:
         """Delete topics, and answer when the brokers have forgotten them."""
-        message = request.message
-        assert isinstance(message, DeleteTopicsRequest)
         wanted = message.topics or [
             DeleteTopicState(name=name) async for name in in_turns(message.topic_names, _RESULT_US)
         ]

@@ -88,10 +88,8 @@ class TransactionHandlers:
     transaction_admission: TransactionAdmission
     transactions: TransactionCoordinator
 
-    def init_producer_id(self, request: Request) -> None:
+    def init_producer_id(self, request: Request, message: InitProducerIdRequest) -> None:
         """Give a producer its id and epoch. Any broker does so for a producer without transactions."""
-        message = request.message
-        assert isinstance(message, InitProducerIdRequest)
 
         def answer(code: ErrorCode, identity: tuple[int, int]) -> None:
             error = _known(code, knows_fencing=request.version >= _FENCED_SINCE_INIT)
@@ -114,10 +112,8 @@ class TransactionHandlers:
             message.transactional_id, message.transaction_timeout_ms, expected, answer, self.clock.monotonic_ms()
         )
 
-    def add_partitions(self, request: Request) -> None:
+    def add_partitions(self, request: Request, message: AddPartitionsToTxnRequest) -> None:
         """Add partitions to transactions, or check that they are part of them."""
-        message = request.message
-        assert isinstance(message, AddPartitionsToTxnRequest)
         knows_fencing = request.version >= _FENCED_SINCE
         if request.version < _SEVERAL_TRANSACTIONS:
 
@@ -190,10 +186,8 @@ class TransactionHandlers:
             may_wait=True,
         )
 
-    def add_offsets(self, request: Request) -> None:
+    def add_offsets(self, request: Request, message: AddOffsetsToTxnRequest) -> None:
         """Add the committed offsets of a group to a transaction: the partition that keeps the group."""
-        message = request.message
-        assert isinstance(message, AddOffsetsToTxnRequest)
 
         def added(code: ErrorCode) -> None:
             error = _known(code, knows_fencing=request.version >= _FENCED_SINCE)
@@ -205,10 +199,8 @@ class TransactionHandlers:
             message.transactional_id, producer, [partition], added, self.clock.monotonic_ms(), may_wait=True
         )
 
-    def commit_offsets(self, request: Request) -> None:
+    def commit_offsets(self, request: Request, message: TxnOffsetCommitRequest) -> None:
         """Store offsets that count when the transaction is committed. Newer clients add the group with this request."""
-        message = request.message
-        assert isinstance(message, TxnOffsetCommitRequest)
 
         def commit(refused: Refused) -> None:
             if refused:
@@ -232,10 +224,8 @@ class TransactionHandlers:
             adds=request.version >= _ADDS_GROUP,
         )
 
-    def end_transaction(self, request: Request) -> None:
+    def end_transaction(self, request: Request, message: EndTxnRequest) -> None:
         """Commit or abort. Newer clients get the id and epoch for their next transaction."""
-        message = request.message
-        assert isinstance(message, EndTxnRequest)
         raises_epoch = request.version >= _RAISES_EPOCH
         if raises_epoch:
             self.peers.used_by(cast("Connection", request.connection))
@@ -253,10 +243,8 @@ class TransactionHandlers:
             raises_epoch=raises_epoch,
         )
 
-    def describe_transactions(self, request: Request) -> None:
+    def describe_transactions(self, request: Request, message: DescribeTransactionsRequest) -> None:
         """State, producer and partitions of transactions."""
-        message = request.message
-        assert isinstance(message, DescribeTransactionsRequest)
         request.reply(
             DescribeTransactionsResponse(
                 transaction_states=[self._describe(each) for each in message.transactional_ids]
@@ -284,10 +272,8 @@ class TransactionHandlers:
             ],
         )
 
-    async def list_transactions(self, request: Request) -> None:
+    async def list_transactions(self, request: Request, message: ListTransactionsRequest) -> None:
         """The transactional ids that this broker coordinates, filtered."""
-        message = request.message
-        assert isinstance(message, ListTransactionsRequest)
         if self.transactions.is_loading:
             request.reply(ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
             return

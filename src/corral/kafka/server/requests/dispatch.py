@@ -253,7 +253,7 @@ class Dispatcher:
         authorizer = self._authorizer
         if authorizer is not None and not admit(self._metadata, authorizer, request):
             return None
-        return self._table[request.message.API_KEY](request)
+        return self._table[request.message.API_KEY](request, request.message)
 
     def _start(self, responder: Responder, work: Awaitable[None]) -> None:
         """Go on with a request in a task."""

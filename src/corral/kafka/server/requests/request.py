@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.protocol.schema import Message
 
-Handler: TypeAlias = "Callable[[Request], Awaitable[None] | None]"
+Handler: TypeAlias = "Callable[[Request, Any], Awaitable[None] | None]"
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a client that has not authenticated."""

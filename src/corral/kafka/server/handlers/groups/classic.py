@@ -54,46 +54,38 @@ class GroupHandlers:
     groups: GroupCoordinator
     share_store: ShareStateStore
 
-    def join_group(self, request: Request) -> None:
+    def join_group(self, request: Request, message: JoinGroupRequest) -> None:
         """Answered when the rebalance has ended."""
-        assert isinstance(request.message, JoinGroupRequest)
-        self.groups.join_group(request.message, caller(request), request.reply, self.clock.monotonic_ms())
+        self.groups.join_group(message, caller(request), request.reply, self.clock.monotonic_ms())
 
-    def sync_group(self, request: Request) -> None:
+    def sync_group(self, request: Request, message: SyncGroupRequest) -> None:
         """Answered when the leader's assignments are stored."""
-        assert isinstance(request.message, SyncGroupRequest)
-        self.groups.sync_group(request.message, caller(request), request.reply, self.clock.monotonic_ms())
+        self.groups.sync_group(message, caller(request), request.reply, self.clock.monotonic_ms())
 
-    def heartbeat(self, request: Request) -> None:
+    def heartbeat(self, request: Request, message: HeartbeatRequest) -> None:
         """Keep a member in its group."""
-        assert isinstance(request.message, HeartbeatRequest)
-        request.reply(self.groups.heartbeat(request.message, self.clock.monotonic_ms()))
+        request.reply(self.groups.heartbeat(message, self.clock.monotonic_ms()))
 
-    def leave_group(self, request: Request) -> None:
+    def leave_group(self, request: Request, message: LeaveGroupRequest) -> None:
         """Remove members."""
-        assert isinstance(request.message, LeaveGroupRequest)
-        self.groups.leave_group(request.message, caller(request), request.reply, self.clock.monotonic_ms())
+        self.groups.leave_group(message, caller(request), request.reply, self.clock.monotonic_ms())
 
-    def describe_groups(self, request: Request) -> None:
+    def describe_groups(self, request: Request, message: DescribeGroupsRequest) -> None:
         """State and members of classic groups."""
-        assert isinstance(request.message, DescribeGroupsRequest)
-        response = self.groups.describe_groups(request.message, caller(request))
-        if request.message.include_authorized_operations:
+        response = self.groups.describe_groups(message, caller(request))
+        if message.include_authorized_operations:
             allow_all_operations(response.groups)
         request.reply(response)
 
-    async def list_groups(self, request: Request) -> None:
+    async def list_groups(self, request: Request, message: ListGroupsRequest) -> None:
         """All groups that this broker coordinates."""
-        assert isinstance(request.message, ListGroupsRequest)
         if self.groups.is_loading:
             request.reply(ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
         else:
-            await request.reply_with_list(ListGroupsResponse(), "groups", self.groups.list_groups(request.message))
+            await request.reply_with_list(ListGroupsResponse(), "groups", self.groups.list_groups(message))
 
-    async def delete_groups(self, request: Request) -> None:
+    async def delete_groups(self, request: Request, message: DeleteGroupsRequest) -> None:
         """Delete groups without members. What share groups have acknowledged is forgotten first, on all brokers."""
-        message = request.message
-        assert isinstance(message, DeleteGroupsRequest)
         refused = []
         for group_id in tuple(message.groups_names):
             try:

@@ -23,18 +23,16 @@ class ConsumerGroupHandlers:
     clock: Clock
     groups: GroupCoordinator
 
-    def heartbeat(self, request: Request) -> None:
+    def heartbeat(self, request: Request, message: ConsumerGroupHeartbeatRequest) -> None:
         """Join, stay in, or leave a consumer group."""
-        assert isinstance(request.message, ConsumerGroupHeartbeatRequest)
         member = caller(request)
         if self.authorizer is not None:
             member = member._replace(may_describe=self.authorizer.topic_filter(request))
-        self.groups.consumer_group_heartbeat(request.message, member, request.reply, self.clock.monotonic_ms())
+        self.groups.consumer_group_heartbeat(message, member, request.reply, self.clock.monotonic_ms())
 
-    def describe(self, request: Request) -> None:
+    def describe(self, request: Request, message: ConsumerGroupDescribeRequest) -> None:
         """State, epochs and members of consumer groups."""
-        assert isinstance(request.message, ConsumerGroupDescribeRequest)
-        response = self.groups.describe_consumer_groups(request.message)
-        if request.message.include_authorized_operations:
+        response = self.groups.describe_consumer_groups(message)
+        if message.include_authorized_operations:
             allow_all_operations(response.groups)
         request.reply(response)

@@ -36,28 +36,25 @@ class OffsetHandlers:
     groups: GroupCoordinator
     metadata: MetadataCache
 
-    def commit(self, request: Request) -> None:
+    def commit(self, request: Request, message: OffsetCommitRequest) -> None:
         """Answered when the offsets are replicated."""
-        assert isinstance(request.message, OffsetCommitRequest)
-        self.groups.commit_offsets(request.message, caller(request), request.reply, self.clock.monotonic_ms())
+        self.groups.commit_offsets(message, caller(request), request.reply, self.clock.monotonic_ms())
 
-    def fetch(self, request: Request) -> Awaitable[None] | None:
+    def fetch(self, request: Request, message: OffsetFetchRequest) -> Awaitable[None] | None:
         """Look committed offsets up."""
-        message = request.message
-        assert isinstance(message, OffsetFetchRequest)
         # A request for all offsets of several groups has been split, so such a group is the only one.
         asked = message.groups[0] if message.groups else message
         if asked.topics is None:
             committed = self.groups.committed_offsets(asked.group_id)
             if sum(map(len, committed.values())) > _FETCHED_AT_ONCE:
-                return self._fetch_all_in_turns(request, committed)
+                return self._fetch_all_in_turns(request, message, committed)
         request.reply(self.groups.fetch_offsets(message, caller(request)))
         return None
 
-    async def _fetch_all_in_turns(self, request: Request, committed: Mapping[str, Iterable[int]]) -> None:
+    async def _fetch_all_in_turns(
+        self, request: Request, message: OffsetFetchRequest, committed: Mapping[str, Iterable[int]]
+    ) -> None:
         """Name the partitions that have offsets, so that the request can be split."""
-        message = request.message
-        assert isinstance(message, OffsetFetchRequest)
         topics: list[Any] = []
         async for name in in_turns(tuple(committed), cost_us=3):
             topic_id = self.metadata.topic_id(name)
@@ -80,7 +77,6 @@ class OffsetHandlers:
                 await handle_in_pieces(message, request.version, split, handle, self.clock.monotonic_ms)
             )
 
-    def delete(self, request: Request) -> None:
+    def delete(self, request: Request, message: OffsetDeleteRequest) -> None:
         """Delete committed offsets of topics that no member reads."""
-        assert isinstance(request.message, OffsetDeleteRequest)
-        self.groups.delete_offsets(request.message, request.reply)
+        self.groups.delete_offsets(message, request.reply)

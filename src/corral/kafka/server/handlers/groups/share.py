@@ -57,10 +57,8 @@ class ShareGroupHandlers:
     offset_search: OffsetSearch
     share_store: ShareStateStore
 
-    async def heartbeat(self, request: Request) -> None:
+    async def heartbeat(self, request: Request, message: ShareGroupHeartbeatRequest) -> None:
         """Join, stay in, or leave a share group. The first member makes the topic that keeps the state of records."""
-        message = request.message
-        assert isinstance(message, ShareGroupHeartbeatRequest)
         if message.member_epoch == JOIN:
             try:
                 await self._ensure_state_topic()
@@ -75,18 +73,16 @@ class ShareGroupHandlers:
             if error:
                 raise RequestError(error, f"the topic {SHARE_GROUPS} could not be created")
 
-    def describe(self, request: Request) -> None:
+    def describe(self, request: Request, message: ShareGroupDescribeRequest) -> None:
         """State, epochs and members of share groups."""
-        assert isinstance(request.message, ShareGroupDescribeRequest)
-        response = self.groups.describe_share_groups(request.message)
-        if request.message.include_authorized_operations:
+        response = self.groups.describe_share_groups(message)
+        if message.include_authorized_operations:
             allow_all_operations(response.groups)
         request.reply(response)
 
-    async def describe_offsets(self, request: Request) -> None:
+    async def describe_offsets(self, request: Request, message: DescribeShareGroupOffsetsRequest) -> None:
         """How far share groups have come."""
-        assert isinstance(request.message, DescribeShareGroupOffsetsRequest)
-        groups = [await self._describe_group(group) for group in request.message.groups]
+        groups = [await self._describe_group(group) for group in message.groups]
         request.reply(DescribeShareGroupOffsetsResponse(groups=groups))
 
     async def _describe_group(
@@ -139,10 +135,8 @@ class ShareGroupHandlers:
                 described.lag = max(end - start - summary.delivery_complete_count, 0)
         return described
 
-    async def alter_offsets(self, request: Request) -> None:
+    async def alter_offsets(self, request: Request, message: AlterShareGroupOffsetsRequest) -> None:
         """Let an empty group begin at other offsets. The group need not exist yet."""
-        message = request.message
-        assert isinstance(message, AlterShareGroupOffsetsRequest)
         response = AlterShareGroupOffsetsResponse()
         try:
             await self._ensure_state_topic()
@@ -170,10 +164,8 @@ class ShareGroupHandlers:
                 )
         request.reply(response)
 
-    async def delete_offsets(self, request: Request) -> None:
+    async def delete_offsets(self, request: Request, message: DeleteShareGroupOffsetsRequest) -> None:
         """Let an empty group forget topics."""
-        message = request.message
-        assert isinstance(message, DeleteShareGroupOffsetsRequest)
         response = DeleteShareGroupOffsetsResponse()
         try:
             group = self.groups.find_share_group(message.group_id, must_be_empty=True)

@@ -57,10 +57,8 @@ class ShareFetchHandlers:
     metadata: MetadataCache
     share_groups: ShareGroups
 
-    async def fetch(self, request: Request) -> None:
+    async def fetch(self, request: Request, message: ShareFetchRequest) -> None:
         """Take over acknowledgements, then wait until records are available or the client's time is over."""
-        message = request.message
-        assert isinstance(message, ShareFetchRequest)
         share = self.share_groups
         epoch = message.share_session_epoch
         acknowledged = _acknowledgements(message.topics)
@@ -173,10 +171,8 @@ class ShareFetchHandlers:
             for reader in watched:
                 reader.unwatch(waiter)
 
-    async def acknowledge(self, request: Request) -> None:
+    async def acknowledge(self, request: Request, message: ShareAcknowledgeRequest) -> None:
         """Take over acknowledgements. The last ones of a session end it."""
-        message = request.message
-        assert isinstance(message, ShareAcknowledgeRequest)
         share = self.share_groups
         epoch = message.share_session_epoch
         if epoch == OPEN:

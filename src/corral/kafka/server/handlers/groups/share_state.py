@@ -143,6 +143,6 @@ class ShareStateHandlers:
 
     share_states: ShareStates
 
-    def handle(self, request: Request) -> None:
+    def handle(self, request: Request, message: Message) -> None:
         """The leader of a partition on another broker asks."""
-        answer_about_states(self.share_states, request.message, request.reply)
+        answer_about_states(self.share_states, message, request.reply)

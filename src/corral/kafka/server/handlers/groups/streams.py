@@ -40,10 +40,8 @@ class StreamsGroupHandlers:
     loop: asyncio.AbstractEventLoop
     topics: Topics
 
-    async def heartbeat(self, request: Request) -> None:
+    async def heartbeat(self, request: Request, message: StreamsGroupHeartbeatRequest) -> None:
         """Join, stay in, or leave a streams group."""
-        message = request.message
-        assert isinstance(message, StreamsGroupHeartbeatRequest)
         stored: asyncio.Future[StreamsGroupHeartbeatResponse] = self.loop.create_future()
         member = caller(request)
         if self.authorizer is not None:
@@ -78,13 +76,12 @@ class StreamsGroupHandlers:
                 return f"{topic.name} cannot be created: {error}"
         return ""
 
-    def describe(self, request: Request) -> None:
+    def describe(self, request: Request, message: StreamsGroupDescribeRequest) -> None:
         """State, topology, epochs and members of streams groups."""
-        assert isinstance(request.message, StreamsGroupDescribeRequest)
-        response = self.groups.describe_streams_groups(request.message)
-        if request.message.include_authorized_operations:
+        response = self.groups.describe_streams_groups(message)
+        if message.include_authorized_operations:
             allow_all_operations(response.groups)
-        if request.message.include_topology_description:
+        if message.include_topology_description:
             for group in response.groups:
                 group.topology_description_status = _NOT_STORED
         request.reply(response)

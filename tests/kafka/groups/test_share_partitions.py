@@ -15,7 +15,6 @@ from corral.kafka.groups.settings import check_group_setting, parse_duration
 from corral.kafka.groups.share import state as share_state
 from corral.kafka.groups.share.offset_ranges import OffsetRanges
 from corral.kafka.groups.share.partition import (
-    AcknowledgeError,
     Acknowledgement,
     AcknowledgeType,
     AcquiredRecords,
@@ -24,7 +23,7 @@ from corral.kafka.groups.share.partition import (
     SharePartition,
 )
 from corral.kafka.groups.share.state import ShareKey, ShareStates
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.records.batch import BatchHeader, read_records
 from tests.support.kafka.groups import MemoryJournal, Topics
 
@@ -83,7 +82,7 @@ def test_locks_end_and_can_be_renewed() -> None:
     partition.acknowledge("a", [Acknowledgement(1, 1, [RENEW])], 50)
     assert partition.next_lock_end_ms() == 100
     assert [(change.first, change.last) for change in partition.end_locks(100)] == [(0, 0), (2, 3)]
-    with pytest.raises(AcknowledgeError, match="has not acquired"):
+    with pytest.raises(RequestError, match="has not acquired"):
         partition.acknowledge("a", [Acknowledgement(0, 0, [ACCEPT])], 100)
     partition.acknowledge("a", [Acknowledgement(1, 1, [ACCEPT])], 100)
 
@@ -128,7 +127,7 @@ def test_no_new_records_while_too_many_are_in_flight() -> None:
 def test_one_wrong_acknowledgement_undoes_all(acknowledgements: list[Any], code: ErrorCode) -> None:
     partition = SharePartition(0, Limits())
     partition.acquire("a", batches(4), 10, 0)
-    with pytest.raises(AcknowledgeError) as refused:
+    with pytest.raises(RequestError) as refused:
         partition.acknowledge("a", [Acknowledgement(*one) for one in acknowledgements], 0)
     assert refused.value.code == code
     assert partition.acknowledge("a", [Acknowledgement(0, 3, [ACCEPT])], 0)

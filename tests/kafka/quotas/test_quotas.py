@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from corral.kafka.protocol.errors import RequestError
 from corral.kafka.quotas.entities import (
     Match,
     QuotaChange,
-    QuotaError,
     apply_changes,
     check_filter,
     entity_path,
@@ -36,7 +36,7 @@ def test_entities(parts: list[tuple[str, str | None]], path: str) -> None:
     "parts", [[], [("user", "")], [("host", "h")], [("ip", "1.1.1.1"), ("user", "u")], [("ip", "no address")]]
 )
 def test_impossible_entities(parts: list[tuple[str, str | None]]) -> None:
-    with pytest.raises(QuotaError):
+    with pytest.raises(RequestError):
         entity_path(parts)
 
 
@@ -55,7 +55,7 @@ def test_changes() -> None:
     changes = [QuotaChange("producer_byte_rate", None), QuotaChange("request_percentage", 50.0)]
     assert apply_changes("users/u", config, changes) == {"SCRAM-SHA-256": "secret", "request_percentage": "50.0"}
     for change in (QuotaChange("producer_byte_rate", 1.5), QuotaChange("connection_creation_rate", 1)):
-        with pytest.raises(QuotaError):
+        with pytest.raises(RequestError):
             apply_changes("users/u", config, [change])
 
 

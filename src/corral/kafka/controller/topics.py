@@ -27,7 +27,7 @@ from corral.kafka.metadata.znodes import (
     encode_config,
     topic_path,
 )
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.limits import TOPIC_PARTITIONS_MAX, ZNODE_BYTES_MAX
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreatePartitionsTopic
 from corral.system.memory import memory_limit_bytes
@@ -40,13 +40,8 @@ NAME_CHARACTERS_MAX: Final = 249
 _LEGAL_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 
 
-class TopicError(RuntimeError):
+class TopicError(RequestError):
     """A topic cannot be created, changed or deleted; ``code`` is what clients get."""
-
-    def __init__(self, code: ErrorCode, message: str | None = None) -> None:
-        super().__init__(message or code.name)
-        self.code = code
-        self.message = message
 
 
 class NewTopic(NamedTuple):

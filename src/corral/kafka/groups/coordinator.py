@@ -19,7 +19,7 @@ from corral.kafka.groups.consumer import classic_members as consumer_classic
 from corral.kafka.groups.consumer import conversion
 from corral.kafka.groups.consumer import requests as consumer_requests
 from corral.kafka.groups.consumer.group import ConsumerGroup
-from corral.kafka.groups.group import Group, GroupContext, RequestError, unattended
+from corral.kafka.groups.group import Group, GroupContext, unattended
 from corral.kafka.groups.loading import LoadedGroups
 from corral.kafka.groups.offsets.committed import CommittedOffset, CommittedOffsets
 from corral.kafka.groups.offsets.expiry import OffsetExpiry
@@ -33,7 +33,7 @@ from corral.kafka.groups.share import group as share
 from corral.kafka.groups.share.group import ShareGroup
 from corral.kafka.groups.streams import requests as streams_requests
 from corral.kafka.groups.streams.group import StreamsGroup
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages import consumer_groups, groups, offsets, share_groups, streams_groups, transactions
 from corral.kafka.records.batch import BatchHeader, Record
 from corral.kafka.replication.journal import Journal

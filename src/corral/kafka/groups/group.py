@@ -17,14 +17,6 @@ from corral.kafka.protocol.schema import Message
 from corral.system.timers import Timers
 
 
-class RequestError(Exception):
-    """A request is refused with an error code and a text for the client."""
-
-    def __init__(self, code: ErrorCode, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-
-
 @dataclass(slots=True)
 class GroupContext:
     """What groups get from their coordinator. ``write`` stores records and calls back when they are replicated."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from corral.kafka.groups.group import GroupContext, RequestError
+from corral.kafka.groups.group import GroupContext
 from corral.kafka.groups.reconciling import Item
 from corral.kafka.groups.reconciling_group import Member, ReconcilingGroup
 from corral.kafka.groups.records import StoredRecord
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 
 JOIN: Final = 0
 LEAVE: Final = -1

@@ -17,8 +17,9 @@ from corral.kafka.kraft.image import TOPIC_RESOURCE
 from corral.kafka.log.config import TOPIC_KEYS, LogConfig
 from corral.kafka.metadata import features, znodes
 from corral.kafka.metadata.producer_ids import BLOCK_SIZE
+from corral.kafka.protocol.errors import RequestError
 from corral.kafka.protocol.limits import TOPIC_PARTITIONS_MAX, ZNODE_BYTES_MAX
-from corral.kafka.quotas.entities import QuotaChange, QuotaError, apply_changes, entity_path
+from corral.kafka.quotas.entities import QuotaChange, apply_changes, entity_path
 from corral.kafka.security import acl_store
 from corral.kafka.security.acl_matching import entry_problem
 from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
@@ -228,7 +229,7 @@ def _client_configs(result: Conversion, image: MetadataImage) -> dict[str, dict[
                     continue
                 entity = entity_path(list(parts))
                 entities[entity] = apply_changes(entity, entities[entity], [QuotaChange(key, value)])
-            except QuotaError as error:
+            except RequestError as error:
                 result.omissions.append(f"the quota {key} of {shown}: {error}")
     for (user, mechanism), record in image.credentials.items():
         if mechanism not in MECHANISMS or user in ("", znodes.DEFAULT_ENTITY):

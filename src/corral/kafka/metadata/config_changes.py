@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 
 
 class Operation(enum.IntEnum):
@@ -29,39 +29,31 @@ class Change(NamedTuple):
     value: str | None
 
 
-class ChangeError(RuntimeError):
-    """A change is not allowed; ``code`` is what the client gets."""
-
-    def __init__(self, code: ErrorCode, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-
-
 def apply_changes(
     config: Mapping[str, str],
     changes: Sequence[Change],
     is_list: Callable[[str], bool],
     inherited: Callable[[str], str],
 ) -> dict[str, str]:
-    """The settings after the changes. Raises ChangeError.
+    """The settings after the changes. Raises RequestError.
 
     ``is_list`` tells whether a setting is a list, and ``inherited`` the value that it has if it is not set.
     """
     if any(count > 1 for count in Counter(change.name for change in changes).values()):
-        raise ChangeError(ErrorCode.INVALID_REQUEST, "Error due to duplicate config keys")
+        raise RequestError(ErrorCode.INVALID_REQUEST, "Error due to duplicate config keys")
     missing = [each.name for each in changes if each.value is None and each.operation != Operation.DELETE]
     if missing:
-        raise ChangeError(ErrorCode.INVALID_REQUEST, f"Null value not supported for : {','.join(missing)}")
+        raise RequestError(ErrorCode.INVALID_REQUEST, f"Null value not supported for : {','.join(missing)}")
     changed = dict(config)
     for name, operation, value in changes:
         if operation not in tuple(Operation):
-            raise ChangeError(ErrorCode.INVALID_REQUEST, f"Unknown operation type {operation}")
+            raise RequestError(ErrorCode.INVALID_REQUEST, f"Unknown operation type {operation}")
         if operation == Operation.DELETE:
             changed.pop(name, None)
         elif operation == Operation.SET:
             changed[name] = value or ""
         elif not is_list(name):
-            raise ChangeError(
+            raise RequestError(
                 ErrorCode.INVALID_CONFIG,
                 f"Config value {Operation(operation).name.lower()} is not allowed for config key: {name}",
             )

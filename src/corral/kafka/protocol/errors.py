@@ -190,3 +190,12 @@ _RETRIABLE: Final = frozenset(
         ErrorCode.SHARE_SESSION_LIMIT_REACHED,
     }
 )
+
+
+class RequestError(Exception):
+    """The broker refuses a request, or one item of it. The client gets the code, and the message if there is one."""
+
+    def __init__(self, code: ErrorCode, message: str | None = None) -> None:
+        super().__init__(message or code.name)
+        self.code = code
+        self.message = message

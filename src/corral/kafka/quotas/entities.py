@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from corral.kafka.metadata.znodes import DEFAULT_ENTITY, desanitize, sanitize
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 
 USER: Final = "user"
 CLIENT: Final = "client-id"
@@ -29,14 +29,6 @@ Entity = Mapping[str, str | None]
 """The name of a user, a client or an address by its type; None stands for the default of all."""
 
 
-class QuotaError(ValueError):
-    """A request about quotas is not allowed; ``code`` is what the client gets."""
-
-    def __init__(self, code: ErrorCode, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-
-
 class QuotaChange(NamedTuple):
     """A quota to be set, or with None to be removed."""
 
@@ -45,7 +37,7 @@ class QuotaChange(NamedTuple):
 
 
 def entity_path(parts: Sequence[tuple[str, str | None]]) -> str:
-    """The entity whose configuration has the quotas. Raises QuotaError."""
+    """The entity whose configuration has the quotas. Raises RequestError."""
     if not parts:
         raise _refused("Invalid empty client quota entity")
     entity: dict[str, str | None] = {}
@@ -76,7 +68,7 @@ def _check_address(name: str | None) -> None:
 
 
 def apply_changes(entity: str, config: Mapping[str, str], changes: Sequence[QuotaChange]) -> dict[str, str]:
-    """The settings of an entity after changes of its quotas. Raises QuotaError."""
+    """The settings of an entity after changes of its quotas. Raises RequestError."""
     allowed: Mapping[str, type] = _OF_ADDRESSES if entity.startswith("ips/") else _OF_CLIENTS
     changed = dict(config)
     for key, value in changes:
@@ -117,13 +109,13 @@ class Match(NamedTuple):
 
 
 def check_filter(parts: Sequence[tuple[str, Match]]) -> dict[str, Match]:
-    """A filter by type. Raises QuotaError."""
+    """A filter by type. Raises RequestError."""
     found: dict[str, Match] = {}
     for kind, match in parts:
         if kind in found:
             raise _refused(f"Duplicate {kind} filter component entity type")
         if kind not in (USER, CLIENT, ADDRESS):
-            raise QuotaError(ErrorCode.UNSUPPORTED_VERSION, f"Custom entity type '{kind}' not supported")
+            raise RequestError(ErrorCode.UNSUPPORTED_VERSION, f"Custom entity type '{kind}' not supported")
         if match.kind not in range(3):
             raise _refused(f"Unexpected match type: {match.kind}")
         found[kind] = match
@@ -147,5 +139,5 @@ def is_wanted(entity: Entity, wanted: Mapping[str, Match], *, is_strict: bool) -
     return True
 
 
-def _refused(message: str) -> QuotaError:
-    return QuotaError(ErrorCode.INVALID_REQUEST, message)
+def _refused(message: str) -> RequestError:
+    return RequestError(ErrorCode.INVALID_REQUEST, message)

@@ -9,10 +9,10 @@ import logging
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.controller.placement import ALL_CORDONED
-from corral.kafka.metadata.config_changes import Change, ChangeError, Operation, apply_changes
+from corral.kafka.metadata.config_changes import Change, Operation, apply_changes
 from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.metadata.znodes import DEFAULT_ENTITY
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.server.config.key_checks import TOPIC_DEFAULTS, check_listener_key, split_listener_key
 from corral.kafka.server.config.key_support import NO_EFFECT, RESTRICTED, is_guarded
 from corral.kafka.server.config.known_keys import Scope, known_keys
@@ -172,7 +172,7 @@ class DynamicConfigs:
                 log.warning("the dynamic setting %s in /config/%s has no effect", key, entity)
 
     def change(self, entity: str, changes: Sequence[Change], *, is_replacement: bool) -> dict[str, str]:
-        """What is to be stored for this broker, or for all, after the changes. Raises ChangeError."""
+        """What is to be stored for this broker, or for all, after the changes. Raises RequestError."""
         keys = known_keys()
         _check_scopes([change.name for change in changes], is_for_all=entity == _DEFAULTS)
         current = {} if is_replacement else self._entities[entity]
@@ -189,7 +189,7 @@ class DynamicConfigs:
             both = {_DEFAULTS: self._entities[_DEFAULTS], self._own: self._entities[self._own], entity: stored}
             dynamic = self._in_force(both[_DEFAULTS], both[self._own])
         except ConfigError as error:
-            raise ChangeError(ErrorCode.INVALID_REQUEST, redact_text(str(error))) from None
+            raise RequestError(ErrorCode.INVALID_REQUEST, redact_text(str(error))) from None
         try:
             if entity == _DEFAULTS:
                 # Other brokers use the values that this one overrides.
@@ -197,7 +197,7 @@ class DynamicConfigs:
             config = self._with(dynamic)
             self._security.check(dynamic)
         except ConfigError as error:
-            raise ChangeError(ErrorCode.INVALID_REQUEST, self._explain(error, stored)) from None
+            raise RequestError(ErrorCode.INVALID_REQUEST, self._explain(error, stored)) from None
         return stored if entity == _DEFAULTS else _with_cordon_mark(stored, config)
 
     def _encrypted(self, change: Change) -> Change:
@@ -366,7 +366,7 @@ def _with_cordon_mark(stored: Mapping[str, str], config: Reconfiguration) -> dic
 
 
 def _check_scopes(names: Sequence[str], *, is_for_all: bool) -> None:
-    """Kafka's rules for where a key may be set, with its messages. Raises ChangeError."""
+    """Kafka's rules for where a key may be set, with its messages. Raises RequestError."""
     scopes = {name: key.scope for name in names if (key := known_keys().get(name))}
 
     def is_per_broker(name: str) -> bool:
@@ -389,4 +389,4 @@ def _check_scopes(names: Sequence[str], *, is_for_all: bool) -> None:
         ),
     ):
         if refused:
-            raise ChangeError(ErrorCode.INVALID_REQUEST, f"{message}: Set({', '.join(refused)})")
+            raise RequestError(ErrorCode.INVALID_REQUEST, f"{message}: Set({', '.join(refused)})")

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.groups.settings import GROUP_KEYS, check_group_setting
 from corral.kafka.log.config import ConfigType
-from corral.kafka.metadata.config_changes import Change, ChangeError, apply_changes
+from corral.kafka.metadata.config_changes import Change, apply_changes
 from corral.kafka.metadata.znodes import desanitize, sanitize
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
 from corral.kafka.server.config_entries import Source
 
@@ -64,7 +64,7 @@ class GroupConfigs:
     def change_group(
         self, group_id: str, changes: Sequence[Change], *, is_replacement: bool
     ) -> tuple[str, dict[str, str]]:
-        """The entity of a group, and its settings after the changes. Raises ChangeError."""
+        """The entity of a group, and its settings after the changes. Raises RequestError."""
         _check_name(group_id)
         entity = group_entity(group_id)
         current = {} if is_replacement else self.entity_configs[entity]
@@ -73,10 +73,10 @@ class GroupConfigs:
             for key, value in config.items():
                 check_group_setting(self.group_defaults, key, value)
         except ValueError as error:
-            raise ChangeError(ErrorCode.INVALID_CONFIG, str(error)) from None
+            raise RequestError(ErrorCode.INVALID_CONFIG, str(error)) from None
         return entity, config
 
 
 def _check_name(group_id: str) -> None:
     if not group_id:
-        raise ChangeError(ErrorCode.INVALID_REQUEST, "Default group resources are not allowed.")
+        raise RequestError(ErrorCode.INVALID_REQUEST, "Default group resources are not allowed.")

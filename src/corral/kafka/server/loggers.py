@@ -6,8 +6,8 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.config import ConfigType
-from corral.kafka.metadata.config_changes import ChangeError, Operation
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.metadata.config_changes import Operation
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult
 
 if TYPE_CHECKING:
@@ -48,19 +48,19 @@ def logger_entries() -> list[DescribeConfigsResourceResult]:
 
 
 def change_loggers(changes: Sequence[Change], *, validate_only: bool) -> None:
-    """Set levels, or let loggers inherit theirs again. Raises ChangeError; then nothing has changed."""
+    """Set levels, or let loggers inherit theirs again. Raises RequestError; then nothing has changed."""
     names, levels = _logger_names(), {}
     for name, operation, value in changes:
         if name not in names:
-            raise ChangeError(ErrorCode.INVALID_CONFIG, f"Logger {name} does not exist!")
+            raise RequestError(ErrorCode.INVALID_CONFIG, f"Logger {name} does not exist!")
         if operation == Operation.SET and value in _LEVELS:
             levels[name] = _LEVELS[value]
         elif operation == Operation.SET:
-            raise ChangeError(ErrorCode.INVALID_CONFIG, f"The level of {name} must be one of {', '.join(_LEVELS)}")
+            raise RequestError(ErrorCode.INVALID_CONFIG, f"The level of {name} must be one of {', '.join(_LEVELS)}")
         elif operation == Operation.DELETE and name != _ROOT:
             levels[name] = logging.NOTSET
         else:
-            raise ChangeError(ErrorCode.INVALID_REQUEST, f"This operation is not allowed for the logger {name}")
+            raise RequestError(ErrorCode.INVALID_REQUEST, f"This operation is not allowed for the logger {name}")
     if not validate_only:
         for name, level in levels.items():
             logging.getLogger(name).setLevel(level)

@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.quorum import (
     AddRaftVoterRequest,
     AddRaftVoterResponse,
@@ -25,14 +25,6 @@ _TIMEOUT_S: Final = 30.0
 """For requests without a timeout of their own: the default ``request.timeout.ms`` of clients."""
 
 
-class RefusalError(Exception):
-    """Ends a request about the quorum with an error code."""
-
-    def __init__(self, code: ErrorCode, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-
-
 async def change_voters(
     quorum: Quorum | None, cluster_id: str | None, request: AddRaftVoterRequest | RemoveRaftVoterRequest
 ) -> AddRaftVoterResponse | RemoveRaftVoterResponse:
@@ -41,11 +33,11 @@ async def change_voters(
     async def change() -> None:
         if request.cluster_id not in (None, cluster_id):
             problem = f'The given id "{request.cluster_id}" doesn\'t match the cluster id "{cluster_id}"'
-            raise RefusalError(ErrorCode.INCONSISTENT_CLUSTER_ID, problem)
+            raise RequestError(ErrorCode.INCONSISTENT_CLUSTER_ID, problem)
         own = require_quorum(quorum)
         if not await own.is_dynamic():
             problem = "The voters are static (controller.quorum.voters), so they cannot be added or removed."
-            raise RefusalError(ErrorCode.UNSUPPORTED_VERSION, problem)
+            raise RequestError(ErrorCode.UNSUPPORTED_VERSION, problem)
         await (_add(own, request) if isinstance(request, AddRaftVoterRequest) else _remove(own, request.voter_id))
 
     if isinstance(request, AddRaftVoterRequest):
@@ -60,28 +52,28 @@ async def _add(quorum: Quorum, request: AddRaftVoterRequest) -> None:
     listener = next((each for each in request.listeners if each.name.upper() == quorum.listener.upper()), None)
     if listener is None or not listener.host or not listener.port or node_id < 0:
         problem = f"The new voter needs an id, and a host and a port for the listener {quorum.listener}."
-        raise RefusalError(ErrorCode.INVALID_REQUEST, problem)
+        raise RequestError(ErrorCode.INVALID_REQUEST, problem)
     state = await quorum.describe()
     if any(voter.node_id == node_id for voter in state.voters):
-        raise RefusalError(ErrorCode.DUPLICATE_VOTER, f"Node {node_id} is already a voter.")
+        raise RequestError(ErrorCode.DUPLICATE_VOTER, f"Node {node_id} is already a voter.")
     if not any(each.node_id == node_id and each.last_zxid is not None for each in state.observers):
         problem = f"Node {node_id} does not follow the leader. Start it as a controller first."
-        raise RefusalError(ErrorCode.REQUEST_TIMED_OUT, problem)
+        raise RequestError(ErrorCode.REQUEST_TIMED_OUT, problem)
     await quorum.add_voter(node_id, Address(listener.host, listener.port))
 
 
 async def _remove(quorum: Quorum, node_id: int) -> None:
     voters = sorted(voter.node_id for voter in (await quorum.describe()).voters)
     if node_id not in voters or len(voters) == 1:
-        raise RefusalError(ErrorCode.VOTER_NOT_FOUND, f"Cannot remove voter {node_id} from the set of voters {voters}.")
+        raise RequestError(ErrorCode.VOTER_NOT_FOUND, f"Cannot remove voter {node_id} from the set of voters {voters}.")
     await quorum.remove_voter(node_id)
 
 
 def require_quorum(quorum: Quorum | None) -> Quorum:
-    """Raises RefusalError on a broker with ZooKeeper."""
+    """Raises RequestError on a broker with ZooKeeper."""
     if quorum is None:
         problem = "This broker has no controller quorum, because its configuration has no process.roles."
-        raise RefusalError(ErrorCode.UNSUPPORTED_VERSION, problem)
+        raise RequestError(ErrorCode.UNSUPPORTED_VERSION, problem)
     return quorum
 
 
@@ -90,7 +82,7 @@ async def outcome_of(work: Awaitable[None], timeout_s: float = _TIMEOUT_S) -> tu
     try:
         async with asyncio.timeout(timeout_s):
             await work
-    except RefusalError as error:
+    except RequestError as error:
         return error.code, str(error)
     except (QuorumError, KeeperError, TimeoutError) as error:
         # Kafka has this code, too, for a quorum that is busy with another change or has no leader.

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
 
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.primitives import ProtocolError
@@ -34,7 +34,6 @@ from corral.kafka.transactions.transaction import (
     decode_key,
     encode_key,
 )
-from corral.kafka.transactions.transitions import RefusedError
 from corral.system.settings.declarations import setting
 from corral.system.settings.values import Whole
 from corral.system.timers import Timers
@@ -202,17 +201,17 @@ class TransactionCoordinator:
         return bool(self._loading)
 
     def _entry(self, transactional_id: str) -> Entry:
-        """The entry of an id that no change is being written for. Raises RefusedError."""
+        """The entry of an id that no change is being written for. Raises RequestError."""
         count = self._partition_count()
         partition = coordinator_partition(transactional_id, count) if count else -1
         entries = self._partitions.get(partition)
         if entries is None or partition in self._loading or not transactional_id:
-            raise RefusedError(self.error_for(transactional_id))
+            raise RequestError(self.error_for(transactional_id))
         entry = entries.get(transactional_id)
         if entry is None:
-            raise RefusedError(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+            raise RequestError(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
         if entry.following is not None:
-            raise RefusedError(ErrorCode.CONCURRENT_TRANSACTIONS)
+            raise RequestError(ErrorCode.CONCURRENT_TRANSACTIONS)
         return entry
 
     # Requests
@@ -279,7 +278,7 @@ class TransactionCoordinator:
             return
         try:
             begun = transitions.initialize(entry.current, expected, timeout_ms, self._wall_ms(), new_producer_id)
-        except RefusedError as error:
+        except RequestError as error:
             reply(error.code, (NO_PRODUCER, NO_EPOCH))
             return
 
@@ -309,7 +308,7 @@ class TransactionCoordinator:
             added = transitions.add_partitions(
                 entry.current, *producer, frozenset(partitions), self._wall_ms(), client_version
             )
-        except RefusedError as error:
+        except RequestError as error:
             arguments = transactional_id, producer, partitions, reply, now_ms
             again = partial(self.add_partitions, *arguments, client_version=client_version)
             is_busy = error.code == ErrorCode.CONCURRENT_TRANSACTIONS
@@ -344,7 +343,7 @@ class TransactionCoordinator:
         """
         try:
             return self._entry(transactional_id).current.client_version >= SECOND_PROTOCOL
-        except RefusedError:
+        except RequestError:
             return False
 
     def verify_partition(self, transactional_id: str, producer: Identity, partition: PartitionKey) -> ErrorCode:
@@ -352,7 +351,7 @@ class TransactionCoordinator:
         try:
             entry = self._entry(transactional_id)
             transitions.check_producer(entry.current, *producer)
-        except RefusedError as error:
+        except RequestError as error:
             return error.code
         if entry.current.state in ENDING:
             return ErrorCode.CONCURRENT_TRANSACTIONS
@@ -363,7 +362,7 @@ class TransactionCoordinator:
         try:
             transaction = self._entry(transactional_id).current
             transitions.check_producer(transaction, *producer)
-        except RefusedError:
+        except RequestError:
             return False
         return transaction.state is State.ONGOING and transaction.partitions.issuperset(partitions)
 
@@ -384,7 +383,7 @@ class TransactionCoordinator:
         """
         try:
             entry = self._entry(transactional_id)
-        except RefusedError as error:
+        except RequestError as error:
             reply(error.code, (NO_PRODUCER, NO_EPOCH))
             return
         if raises_epoch and entry.current.is_exhausted:
@@ -419,7 +418,7 @@ class TransactionCoordinator:
                 )
             else:
                 ended = transitions.end(entry.current, *producer, is_commit=is_commit, now_ms=self._wall_ms())
-        except RefusedError as error:
+        except RequestError as error:
             reply(error.code, (NO_PRODUCER, NO_EPOCH))
             return
         if ended is None:

@@ -1,12 +1,12 @@
 """What may happen to a transaction, as functions from its state and a request to its next state.
 
-Each function raises :class:`RefusedError` if the request is not allowed. A result of None means that the request is
+Each function raises :class:`RequestError` if the request is not allowed. A result of None means that the request is
 answered without a change, because the same request was carried out before.
 """
 
 from __future__ import annotations
 
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.transactions.transaction import (
     ENDING,
@@ -17,14 +17,6 @@ from corral.kafka.transactions.transaction import (
     State,
     Transaction,
 )
-
-
-class RefusedError(Exception):
-    """A request does not fit the state of the transaction."""
-
-    def __init__(self, code: ErrorCode) -> None:
-        super().__init__(code.name)
-        self.code = code
 
 
 def initialize(
@@ -50,11 +42,11 @@ def initialize(
             producer_id == transaction.previous_producer_id != NO_PRODUCER and expected_epoch >= EPOCH_MAX - 1
         )
         if producer_id != transaction.producer_id and not is_before_rotation:
-            raise RefusedError(ErrorCode.PRODUCER_FENCED)
+            raise RequestError(ErrorCode.PRODUCER_FENCED)
         if is_before_rotation or (expected_epoch != epoch and expected_epoch == transaction.previous_epoch):
             return begun._replace(epoch=epoch)  # the answer to the same request was lost
         if expected_epoch != epoch:
-            raise RefusedError(ErrorCode.PRODUCER_FENCED)
+            raise RequestError(ErrorCode.PRODUCER_FENCED)
     if transaction.is_exhausted:
         return begun._replace(
             producer_id=new_producer_id,
@@ -76,7 +68,7 @@ def add_partitions(
     """The producer is going to write to partitions. The first ones begin the transaction."""
     check_producer(transaction, producer_id, epoch)
     if transaction.state in ENDING:
-        raise RefusedError(ErrorCode.CONCURRENT_TRANSACTIONS)
+        raise RequestError(ErrorCode.CONCURRENT_TRANSACTIONS)
     if transaction.state is State.ONGOING:
         if partitions <= transaction.partitions:
             return None
@@ -91,11 +83,11 @@ def add_partitions(
 
 
 def check_producer(transaction: Transaction, producer_id: int, epoch: int) -> None:
-    """Raise RefusedError if a request comes from a producer that another one has replaced."""
+    """Raise RequestError if a request comes from a producer that another one has replaced."""
     if producer_id != transaction.producer_id:
-        raise RefusedError(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+        raise RequestError(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     if epoch != transaction.epoch:
-        raise RefusedError(ErrorCode.PRODUCER_FENCED)
+        raise RequestError(ErrorCode.PRODUCER_FENCED)
 
 
 def end(transaction: Transaction, producer_id: int, epoch: int, *, is_commit: bool, now_ms: int) -> Transaction | None:
@@ -114,7 +106,7 @@ def end(transaction: Transaction, producer_id: int, epoch: int, *, is_commit: bo
     if transaction.state is complete:
         return None
     is_same = transaction.state is prepared
-    raise RefusedError(ErrorCode.CONCURRENT_TRANSACTIONS if is_same else ErrorCode.INVALID_TXN_STATE)
+    raise RequestError(ErrorCode.CONCURRENT_TRANSACTIONS if is_same else ErrorCode.INVALID_TXN_STATE)
 
 
 def end_and_raise_epoch(
@@ -131,10 +123,10 @@ def end_and_raise_epoch(
     prepared, _ = _states(is_commit=is_commit)
     state = transaction.state
     if state in ENDING:
-        raise RefusedError(ErrorCode.PRODUCER_FENCED)
+        raise RequestError(ErrorCode.PRODUCER_FENCED)
     if state is not State.ONGOING:
         if is_commit:
-            raise RefusedError(ErrorCode.INVALID_TXN_STATE)
+            raise RequestError(ErrorCode.INVALID_TXN_STATE)
         # The client aborts a transaction whose first records never arrived.
         transaction = transaction._replace(partitions=frozenset(), started_ms=now_ms)
     return transaction._replace(
@@ -154,15 +146,15 @@ def _is_repeated(transaction: Transaction, producer_id: int, epoch: int) -> bool
 
 
 def _check_repetition(transaction: Transaction, *, is_commit: bool) -> None:
-    """Raise RefusedError if a request from before the last change of epoch does not repeat what has ended."""
+    """Raise RequestError if a request from before the last change of epoch does not repeat what has ended."""
     state = transaction.state
     prepared, complete = _states(is_commit=is_commit)
     if state is complete:
         return
     if state is prepared:
-        raise RefusedError(ErrorCode.CONCURRENT_TRANSACTIONS)
+        raise RequestError(ErrorCode.CONCURRENT_TRANSACTIONS)
     has_ended = state in ENDING or state in (State.COMPLETE_COMMIT, State.COMPLETE_ABORT)
-    raise RefusedError(ErrorCode.INVALID_TXN_STATE if has_ended else ErrorCode.PRODUCER_FENCED)
+    raise RequestError(ErrorCode.INVALID_TXN_STATE if has_ended else ErrorCode.PRODUCER_FENCED)
 
 
 def fence(transaction: Transaction, now_ms: int) -> Transaction:

@@ -14,12 +14,12 @@ from corral.kafka.groups.classic.subscriptions import CONSUMER_PROTOCOL, read_su
 from corral.kafka.groups.consumer.assignors import Assignment
 from corral.kafka.groups.consumer.group import ConsumerGroup
 from corral.kafka.groups.consumer.member import ConsumerMember, by_topic
-from corral.kafka.groups.group import GroupContext, RequestError, unattended
+from corral.kafka.groups.group import GroupContext, unattended
 from corral.kafka.groups.ports import Caller, Topics
 from corral.kafka.groups.reconciling import MemberState
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.stored import ClassicMemberMetadata, ClassicProtocol
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.consumer_protocol import (
     ConsumerProtocolAssignment,
     ConsumerProtocolAssignmentTopicPartition,

@@ -8,12 +8,12 @@ from corral.kafka.groups import membership
 from corral.kafka.groups.consumer.assignors import ASSIGNORS
 from corral.kafka.groups.consumer.group import ConsumerGroup
 from corral.kafka.groups.consumer.member import ConsumerMember, as_topic_partitions, read_topic_partitions
-from corral.kafka.groups.group import GroupContext, RequestError
+from corral.kafka.groups.group import GroupContext
 from corral.kafka.groups.membership import JOIN, LEFT_FOR_NOW, find_member
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.topic_patterns import InvalidPatternError
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.consumer_groups import (
     ConsumerGroupHeartbeatAssignment,
     ConsumerGroupHeartbeatRequest,

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from corral.kafka.groups.consumer.assignors import NOTHING, Assignment, Subscriber, assign_shared
 from corral.kafka.groups.consumer.member import as_topic_partitions, read_topic_partitions
-from corral.kafka.groups.group import GroupContext, IncrementalGroup, RequestError, deletion, unattended
+from corral.kafka.groups.group import GroupContext, IncrementalGroup, deletion, unattended
 from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import StoredRecord
@@ -34,7 +34,7 @@ from corral.kafka.groups.stored import (
     TopicPartitionsInfo,
 )
 from corral.kafka.groups.subscribed_topics import SubscribedTopics, Subscription
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.share_groups import (
     DescribedShareGroup,
     ShareGroupDescribeAssignment,

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from corral.kafka.groups.share.offset_ranges import OffsetRanges
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 
 
 class RecordState(enum.IntEnum):
@@ -93,14 +93,6 @@ class Acknowledgement(NamedTuple):
     first: int
     last: int
     types: Sequence[int]
-
-
-class AcknowledgeError(Exception):
-    """Acknowledgements do not fit the state of the records. None of them has had an effect."""
-
-    def __init__(self, code: ErrorCode, message: str) -> None:
-        super().__init__(message)
-        self.code = code
 
 
 class _Delivery(NamedTuple):
@@ -234,7 +226,7 @@ class SharePartition:
     # Acknowledging
 
     def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement], now_ms: int) -> list[StateBatch]:
-        """Take over what a member says about its records. Returns what must be stored. Raises AcknowledgeError."""
+        """Take over what a member says about its records. Returns what must be stored. Raises RequestError."""
         end = -1
         for acknowledgement in acknowledgements:
             self._check(member_id, acknowledgement, end)
@@ -257,13 +249,13 @@ class SharePartition:
         elif any(kind not in _TYPES for kind in types):
             problem = "there is an unknown type"
         if problem:
-            raise AcknowledgeError(ErrorCode.INVALID_REQUEST, f"cannot acknowledge {first} to {last}: {problem}")
+            raise RequestError(ErrorCode.INVALID_REQUEST, f"cannot acknowledge {first} to {last}: {problem}")
         if last < self.start_offset:
             return
         for _, _, delivery in self._states.between(max(first, self.start_offset), last):
             if delivery is None or delivery.state is not RecordState.ACQUIRED or delivery.member_id != member_id:
                 text = f"cannot acknowledge {first} to {last}: the member has not acquired all of these records"
-                raise AcknowledgeError(ErrorCode.INVALID_RECORD_STATE, text)
+                raise RequestError(ErrorCode.INVALID_RECORD_STATE, text)
 
     def _finish(self, first: int, last: int, kind: int, now_ms: int) -> list[StateBatch]:
         changes = []

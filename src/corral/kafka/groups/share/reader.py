@@ -9,7 +9,6 @@ from typing import Final, NamedTuple, Protocol
 
 from corral.kafka.groups.settings import BY_DURATION, EARLIEST, GroupSettings, parse_duration
 from corral.kafka.groups.share.partition import (
-    AcknowledgeError,
     Acknowledgement,
     AcquiredRecords,
     Limits,
@@ -20,7 +19,7 @@ from corral.kafka.groups.share.partition import (
 )
 from corral.kafka.groups.share.state import ShareKey, ShareState
 from corral.kafka.log.errors import OffsetOutOfRangeError
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.records.batch import BatchHeader
 from corral.kafka.replication.partition import Partition, Watcher
 from corral.system.errors import StorageError
@@ -223,7 +222,7 @@ class ShareReader:
         self.records.limits = self._limits()
         try:
             changes = self.records.acknowledge(member_id, acknowledgements, now_ms)
-        except AcknowledgeError as error:
+        except RequestError as error:
             done(error.code, str(error))
             return
         self._store(changes, lambda error: done(error, None))

@@ -6,8 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from corral.kafka.groups.consumer.assignors import TopicIdPartition
-from corral.kafka.groups.group import RequestError
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 
 OPEN: Final = 0
 CLOSE: Final = -1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from corral.kafka.groups import membership
-from corral.kafka.groups.group import GroupContext, RequestError
+from corral.kafka.groups.group import GroupContext
 from corral.kafka.groups.membership import JOIN, LEFT_FOR_NOW, find_member
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import StoredRecord
@@ -14,7 +14,7 @@ from corral.kafka.groups.streams.member import StreamsMember, as_task_ids, read_
 from corral.kafka.groups.streams.tasks import Role
 from corral.kafka.groups.streams.topology import Status
 from corral.kafka.groups.topic_patterns import InvalidPatternError, matching_topics
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.streams_groups import (
     StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,

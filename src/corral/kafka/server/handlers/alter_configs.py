@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from corral.client import KeeperError, RequestTooLargeError
 from corral.kafka.log.config import TOPIC_KEYS, ConfigType, text_of
-from corral.kafka.metadata.config_changes import Change, ChangeError, Operation, apply_changes
+from corral.kafka.metadata.config_changes import Change, Operation, apply_changes
 from corral.kafka.metadata.znodes import DEFAULT_ENTITY
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.configs import (
     AlterConfigsRequest,
     AlterConfigsResource,
@@ -111,7 +111,7 @@ class AlterConfigsHandlers:
                 entity, config = self._changed(kind, name, changes, is_unique=is_unique, is_replacement=is_replacement)
                 if not validate_only:
                     await configs.write(entity, config)
-        except ChangeError as error:
+        except RequestError as error:
             return error.code, str(error)
         except RequestTooLargeError as error:
             return ErrorCode.INVALID_CONFIG, f"The configuration does not fit into a znode: {error}"
@@ -129,9 +129,9 @@ class AlterConfigsHandlers:
     def _changed(
         self, kind: int, name: str, changes: Sequence[Change], *, is_unique: bool, is_replacement: bool
     ) -> tuple[str, dict[str, str]]:
-        """The entity of a resource, and its settings after the changes. Raises ChangeError."""
+        """The entity of a resource, and its settings after the changes. Raises RequestError."""
         if not is_unique:
-            raise ChangeError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once")
+            raise RequestError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once")
         if kind == TOPIC:
             return self._changed_topic(name, changes, is_replacement=is_replacement)
         if kind == BROKER:
@@ -140,16 +140,16 @@ class AlterConfigsHandlers:
             return self.group_configs.change_group(name, changes, is_replacement=is_replacement)
         if kind in _NAMES:
             message = f"AlterConfigs is only supported for topics and brokers, but resource type is {_NAMES[kind]}"
-            raise ChangeError(ErrorCode.INVALID_REQUEST, message)
-        raise ChangeError(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
+            raise RequestError(ErrorCode.INVALID_REQUEST, message)
+        raise RequestError(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
 
     def _changed_topic(
         self, name: str, changes: Sequence[Change], *, is_replacement: bool
     ) -> tuple[str, dict[str, str]]:
         if not name:
-            raise ChangeError(ErrorCode.INVALID_REQUEST, "Default topic resources are not allowed.")
+            raise RequestError(ErrorCode.INVALID_REQUEST, "Default topic resources are not allowed.")
         if name not in self.metadata.topics:
-            raise ChangeError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
+            raise RequestError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
         configs, entity = self.topic_configs, f"topics/{name}"
 
         def inherited(key: str) -> str:
@@ -164,10 +164,10 @@ class AlterConfigsHandlers:
             configs.check(config, name)
         except ConfigError as error:
             if any(key not in TOPIC_KEYS for key in error.keys):
-                raise ChangeError(ErrorCode.INVALID_CONFIG, str(error)) from None
+                raise RequestError(ErrorCode.INVALID_CONFIG, str(error)) from None
             resource = f"ConfigResource(type=TOPIC, name='{name}')"
             message = f"Invalid config value for resource {resource}: {error}"
-            raise ChangeError(ErrorCode.INVALID_CONFIG, message) from None
+            raise RequestError(ErrorCode.INVALID_CONFIG, message) from None
         return entity, config
 
     def _changed_broker(

@@ -7,8 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.controller.topics import TopicError, check_name
-from corral.kafka.metadata.config_changes import ChangeError
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.configs import (
     ConfigResource,
     DescribeConfigsRequest,
@@ -56,9 +55,7 @@ class DescribeConfigsHandlers:
             try:
                 wanted = set(resource.configuration_keys or ())
                 result.configs = [each for each in self._entries(resource) if not wanted or each.name in wanted]
-            except ChangeError as error:
-                result.error_code, result.error_message = error.code, str(error)
-            except TopicError as error:
+            except RequestError as error:
                 result.error_code, result.error_message = error.code, error.message or ""
             for entry in result.configs:
                 if not message.include_synonyms:
@@ -86,7 +83,7 @@ class DescribeConfigsHandlers:
         if resource.resource_type == LOGGER:
             check_broker(self.node_id, name, "Broker id must be an integer, but it is: ", "expected {}")
             return logger_entries()
-        raise ChangeError(
+        raise RequestError(
             ErrorCode.INVALID_REQUEST, f"Resources of type {resource.resource_type} have no configuration here"
         )
 
@@ -110,9 +107,9 @@ class DescribeConfigsHandlers:
 
 
 def check_broker(node_id: int, name: str, not_a_number: str, expected: str) -> None:
-    """Raise ChangeError unless ``name`` is the id of this broker. The other arguments are parts of the messages."""
+    """Raise RequestError unless ``name`` is the id of this broker. The other arguments are parts of the messages."""
     if not _BROKER_ID.fullmatch(name):
-        raise ChangeError(ErrorCode.INVALID_REQUEST, not_a_number + name)
+        raise RequestError(ErrorCode.INVALID_REQUEST, not_a_number + name)
     if int(name) != node_id:
         message = f"Unexpected broker id, {expected.format(node_id)}, but received {name}"
-        raise ChangeError(ErrorCode.INVALID_REQUEST, message)
+        raise RequestError(ErrorCode.INVALID_REQUEST, message)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from corral.kafka.metadata.znodes import broker_path, known_broker_path
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.quorum import (
     AddRaftVoterRequest,
     DescribeQuorumRequest,
@@ -18,7 +18,7 @@ from corral.kafka.protocol.messages.quorum import (
     UnregisterControllerResponse,
 )
 from corral.kafka.server.quorum_description import describe_quorum
-from corral.kafka.server.voter_changes import RefusalError, change_voters, outcome_of, require_quorum
+from corral.kafka.server.voter_changes import change_voters, outcome_of, require_quorum
 
 if TYPE_CHECKING:
     from corral.client import Client
@@ -60,13 +60,13 @@ class QuorumHandlers:
         request.reply(UnregisterBrokerResponse(error_code=code, error_message=text))
 
     async def _unregister_broker(self, broker_id: int) -> None:
-        unknown = RefusalError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker ID {broker_id} is not currently registered")
+        unknown = RequestError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker ID {broker_id} is not currently registered")
         if broker_id < 0:
             raise unknown
         await self.zookeeper.sync(broker_path(broker_id))
         if await self.zookeeper.exists(broker_path(broker_id)) is not None:
             problem = f"Broker {broker_id} is running, or its session has not expired yet. Stop it, and try again."
-            raise RefusalError(ErrorCode.INVALID_REQUEST, problem)
+            raise RequestError(ErrorCode.INVALID_REQUEST, problem)
         # With ZooKeeper, nothing remains of a stopped broker.
         if self.quorum is not None:
             known = await self.zookeeper.exists(known_broker_path(broker_id))
@@ -82,4 +82,4 @@ class QuorumHandlers:
     async def _unregister_controller(self, node_id: int) -> None:
         if any(voter.node_id == node_id for voter in (await require_quorum(self.quorum).describe()).voters):
             problem = f"Controller {node_id} is a voter. Remove it from the voters first."
-            raise RefusalError(ErrorCode.INVALID_REQUEST, problem)
+            raise RequestError(ErrorCode.INVALID_REQUEST, problem)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from corral.client import KeeperError, RequestTooLargeError
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.configs import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntryData,
@@ -22,7 +22,6 @@ from corral.kafka.protocol.messages.configs import (
 from corral.kafka.quotas.entities import (
     Match,
     QuotaChange,
-    QuotaError,
     apply_changes,
     check_filter,
     entity_path,
@@ -49,7 +48,7 @@ class QuotaHandlers:
             wanted = check_filter(
                 [(each.entity_type, Match(each.match_type, each.match)) for each in message.components]
             )
-        except QuotaError as error:
+        except RequestError as error:
             request.reply(DescribeClientQuotasResponse(error_code=error.code, error_message=str(error), entries=None))
             return
         configs = self.entity_configs
@@ -94,7 +93,7 @@ class QuotaHandlers:
                 changed = apply_changes(path, configs[path], changes)
                 if not validate_only:
                     await configs.write(path, changed)
-        except QuotaError as error:
+        except RequestError as error:
             return error.code, str(error)
         except RequestTooLargeError as error:
             return ErrorCode.INVALID_REQUEST, f"The quotas do not fit into a znode: {error}"

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.groups.group import RequestError
 from corral.kafka.groups.ports import Caller
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.groups import (
     DeletableGroupResult,
     DeleteGroupsRequest,

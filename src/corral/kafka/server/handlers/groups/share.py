@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.groups.group import RequestError, unattended
+from corral.kafka.groups.group import unattended
 from corral.kafka.groups.share.group import JOIN
 from corral.kafka.groups.share.state import ShareKey
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.share_groups import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsResponse,

@@ -8,12 +8,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.groups.consumer.assignors import TopicIdPartition
-from corral.kafka.groups.group import RequestError
 from corral.kafka.groups.share.partition import Acknowledgement, AcknowledgeType, AcquiredRecords
 from corral.kafka.groups.share.reader import FetchLimits, ShareReader
 from corral.kafka.groups.share.sessions import CLOSE, OPEN, ShareSession
 from corral.kafka.groups.share.state import ShareKey
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.share_groups import (
     AcknowledgeTopic,
     ShareAcknowledgeLeaderIdAndEpoch,

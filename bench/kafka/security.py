@@ -7,9 +7,9 @@ from bench.harness.errors import BenchError
 from corral.kafka.protocol.messages.configs import (
     AlterClientQuotasOpData,
     AlterClientQuotasRequest,
-    AlterClientQuotasRequestEntityData,
     AlterClientQuotasRequestEntryData,
     AlterClientQuotasResponse,
+    QuotaEntityData,
 )
 from corral.kafka.protocol.messages.security import AclCreation, CreateAclsRequest, CreateAclsResponse
 from corral.system.tls.certificate_authority import CertificateAuthority
@@ -75,7 +75,7 @@ def grant(broker: Broker) -> None:
         for resource, operation in ((_TOPIC, _READ), (_TOPIC, _WRITE), (_GROUP, _READ), (_TRANSACTIONAL_ID, _WRITE))
     ]
     quota = AlterClientQuotasRequestEntryData(
-        entity=[AlterClientQuotasRequestEntityData(entity_type="user", entity_name="app")],
+        entity=[QuotaEntityData(entity_type="user", entity_name="app")],
         ops=[AlterClientQuotasOpData(key=key, value=value) for key, value in _QUOTAS.items()],
     )
     acls = ask(broker.port, CreateAclsRequest(creations=creations), 1, CreateAclsResponse)

@@ -135,7 +135,7 @@ def _steps(broker: Broker, admin_port: int, topic_count: int, partition_count: i
     yield step(security.DeleteAclsRequest(filters=[security.DeleteAclsFilter(**everything)]), 3)
     quotas = [
         configs.AlterClientQuotasRequestEntryData(
-            entity=[configs.AlterClientQuotasRequestEntityData(entity_type="user", entity_name=f"user-{number}")],
+            entity=[configs.QuotaEntityData(entity_type="user", entity_name=f"user-{number}")],
             ops=[configs.AlterClientQuotasOpData(key="producer_byte_rate", value=1e6)],
         )
         for number in range(topic_count * partition_count // 10)

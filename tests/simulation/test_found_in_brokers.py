@@ -17,11 +17,8 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataRequest,
 )
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest
-from corral.kafka.protocol.messages.consumer_groups import (
-    ConsumerGroupHeartbeatAssignment,
-    ConsumerGroupHeartbeatResponse,
-    ConsumerGroupHeartbeatResponseTopicPartitions,
-)
+from corral.kafka.protocol.messages.common import HeartbeatAssignment, TopicIdPartitions
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatResponse
 from corral.kafka.protocol.schema import Message
 from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.replication.partition import Partition
@@ -246,9 +243,9 @@ def test_a_member_does_not_trust_an_answer_that_is_older_than_its_session() -> N
 
     async def ask(*_: object) -> ConsumerGroupHeartbeatResponse:
         timeline.now += waits_s
-        partitions = ConsumerGroupHeartbeatResponseTopicPartitions(topic_id=b"", partitions=[1])
+        partitions = TopicIdPartitions(topic_id=b"", partitions=[1])
         return ConsumerGroupHeartbeatResponse(
-            member_epoch=3, assignment=ConsumerGroupHeartbeatAssignment(topic_partitions=[partitions])
+            member_epoch=3, assignment=HeartbeatAssignment(topic_partitions=[partitions])
         )
 
     async def coordinator(*_: object) -> SimpleNamespace:

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.protocol.messages.cluster import MetadataRequest
 from corral.kafka.protocol.messages.security import (
-    CreatableRenewers,
     CreateDelegationTokenRequest,
     DescribeDelegationTokenRequest,
     ExpireDelegationTokenRequest,
     RenewDelegationTokenRequest,
     SaslAuthenticateRequest,
     SaslHandshakeRequest,
+    TokenPrincipal,
 )
 from corral.sasl.plain import PlainClient
 from corral.sasl.scram import ScramClient
@@ -82,7 +82,7 @@ async def use(
     if before is not None:
         await log_in(stack, broker, before[0], base64.b64encode(before[1]).decode(), by_token=True)
         await ask(alice, "end the other one", ExpireDelegationTokenRequest(hmac=before[1], expiry_time_period_ms=-1))
-    renewers = [CreatableRenewers(principal_type="User", principal_name="carol")]
+    renewers = [TokenPrincipal(principal_type="User", principal_name="carol")]
     made = await ask(alice, "create", CreateDelegationTokenRequest(renewers=renewers, max_lifetime_ms=3_600_000))
     found["lifetime"] = (
         made.max_timestamp_ms - made.issue_timestamp_ms,
@@ -95,7 +95,7 @@ async def use(
     await ask(alice, "for another one", other)
     zoe = await ask(bob, "for another one, by a super user", other)
     found["other names"] = zoe.principal_name, zoe.token_requester_principal_name
-    group = [CreatableRenewers(principal_type="Group", principal_name="g")]
+    group = [TokenPrincipal(principal_type="Group", principal_name="g")]
     await ask(alice, "group", CreateDelegationTokenRequest(renewers=group, max_lifetime_ms=-1))
 
     async def names(client: KafkaConnection, name: str) -> None:

@@ -12,11 +12,8 @@ from corral.kafka.groups.consumer.assignors import NOTHING, Subscriber, assign_r
 from corral.kafka.groups.records import encode_record
 from corral.kafka.groups.stored import GroupMetadataKey, GroupMetadataValue
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.consumer_groups import (
-    ConsumerGroupDescribeRequest,
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatRequestTopicPartitions,
-)
+from corral.kafka.protocol.messages.common import TopicIdPartitions
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest
 from corral.kafka.protocol.messages.offsets import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -53,8 +50,7 @@ class Client:
             for topic_id, partition in sorted(self.owned):
                 topics.setdefault(topic_id, []).append(partition)
             message.topic_partitions = [
-                ConsumerGroupHeartbeatRequestTopicPartitions(topic_id=topic_id, partitions=partitions)
-                for topic_id, partitions in topics.items()
+                TopicIdPartitions(topic_id=topic_id, partitions=partitions) for topic_id, partitions in topics.items()
             ]
         return message
 

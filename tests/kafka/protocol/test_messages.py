@@ -14,12 +14,8 @@ from corral.kafka.protocol.messages.cluster import (
     MetadataRequest,
     MetadataRequestTopic,
 )
-from corral.kafka.protocol.messages.consumer_groups import (
-    ConsumerGroupHeartbeatAssignment,
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
-    ConsumerGroupHeartbeatResponseTopicPartitions,
-)
+from corral.kafka.protocol.messages.common import HeartbeatAssignment, TopicIdPartitions
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from corral.kafka.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
 from corral.kafka.protocol.messages.groups import JoinGroupRequest, JoinGroupResponse
 from corral.kafka.protocol.messages.transactions import EndTxnRequest, EndTxnResponse
@@ -66,9 +62,7 @@ GOLDEN = [
             member_id="m1",
             member_epoch=1,
             heartbeat_interval_ms=5000,
-            assignment=ConsumerGroupHeartbeatAssignment(
-                topic_partitions=[ConsumerGroupHeartbeatResponseTopicPartitions(topic_id=TOPIC_ID, partitions=[0, 1])]
-            ),
+            assignment=HeartbeatAssignment(topic_partitions=[TopicIdPartitions(topic_id=TOPIC_ID, partitions=[0, 1])]),
         ),
         1,
         f"00000000000000036d3100000001000013880102{TOPIC_ID.hex()}030000000000000001000000",

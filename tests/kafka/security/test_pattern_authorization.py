@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from corral.kafka.groups.ports import Caller
-from corral.kafka.protocol.messages.consumer_groups import (
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatRequestTopicPartitions,
-)
+from corral.kafka.protocol.messages.common import TopicIdPartitions
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from corral.kafka.security.acls import AclTable, Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.security.authorizer import Authorizer, AuthorizerSettings
 from tests.support.kafka.groups import Groups, Topics
@@ -37,7 +35,7 @@ class Member:
         assert not responses[0].error_code
         self.epoch = responses[0].member_epoch
         self.owned = [
-            ConsumerGroupHeartbeatRequestTopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
+            TopicIdPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
             for topic in responses[0].assignment.topic_partitions
         ]
         return {groups.topics.topic_name(topic.topic_id) for topic in self.owned}

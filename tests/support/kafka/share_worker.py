@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from corral.kafka.protocol.messages.share_groups import (
-    AcknowledgePartition,
-    AcknowledgeTopic,
     ShareAcknowledgement,
     ShareAcknowledgeRequest,
     ShareFetchPartition,
@@ -43,13 +41,13 @@ class Worker:
 
     async def acknowledge(self, epoch: int, first: int, last: int, types: list[int]) -> Any:
         batch = ShareAcknowledgement(first_offset=first, last_offset=last, acknowledge_types=types)
-        partition = AcknowledgePartition(partition_index=0, acknowledgement_batches=[batch])
+        partition = ShareFetchPartition(partition_index=0, acknowledgement_batches=[batch])
         request = ShareAcknowledgeRequest(
             group_id="g",
             member_id=self.member_id,
             share_session_epoch=epoch,
             is_renew_ack=4 in types,
-            topics=[AcknowledgeTopic(topic_id=self.topic_id, partitions=[partition])],
+            topics=[ShareFetchTopic(topic_id=self.topic_id, partitions=[partition])],
         )
         return await self.client.ask(request, 2)
 

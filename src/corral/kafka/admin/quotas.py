@@ -8,11 +8,11 @@ from corral.kafka.admin.results import outcome, scatter, to_controller
 from corral.kafka.protocol.messages.configs import (
     AlterClientQuotasOpData,
     AlterClientQuotasRequest,
-    AlterClientQuotasRequestEntityData,
     AlterClientQuotasRequestEntryData,
     AlterClientQuotasResponse,
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
+    QuotaEntityData,
 )
 
 if TYPE_CHECKING:
@@ -22,16 +22,12 @@ if TYPE_CHECKING:
     from corral.kafka.client.client import KafkaClient
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.errors import ClientError
-    from corral.kafka.protocol.messages.configs import (
-        AlterClientQuotasResponseEntityData,
-        DescribeClientQuotasEntityData,
-    )
 
 QuotaEntity = tuple[tuple[str, str | None], ...]
 """Pairs of a type and a name, sorted by type, such as ``(("client-id", None), ("user", "ann"))``. None: the default."""
 
 
-def _entity(parts: Iterable[DescribeClientQuotasEntityData | AlterClientQuotasResponseEntityData]) -> QuotaEntity:
+def _entity(parts: Iterable[QuotaEntityData]) -> QuotaEntity:
     return tuple(sorted(((part.entity_type, part.entity_name) for part in parts), key=lambda pair: pair[0]))
 
 
@@ -50,9 +46,7 @@ async def alter_quotas(
     async def send(connection: BrokerConnection, batch: list[QuotaEntity]) -> dict[QuotaEntity, ClientError | None]:
         entries = [
             AlterClientQuotasRequestEntryData(
-                entity=[
-                    AlterClientQuotasRequestEntityData(entity_type=kind, entity_name=name) for kind, name in entity
-                ],
+                entity=[QuotaEntityData(entity_type=kind, entity_name=name) for kind, name in entity],
                 ops=[
                     AlterClientQuotasOpData(key=key, value=value or 0.0, remove=value is None)
                     for key, value in changes[entity].items()

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.protocol.messages.security import (
-    CreatableRenewers,
     CreateDelegationTokenRequest,
     CreateDelegationTokenResponse,
     DescribeDelegationTokenRequest,
@@ -14,6 +13,7 @@ from corral.kafka.protocol.messages.security import (
     ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
+    TokenPrincipal,
 )
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ async def create_token(client: KafkaClient, owner: str | None, renewers: Sequenc
     """A token for the client's own principal, or another ``owner`` (KIP-373). -1 is the broker's longest lifetime."""
     request = CreateDelegationTokenRequest(
         renewers=[
-            CreatableRenewers(principal_type=kind, principal_name=name)
+            TokenPrincipal(principal_type=kind, principal_name=name)
             for kind, _, name in (renewer.partition(":") for renewer in renewers)
         ],
         max_lifetime_ms=lifetime_ms,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.common import DescribedTopicPartitions, TopicIdPartitions
 from corral.kafka.protocol.schema import Message, Struct, array, binary, int8, int32, int64, string, structure, uuid
 
 
@@ -119,17 +120,10 @@ class ConsumerGroupTargetAssignmentMemberKey(Message, key=7, versions="0"):
     member_id: str = string()
 
 
-class ConsumerGroupTargetAssignmentMemberValueTopicPartition(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32)
-
-
 class ConsumerGroupTargetAssignmentMemberValue(Message, key=7, versions="0", flexible="0+"):
     """The partitions that a member should get."""
 
-    topic_partitions: list[ConsumerGroupTargetAssignmentMemberValueTopicPartition] = array(
-        ConsumerGroupTargetAssignmentMemberValueTopicPartition
-    )
+    topic_partitions: list[TopicIdPartitions] = array(TopicIdPartitions)
 
 
 class ConsumerGroupCurrentMemberAssignmentKey(Message, key=8, versions="0"):
@@ -223,17 +217,10 @@ class ShareGroupTargetAssignmentMemberKey(Message, key=13, versions="0"):
     member_id: str = string()
 
 
-class ShareGroupTargetAssignmentMemberValueTopicPartition(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32)
-
-
 class ShareGroupTargetAssignmentMemberValue(Message, key=13, versions="0", flexible="0+"):
     """The partitions that a member should get."""
 
-    topic_partitions: list[ShareGroupTargetAssignmentMemberValueTopicPartition] = array(
-        ShareGroupTargetAssignmentMemberValueTopicPartition
-    )
+    topic_partitions: list[TopicIdPartitions] = array(TopicIdPartitions)
 
 
 class ShareGroupCurrentMemberAssignmentKey(Message, key=14, versions="0"):
@@ -243,32 +230,19 @@ class ShareGroupCurrentMemberAssignmentKey(Message, key=14, versions="0"):
     member_id: str = string()
 
 
-class ShareGroupCurrentMemberAssignmentValueTopicPartitions(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32)
-
-
 class ShareGroupCurrentMemberAssignmentValue(Message, key=14, versions="0", flexible="0+"):
     """The partitions that a member has."""
 
     member_epoch: int = int32()
     previous_member_epoch: int = int32()
     state: int = int8()
-    assigned_partitions: list[ShareGroupCurrentMemberAssignmentValueTopicPartitions] = array(
-        ShareGroupCurrentMemberAssignmentValueTopicPartitions
-    )
+    assigned_partitions: list[TopicIdPartitions] = array(TopicIdPartitions)
 
 
 class ShareGroupStatePartitionMetadataKey(Message, key=15, versions="0"):
     """Names the list of partitions that a share group reads."""
 
     group_id: str = string()
-
-
-class TopicPartitionsInfo(Struct):
-    topic_id: bytes = uuid()
-    topic_name: str = string()
-    partitions: list[int] = array(int32)
 
 
 class TopicInfo(Struct):
@@ -279,6 +253,6 @@ class TopicInfo(Struct):
 class ShareGroupStatePartitionMetadataValue(Message, key=15, versions="0", flexible="0+"):
     """Partitions whose state is initialized, is being initialized, or is being deleted."""
 
-    initializing_topics: list[TopicPartitionsInfo] = array(TopicPartitionsInfo)
-    initialized_topics: list[TopicPartitionsInfo] = array(TopicPartitionsInfo)
+    initializing_topics: list[DescribedTopicPartitions] = array(DescribedTopicPartitions)
+    initialized_topics: list[DescribedTopicPartitions] = array(DescribedTopicPartitions)
     deleting_topics: list[TopicInfo] = array(TopicInfo)

@@ -7,11 +7,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.consumer_groups import (
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatRequestTopicPartitions,
-    ConsumerGroupHeartbeatResponse,
-)
+from corral.kafka.protocol.messages.common import TopicIdPartitions
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from corral.kafka.protocol.messages.offsets import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -102,9 +99,7 @@ class Member(KafkaClient):
         await coordinator.ask(self._make_heartbeat(_LEAVES), ConsumerGroupHeartbeatResponse)
 
     def _make_heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest:
-        owned = ConsumerGroupHeartbeatRequestTopicPartitions(
-            topic_id=self.routes.topic_id, partitions=sorted(self._positions)
-        )
+        owned = TopicIdPartitions(topic_id=self.routes.topic_id, partitions=sorted(self._positions))
         return ConsumerGroupHeartbeatRequest(
             group_id=GROUP,
             member_id=self._member_id,

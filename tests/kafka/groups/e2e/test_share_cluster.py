@@ -13,8 +13,6 @@ from corral.kafka.protocol.messages.configs import (
 )
 from corral.kafka.protocol.messages.groups import DeleteGroupsRequest, FindCoordinatorRequest
 from corral.kafka.protocol.messages.share_groups import (
-    AcknowledgePartition,
-    AcknowledgeTopic,
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic,
@@ -110,12 +108,12 @@ class Worker:
         batches = [
             ShareAcknowledgement(first_offset=offset, last_offset=offset, acknowledge_types=[1]) for offset in offsets
         ]
-        partition = AcknowledgePartition(partition_index=self.partition, acknowledgement_batches=batches)
+        partition = ShareFetchPartition(partition_index=self.partition, acknowledgement_batches=batches)
         request = ShareAcknowledgeRequest(
             group_id="q",
             member_id=self.member_id,
             share_session_epoch=self.epoch,
-            topics=[AcknowledgeTopic(topic_id=self.topic_id, partitions=[partition])],
+            topics=[ShareFetchTopic(topic_id=self.topic_id, partitions=[partition])],
         )
         self.epoch += 1
         answer = await self.client.ask(request, 2)

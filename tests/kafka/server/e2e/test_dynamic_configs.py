@@ -61,7 +61,7 @@ async def alter(
 
 async def set_quota(client: KafkaConnection, kind: str, name: str | None, key: str, value: float | None) -> int:
     entry = configs.AlterClientQuotasRequestEntryData(
-        entity=[configs.AlterClientQuotasRequestEntityData(entity_type=kind, entity_name=name)],
+        entity=[configs.QuotaEntityData(entity_type=kind, entity_name=name)],
         ops=[configs.AlterClientQuotasOpData(key=key, value=value or 0, remove=value is None)],
     )
     return (await client.ask(configs.AlterClientQuotasRequest(entries=[entry]), 1)).entries[0].error_code

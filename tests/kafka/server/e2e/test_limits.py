@@ -183,7 +183,7 @@ def test_an_invalid_topic_name_reaches_neither_zookeeper_nor_the_disk(port: int,
 def test_any_user_client_id_or_group_can_have_configs(port: int, name: str) -> None:
     kinds = ("client-id", "user")
     entry = configs.AlterClientQuotasRequestEntryData(
-        entity=[configs.AlterClientQuotasRequestEntityData(entity_type=kind, entity_name=name) for kind in kinds],
+        entity=[configs.QuotaEntityData(entity_type=kind, entity_name=name) for kind in kinds],
         ops=[configs.AlterClientQuotasOpData(key="producer_byte_rate", value=1e6)],
     )
     assert not ask(port, configs.AlterClientQuotasRequest(entries=[entry]), 1).entries[0].error_code

@@ -2,8 +2,8 @@
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
+    DescribeTopicPartitionsCursor,
     DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsRequestCursor,
     DescribeTopicPartitionsTopicRequest,
 )
 from corral.kafka.security.acls import Entry, Operation, Pattern, Permission, ResourceType
@@ -17,7 +17,7 @@ async def page(client, names="", limit=2000, cursor=None):
     request = DescribeTopicPartitionsRequest(
         topics=[DescribeTopicPartitionsTopicRequest(name=name) for name in names],
         response_partition_limit=limit,
-        cursor=cursor and DescribeTopicPartitionsRequestCursor(topic_name=cursor[0], partition_index=cursor[1]),
+        cursor=cursor and DescribeTopicPartitionsCursor(topic_name=cursor[0], partition_index=cursor[1]),
     )
     response = await client.ask(request, 0)
     topics = [(t.name, t.error_code or [p.partition_index for p in t.partitions]) for t in response.topics]

@@ -8,7 +8,12 @@ from typing import Final
 
 from corral.kafka.groups.classic.subscriptions import CONSUMER_PROTOCOL
 from corral.kafka.groups.consumer.assignors import ASSIGNORS, NOTHING, Assignment, Subscriber, TopicIdPartition
-from corral.kafka.groups.consumer.member import ConsumerMember, as_topic_partitions, read_topic_partitions
+from corral.kafka.groups.consumer.member import (
+    ConsumerMember,
+    as_topic_partitions,
+    describe_assignment,
+    read_topic_partitions,
+)
 from corral.kafka.groups.group import GroupContext, deletion
 from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.ports import TopicFilter
@@ -23,18 +28,12 @@ from corral.kafka.groups.stored import (
     ConsumerGroupMetadataValue,
     ConsumerGroupTargetAssignmentMemberKey,
     ConsumerGroupTargetAssignmentMemberValue,
-    ConsumerGroupTargetAssignmentMemberValueTopicPartition,
     ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue,
 )
 from corral.kafka.groups.subscribed_topics import SubscribedTopics, Subscription
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.consumer_groups import (
-    ConsumerGroupDescribeAssignment,
-    ConsumerGroupDescribeMember,
-    ConsumerGroupDescribeTopicPartitions,
-    DescribedConsumerGroup,
-)
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupDescribeMember, DescribedConsumerGroup
 
 
 class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
@@ -77,19 +76,15 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
                     client_host="/" + member.client_host,
                     subscribed_topic_names=sorted(member.topics),
                     subscribed_topic_regex=member.pattern or None,
-                    assignment=self._describe_assignment(member.assigned),
-                    target_assignment=self._describe_assignment(self.target.get(member.member_id, NOTHING)),
+                    assignment=describe_assignment(member.assigned, self._context.topics),
+                    target_assignment=describe_assignment(
+                        self.target.get(member.member_id, NOTHING), self._context.topics
+                    ),
                     member_type=0 if member.classic else 1,
                 )
                 for member in self.members.values()
             ],
         )
-
-    def _describe_assignment(self, partitions: Iterable[TopicIdPartition]) -> ConsumerGroupDescribeAssignment:
-        described = as_topic_partitions(ConsumerGroupDescribeTopicPartitions, partitions)
-        for topic in described:
-            topic.topic_name = self._context.topics.topic_name(topic.topic_id) or ""
-        return ConsumerGroupDescribeAssignment(topic_partitions=[topic for topic in described if topic.topic_name])
 
     # Members
 
@@ -269,9 +264,7 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
     def _target_record(self, member_id: str) -> StoredRecord:
         key = ConsumerGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id)
         return key, ConsumerGroupTargetAssignmentMemberValue(
-            topic_partitions=as_topic_partitions(
-                ConsumerGroupTargetAssignmentMemberValueTopicPartition, self.target[member_id]
-            )
+            topic_partitions=as_topic_partitions(self.target[member_id])
         )
 
     def _member_keys(

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
 
 from corral.kafka.groups.consumer.assignors import Assignment, TopicIdPartition
-from corral.kafka.groups.ports import TopicFilter
+from corral.kafka.groups.ports import TopicFilter, Topics
 from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.stored import (
@@ -19,6 +18,7 @@ from corral.kafka.groups.stored import (
     ConsumerGroupMemberMetadataValue,
 )
 from corral.kafka.groups.subscribed_topics import Subscription
+from corral.kafka.protocol.messages.common import DescribedAssignment, DescribedTopicPartitions, TopicIdPartitions
 
 
 @dataclass(slots=True)
@@ -88,16 +88,6 @@ class ConsumerMember(ReconcilingMember[TopicIdPartition]):
         self.revoking = _restore(value.partitions_pending_revocation, value.member_epoch)
 
 
-class TopicPartitions(Protocol):
-    """What the messages and records have in common that name partitions of topics by id."""
-
-    topic_id: bytes
-    partitions: list[int]
-
-
-_T = TypeVar("_T", bound=TopicPartitions)
-
-
 def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
     """The numbers of the partitions of each topic, in order."""
     topics: dict[bytes, list[int]] = {}
@@ -106,12 +96,23 @@ def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
     return topics
 
 
-def as_topic_partitions(kind: Callable[..., _T], partitions: Iterable[TopicIdPartition]) -> list[_T]:
+def as_topic_partitions(partitions: Iterable[TopicIdPartition]) -> list[TopicIdPartitions]:
     """Partitions as structures of a message."""
-    return [kind(topic_id=topic_id, partitions=numbers) for topic_id, numbers in by_topic(partitions).items()]
+    return [TopicIdPartitions(topic_id=topic, partitions=numbers) for topic, numbers in by_topic(partitions).items()]
 
 
-def read_topic_partitions(topics: Iterable[TopicPartitions]) -> Assignment:
+def describe_assignment(partitions: Iterable[TopicIdPartition], topics: Topics) -> DescribedAssignment:
+    """Partitions with the names of their topics. Those of deleted topics are left out."""
+    return DescribedAssignment(
+        topic_partitions=[
+            DescribedTopicPartitions(topic_id=topic_id, topic_name=name, partitions=numbers)
+            for topic_id, numbers in by_topic(partitions).items()
+            if (name := topics.topic_name(topic_id))
+        ]
+    )
+
+
+def read_topic_partitions(topics: Iterable[TopicIdPartitions]) -> Assignment:
     """Partitions from structures of a message."""
     return frozenset((topic.topic_id, partition) for topic in topics for partition in topic.partitions)
 

@@ -14,12 +14,8 @@ from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.topic_patterns import InvalidPatternError
 from corral.kafka.protocol.errors import ErrorCode, RequestError
-from corral.kafka.protocol.messages.consumer_groups import (
-    ConsumerGroupHeartbeatAssignment,
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
-    ConsumerGroupHeartbeatResponseTopicPartitions,
-)
+from corral.kafka.protocol.messages.common import HeartbeatAssignment
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 
 _MEMBER_CHOOSES_ID = 1
 """From this version on, a client makes its own member id."""
@@ -93,9 +89,7 @@ def heartbeat(
         and (message.subscribed_topic_names is not None or message.subscribed_topic_regex is not None)
     )
     if message.member_epoch == JOIN or is_full or member.assigned.keys() != had:
-        response.assignment = ConsumerGroupHeartbeatAssignment(
-            topic_partitions=as_topic_partitions(ConsumerGroupHeartbeatResponseTopicPartitions, member.assigned)
-        )
+        response.assignment = HeartbeatAssignment(topic_partitions=as_topic_partitions(member.assigned))
 
     member_id = member.member_id
 

@@ -15,15 +15,14 @@ from corral.kafka.groups.offsets.records import encode_offsets
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.registry import GroupRegistry
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.messages.offsets import (
     OffsetCommitRequest,
     OffsetCommitRequestTopic,
     OffsetCommitResponse,
-    OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
     OffsetDeleteRequest,
     OffsetDeleteResponse,
-    OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -39,7 +38,6 @@ from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
-    TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
 from corral.kafka.protocol.partitions import PartitionKey
@@ -194,7 +192,7 @@ class OffsetRequests:
                             name=topic.name,
                             topic_id=topic.topic_id,
                             partitions=[
-                                TxnOffsetCommitResponsePartition(partition_index=partition, error_code=code or error)
+                                PartitionError(partition_index=partition, error_code=code or error)
                                 for partition, code in topic_codes
                             ],
                         )
@@ -331,9 +329,7 @@ class OffsetRequests:
             response.topics.append(
                 OffsetDeleteResponseTopic(
                     name=topic.name,
-                    partitions=[
-                        OffsetDeleteResponsePartition(partition_index=one, error_code=code) for one in partitions
-                    ],
+                    partitions=[PartitionError(partition_index=one, error_code=code) for one in partitions],
                 )
             )
             if not code:
@@ -369,9 +365,9 @@ _GROUP_ERROR_VERSION: Final = 2
 
 
 @lru_cache(maxsize=2048)
-def _commit_result(partition: int, error: ErrorCode) -> OffsetCommitResponsePartition:
+def _commit_result(partition: int, error: ErrorCode) -> PartitionError:
     """Responses share these, so nobody may change one."""
-    return OffsetCommitResponsePartition(partition_index=partition, error_code=error)
+    return PartitionError(partition_index=partition, error_code=error)
 
 
 def _no_offset(partition: int, error: int = ErrorCode.NONE) -> OffsetFetchResponsePartitions:

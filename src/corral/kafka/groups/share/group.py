@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from corral.kafka.groups.consumer.assignors import NOTHING, Assignment, Subscriber, assign_shared
-from corral.kafka.groups.consumer.member import as_topic_partitions, read_topic_partitions
+from corral.kafka.groups.consumer.member import as_topic_partitions, describe_assignment, read_topic_partitions
 from corral.kafka.groups.group import GroupContext, IncrementalGroup, deletion, unattended
 from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.ports import Caller
@@ -19,7 +19,6 @@ from corral.kafka.groups.share.state import ShareKey
 from corral.kafka.groups.stored import (
     ShareGroupCurrentMemberAssignmentKey,
     ShareGroupCurrentMemberAssignmentValue,
-    ShareGroupCurrentMemberAssignmentValueTopicPartitions,
     ShareGroupMemberMetadataKey,
     ShareGroupMemberMetadataValue,
     ShareGroupMetadataKey,
@@ -28,22 +27,20 @@ from corral.kafka.groups.stored import (
     ShareGroupStatePartitionMetadataValue,
     ShareGroupTargetAssignmentMemberKey,
     ShareGroupTargetAssignmentMemberValue,
-    ShareGroupTargetAssignmentMemberValueTopicPartition,
     ShareGroupTargetAssignmentMetadataKey,
     ShareGroupTargetAssignmentMetadataValue,
-    TopicPartitionsInfo,
 )
 from corral.kafka.groups.subscribed_topics import SubscribedTopics, Subscription
 from corral.kafka.protocol.errors import ErrorCode, RequestError
+from corral.kafka.protocol.messages.common import (
+    DescribedTopicPartitions,
+    HeartbeatAssignment,
+)
 from corral.kafka.protocol.messages.share_groups import (
     DescribedShareGroup,
-    ShareGroupDescribeAssignment,
     ShareGroupDescribeMember,
-    ShareGroupDescribeTopicPartitions,
-    ShareGroupHeartbeatAssignment,
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
-    ShareGroupHeartbeatTopicPartitions,
 )
 
 ASSIGNOR = "simple"
@@ -134,17 +131,11 @@ class ShareGroup(IncrementalGroup):
                     client_id=member.client_id,
                     client_host="/" + member.client_host,
                     subscribed_topic_names=sorted(member.topics),
-                    assignment=self._describe_assignment(member.assigned),
+                    assignment=describe_assignment(member.assigned, self._context.topics),
                 )
                 for member in self.members.values()
             ],
         )
-
-    def _describe_assignment(self, partitions: Assignment) -> ShareGroupDescribeAssignment:
-        described = as_topic_partitions(ShareGroupDescribeTopicPartitions, partitions)
-        for topic in described:
-            topic.topic_name = self._context.topics.topic_name(topic.topic_id) or ""
-        return ShareGroupDescribeAssignment(topic_partitions=[topic for topic in described if topic.topic_name])
 
     # Heartbeats
 
@@ -186,9 +177,7 @@ class ShareGroup(IncrementalGroup):
             heartbeat_interval_ms=self._context.settings.number(self.group_id, "share.heartbeat.interval.ms"),
         )
         if message.member_epoch == JOIN or message.subscribed_topic_names is not None or target != had:
-            response.assignment = ShareGroupHeartbeatAssignment(
-                topic_partitions=as_topic_partitions(ShareGroupHeartbeatTopicPartitions, target)
-            )
+            response.assignment = HeartbeatAssignment(topic_partitions=as_topic_partitions(target))
 
         member_id = member.member_id
 
@@ -337,7 +326,7 @@ class ShareGroup(IncrementalGroup):
     def _read_topics_record(self) -> StoredRecord:
         value = ShareGroupStatePartitionMetadataValue(
             initialized_topics=[
-                TopicPartitionsInfo(topic_id=topic_id, topic_name=name, partitions=list(range(count)))
+                DescribedTopicPartitions(topic_id=topic_id, topic_name=name, partitions=list(range(count)))
                 for topic_id, (name, count) in self.read_topics.items()
             ]
         )
@@ -364,7 +353,7 @@ class ShareGroup(IncrementalGroup):
         )
 
     def _target_record(self, member_id: str) -> StoredRecord:
-        topics = as_topic_partitions(ShareGroupTargetAssignmentMemberValueTopicPartition, self.target[member_id])
+        topics = as_topic_partitions(self.target[member_id])
         key = ShareGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id)
         return key, ShareGroupTargetAssignmentMemberValue(topic_partitions=topics)
 
@@ -373,9 +362,7 @@ class ShareGroup(IncrementalGroup):
         return key, ShareGroupCurrentMemberAssignmentValue(
             member_epoch=member.epoch,
             previous_member_epoch=member.previous_epoch,
-            assigned_partitions=as_topic_partitions(
-                ShareGroupCurrentMemberAssignmentValueTopicPartitions, member.assigned
-            ),
+            assigned_partitions=as_topic_partitions(member.assigned),
         )
 
     def _member_keys(

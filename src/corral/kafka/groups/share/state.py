@@ -15,7 +15,6 @@ from corral.kafka.groups.ports import Topics
 from corral.kafka.groups.share.offset_ranges import OffsetRanges
 from corral.kafka.groups.share.partition import RecordState, StateBatch
 from corral.kafka.groups.share.stored import ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue
-from corral.kafka.groups.share.stored import StateBatch as StoredBatch
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.share_state import StateBatch as SentBatch
 from corral.kafka.records.batch import BatchHeader, Record
@@ -224,7 +223,7 @@ class ShareStates:
             snapshot_epoch=state.snapshot_epoch,
             leader_epoch=state.leader_epoch,
             start_offset=start_offset,
-            state_batches=_stored(changes),
+            state_batches=encode_batches(changes),
         )
         self._append(key, ShareUpdateKey.API_KEY, b"\0\0" + value.encode(0), state, done)
         self._delete_old(self.partition_of(key))
@@ -252,7 +251,7 @@ class ShareStates:
             start_offset=state.start_offset,
             create_timestamp=now_ms,
             write_timestamp=now_ms,
-            state_batches=_stored(state.batches),
+            state_batches=encode_batches(state.batches),
         )
         self._append(key, ShareSnapshotKey.API_KEY, b"\0\0" + value.encode(0), state, done)
 
@@ -287,7 +286,7 @@ def _ignore(error: ErrorCode) -> None:
     """The next write of this state is a snapshot if this one has failed."""
 
 
-def read_batches(batches: Iterable[StoredBatch | SentBatch]) -> list[StateBatch]:
+def read_batches(batches: Iterable[SentBatch]) -> list[StateBatch]:
     """States of records as they are stored, or as brokers tell them each other."""
     return [
         StateBatch(batch.first_offset, batch.last_offset, RecordState(batch.delivery_state), batch.delivery_count)
@@ -295,9 +294,10 @@ def read_batches(batches: Iterable[StoredBatch | SentBatch]) -> list[StateBatch]
     ]
 
 
-def _stored(batches: Sequence[StateBatch]) -> list[StoredBatch]:
+def encode_batches(batches: Sequence[StateBatch]) -> list[SentBatch]:
+    """The reverse of :func:`read_batches`."""
     return [
-        StoredBatch(
+        SentBatch(
             first_offset=batch.first,
             last_offset=batch.last,
             delivery_state=batch.state,

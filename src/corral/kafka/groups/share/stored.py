@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import Message, Struct, array, int8, int16, int32, int64, string, uuid
+from corral.kafka.protocol.messages.share_state import StateBatch
+from corral.kafka.protocol.schema import Message, array, int32, int64, string, uuid
 
 
 class ShareSnapshotKey(Message, key=0, versions="0"):
@@ -11,13 +12,6 @@ class ShareSnapshotKey(Message, key=0, versions="0"):
     group_id: str = string()
     topic_id: bytes = uuid()
     partition: int = int32()
-
-
-class StateBatch(Struct):
-    first_offset: int = int64()
-    last_offset: int = int64()
-    delivery_state: int = int8()
-    delivery_count: int = int16()
 
 
 class ShareSnapshotValue(Message, key=0, versions="0", flexible="0+"):

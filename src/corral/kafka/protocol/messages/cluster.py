@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.schema import (
     Message,
     Struct,
@@ -144,7 +145,7 @@ class DescribeTopicPartitionsTopicRequest(Struct):
     name: str = string()
 
 
-class DescribeTopicPartitionsRequestCursor(Struct):
+class DescribeTopicPartitionsCursor(Struct):
     topic_name: str = string()
     partition_index: int = int32()
 
@@ -154,9 +155,7 @@ class DescribeTopicPartitionsRequest(Message, key=75, versions="0", flexible="0+
 
     topics: list[DescribeTopicPartitionsTopicRequest] = array(DescribeTopicPartitionsTopicRequest)
     response_partition_limit: int = int32(default=2000)
-    cursor: DescribeTopicPartitionsRequestCursor | None = structure(
-        DescribeTopicPartitionsRequestCursor, nullable="0+", default=None
-    )
+    cursor: DescribeTopicPartitionsCursor | None = structure(DescribeTopicPartitionsCursor, nullable="0+", default=None)
 
 
 class DescribeTopicPartitionsResponsePartition(Struct):
@@ -180,18 +179,13 @@ class DescribeTopicPartitionsResponseTopic(Struct):
     topic_authorized_operations: int = int32(default=-(2**31))
 
 
-class DescribeTopicPartitionsResponseCursor(Struct):
-    topic_name: str = string()
-    partition_index: int = int32()
-
-
 class DescribeTopicPartitionsResponse(Message, key=75, versions="0", flexible="0+"):
     """One page of partitions, and where the next page begins."""
 
     throttle_time_ms: int = int32(ignorable=True)
     topics: list[DescribeTopicPartitionsResponseTopic] = array(DescribeTopicPartitionsResponseTopic)
-    next_cursor: DescribeTopicPartitionsResponseCursor | None = structure(
-        DescribeTopicPartitionsResponseCursor, nullable="0+", default=None
+    next_cursor: DescribeTopicPartitionsCursor | None = structure(
+        DescribeTopicPartitionsCursor, nullable="0+", default=None
     )
 
 
@@ -281,14 +275,9 @@ class AlterReplicaLogDirsRequest(Message, key=34, versions="0-2", flexible="2+")
     dirs: list[AlterReplicaLogDir] = array(AlterReplicaLogDir)
 
 
-class AlterReplicaLogDirPartitionResult(Struct):
-    partition_index: int = int32()
-    error_code: int = int16()
-
-
 class AlterReplicaLogDirTopicResult(Struct):
     topic_name: str = string()
-    partitions: list[AlterReplicaLogDirPartitionResult] = array(AlterReplicaLogDirPartitionResult)
+    partitions: list[PartitionError] = array(PartitionError)
 
 
 class AlterReplicaLogDirsResponse(Message, key=34, versions="0-2", flexible="2+"):

@@ -103,18 +103,11 @@ class IncrementalAlterConfigsRequest(Message, key=44, versions="0-1", flexible="
     validate_only: bool = boolean()
 
 
-class IncrementalAlterConfigsResourceResponse(Struct):
-    error_code: int = int16()
-    error_message: str | None = string(nullable="0+")
-    resource_type: int = int8()
-    resource_name: str = string()
-
-
 class IncrementalAlterConfigsResponse(Message, key=44, versions="0-1", flexible="1+"):
     """The result for each resource."""
 
     throttle_time_ms: int = int32()
-    responses: list[IncrementalAlterConfigsResourceResponse] = array(IncrementalAlterConfigsResourceResponse)
+    responses: list[AlterConfigsResourceResponse] = array(AlterConfigsResourceResponse)
 
 
 class ListConfigResourcesRequest(Message, key=74, versions="0-1", flexible="0+"):
@@ -149,7 +142,7 @@ class DescribeClientQuotasRequest(Message, key=48, versions="0-1", flexible="1+"
     strict: bool = boolean()
 
 
-class DescribeClientQuotasEntityData(Struct):
+class QuotaEntityData(Struct):
     entity_type: str = string()
     entity_name: str | None = string(nullable="0+")
 
@@ -160,7 +153,7 @@ class DescribeClientQuotasValueData(Struct):
 
 
 class DescribeClientQuotasEntryData(Struct):
-    entity: list[DescribeClientQuotasEntityData] = array(DescribeClientQuotasEntityData)
+    entity: list[QuotaEntityData] = array(QuotaEntityData)
     values: list[DescribeClientQuotasValueData] = array(DescribeClientQuotasValueData)
 
 
@@ -173,11 +166,6 @@ class DescribeClientQuotasResponse(Message, key=48, versions="0-1", flexible="1+
     entries: list[DescribeClientQuotasEntryData] | None = array(DescribeClientQuotasEntryData, nullable="0+")
 
 
-class AlterClientQuotasRequestEntityData(Struct):
-    entity_type: str = string()
-    entity_name: str | None = string(nullable="0+")
-
-
 class AlterClientQuotasOpData(Struct):
     key: str = string()
     value: float = float64()
@@ -185,7 +173,7 @@ class AlterClientQuotasOpData(Struct):
 
 
 class AlterClientQuotasRequestEntryData(Struct):
-    entity: list[AlterClientQuotasRequestEntityData] = array(AlterClientQuotasRequestEntityData)
+    entity: list[QuotaEntityData] = array(QuotaEntityData)
     ops: list[AlterClientQuotasOpData] = array(AlterClientQuotasOpData)
 
 
@@ -196,15 +184,10 @@ class AlterClientQuotasRequest(Message, key=49, versions="0-1", flexible="1+"):
     validate_only: bool = boolean()
 
 
-class AlterClientQuotasResponseEntityData(Struct):
-    entity_type: str = string()
-    entity_name: str | None = string(nullable="0+")
-
-
 class AlterClientQuotasResponseEntryData(Struct):
     error_code: int = int16()
     error_message: str | None = string(nullable="0+")
-    entity: list[AlterClientQuotasResponseEntityData] = array(AlterClientQuotasResponseEntityData)
+    entity: list[QuotaEntityData] = array(QuotaEntityData)
 
 
 class AlterClientQuotasResponse(Message, key=49, versions="0-1", flexible="1+"):

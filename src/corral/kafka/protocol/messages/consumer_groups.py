@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from corral.kafka.protocol.schema import Message, Struct, array, boolean, int8, int16, int32, string, structure, uuid
-
-
-class ConsumerGroupHeartbeatRequestTopicPartitions(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32)
+from corral.kafka.protocol.messages.common import (
+    DescribedAssignment,
+    HeartbeatAssignment,
+    TopicIdPartitions,
+)
+from corral.kafka.protocol.schema import Message, Struct, array, boolean, int8, int16, int32, string, structure
 
 
 class ConsumerGroupHeartbeatRequest(Message, key=68, versions="0-1", flexible="0+"):
@@ -22,20 +22,7 @@ class ConsumerGroupHeartbeatRequest(Message, key=68, versions="0-1", flexible="0
     subscribed_topic_names: list[str] | None = array(string, nullable="0+", default=None)
     subscribed_topic_regex: str | None = string("1+", nullable="0+", default=None)
     server_assignor: str | None = string(nullable="0+", default=None)
-    topic_partitions: list[ConsumerGroupHeartbeatRequestTopicPartitions] | None = array(
-        ConsumerGroupHeartbeatRequestTopicPartitions, nullable="0+", default=None
-    )
-
-
-class ConsumerGroupHeartbeatResponseTopicPartitions(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32)
-
-
-class ConsumerGroupHeartbeatAssignment(Struct):
-    topic_partitions: list[ConsumerGroupHeartbeatResponseTopicPartitions] = array(
-        ConsumerGroupHeartbeatResponseTopicPartitions
-    )
+    topic_partitions: list[TopicIdPartitions] | None = array(TopicIdPartitions, nullable="0+", default=None)
 
 
 class ConsumerGroupHeartbeatResponse(Message, key=68, versions="0-1", flexible="0+"):
@@ -47,9 +34,7 @@ class ConsumerGroupHeartbeatResponse(Message, key=68, versions="0-1", flexible="
     member_id: str | None = string(nullable="0+", default=None)
     member_epoch: int = int32()
     heartbeat_interval_ms: int = int32()
-    assignment: ConsumerGroupHeartbeatAssignment | None = structure(
-        ConsumerGroupHeartbeatAssignment, nullable="0+", default=None
-    )
+    assignment: HeartbeatAssignment | None = structure(HeartbeatAssignment, nullable="0+", default=None)
 
 
 class ConsumerGroupDescribeRequest(Message, key=69, versions="0-1", flexible="0+"):
@@ -57,16 +42,6 @@ class ConsumerGroupDescribeRequest(Message, key=69, versions="0-1", flexible="0+
 
     group_ids: list[str] = array(string)
     include_authorized_operations: bool = boolean()
-
-
-class ConsumerGroupDescribeTopicPartitions(Struct):
-    topic_id: bytes = uuid()
-    topic_name: str = string()
-    partitions: list[int] = array(int32)
-
-
-class ConsumerGroupDescribeAssignment(Struct):
-    topic_partitions: list[ConsumerGroupDescribeTopicPartitions] = array(ConsumerGroupDescribeTopicPartitions)
 
 
 class ConsumerGroupDescribeMember(Struct):
@@ -78,8 +53,8 @@ class ConsumerGroupDescribeMember(Struct):
     client_host: str = string()
     subscribed_topic_names: list[str] = array(string)
     subscribed_topic_regex: str | None = string(nullable="0+", default=None)
-    assignment: ConsumerGroupDescribeAssignment = structure(ConsumerGroupDescribeAssignment)
-    target_assignment: ConsumerGroupDescribeAssignment = structure(ConsumerGroupDescribeAssignment)
+    assignment: DescribedAssignment = structure(DescribedAssignment)
+    target_assignment: DescribedAssignment = structure(DescribedAssignment)
     member_type: int = int8("1+", default=-1, ignorable=True)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.schema import Message, Struct, array, boolean, int16, int32, int64, string, uuid
 
 
@@ -30,15 +31,10 @@ class OffsetCommitRequest(Message, key=8, versions="0-10", flexible="8+"):
     topics: list[OffsetCommitRequestTopic] = array(OffsetCommitRequestTopic)
 
 
-class OffsetCommitResponsePartition(Struct):
-    partition_index: int = int32()
-    error_code: int = int16()
-
-
 class OffsetCommitResponseTopic(Struct):
     name: str = string("0-9", ignorable=True)
     topic_id: bytes = uuid("10+", ignorable=True)
-    partitions: list[OffsetCommitResponsePartition] = array(OffsetCommitResponsePartition)
+    partitions: list[PartitionError] = array(PartitionError)
 
 
 class OffsetCommitResponse(Message, key=8, versions="0-10", flexible="8+"):
@@ -133,14 +129,9 @@ class OffsetDeleteRequest(Message, key=47, versions="0"):
     topics: list[OffsetDeleteRequestTopic] = array(OffsetDeleteRequestTopic)
 
 
-class OffsetDeleteResponsePartition(Struct):
-    partition_index: int = int32()
-    error_code: int = int16()
-
-
 class OffsetDeleteResponseTopic(Struct):
     name: str = string()
-    partitions: list[OffsetDeleteResponsePartition] = array(OffsetDeleteResponsePartition)
+    partitions: list[PartitionError] = array(PartitionError)
 
 
 class OffsetDeleteResponse(Message, key=47, versions="0"):

@@ -205,7 +205,7 @@ class AlterUserScramCredentialsResponse(Message, key=51, versions="0", flexible=
     results: list[AlterUserScramCredentialsResult] = array(AlterUserScramCredentialsResult)
 
 
-class CreatableRenewers(Struct):
+class TokenPrincipal(Struct):
     principal_type: str = string()
     principal_name: str = string()
 
@@ -215,7 +215,7 @@ class CreateDelegationTokenRequest(Message, key=38, versions="0-3", flexible="2+
 
     owner_principal_type: str | None = string("3+", nullable="0+")
     owner_principal_name: str | None = string("3+", nullable="0+")
-    renewers: list[CreatableRenewers] = array(CreatableRenewers)
+    renewers: list[TokenPrincipal] = array(TokenPrincipal)
     max_lifetime_ms: int = int64()
 
 
@@ -265,20 +265,10 @@ class ExpireDelegationTokenResponse(Message, key=40, versions="0-2", flexible="2
     throttle_time_ms: int = int32()
 
 
-class DescribeDelegationTokenOwner(Struct):
-    principal_type: str = string()
-    principal_name: str = string()
-
-
 class DescribeDelegationTokenRequest(Message, key=41, versions="0-3", flexible="2+"):
     """Asks for tokens."""
 
-    owners: list[DescribeDelegationTokenOwner] | None = array(DescribeDelegationTokenOwner, nullable="0+")
-
-
-class DescribedDelegationTokenRenewer(Struct):
-    principal_type: str = string()
-    principal_name: str = string()
+    owners: list[TokenPrincipal] | None = array(TokenPrincipal, nullable="0+")
 
 
 class DescribedDelegationToken(Struct):
@@ -291,7 +281,7 @@ class DescribedDelegationToken(Struct):
     max_timestamp: int = int64()
     token_id: str = string()
     hmac: bytes = binary()
-    renewers: list[DescribedDelegationTokenRenewer] = array(DescribedDelegationTokenRenewer)
+    renewers: list[TokenPrincipal] = array(TokenPrincipal)
 
 
 class DescribeDelegationTokenResponse(Message, key=41, versions="0-3", flexible="2+"):

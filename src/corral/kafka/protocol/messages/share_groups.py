@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.common import (
+    DescribedAssignment,
+    HeartbeatAssignment,
+    TopicIdPartitions,
+)
 from corral.kafka.protocol.schema import (
     Message,
     Struct,
@@ -28,15 +33,6 @@ class ShareGroupHeartbeatRequest(Message, key=76, versions="1", flexible="0+"):
     subscribed_topic_names: list[str] | None = array(string, nullable="0+", default=None)
 
 
-class ShareGroupHeartbeatTopicPartitions(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32)
-
-
-class ShareGroupHeartbeatAssignment(Struct):
-    topic_partitions: list[ShareGroupHeartbeatTopicPartitions] = array(ShareGroupHeartbeatTopicPartitions)
-
-
 class ShareGroupHeartbeatResponse(Message, key=76, versions="1", flexible="0+"):
     """The epoch of the member and, if it changed, its assignment."""
 
@@ -46,9 +42,7 @@ class ShareGroupHeartbeatResponse(Message, key=76, versions="1", flexible="0+"):
     member_id: str | None = string(nullable="0+", default=None)
     member_epoch: int = int32()
     heartbeat_interval_ms: int = int32()
-    assignment: ShareGroupHeartbeatAssignment | None = structure(
-        ShareGroupHeartbeatAssignment, nullable="0+", default=None
-    )
+    assignment: HeartbeatAssignment | None = structure(HeartbeatAssignment, nullable="0+", default=None)
 
 
 class ShareGroupDescribeRequest(Message, key=77, versions="1", flexible="0+"):
@@ -58,16 +52,6 @@ class ShareGroupDescribeRequest(Message, key=77, versions="1", flexible="0+"):
     include_authorized_operations: bool = boolean()
 
 
-class ShareGroupDescribeTopicPartitions(Struct):
-    topic_id: bytes = uuid()
-    topic_name: str = string()
-    partitions: list[int] = array(int32)
-
-
-class ShareGroupDescribeAssignment(Struct):
-    topic_partitions: list[ShareGroupDescribeTopicPartitions] = array(ShareGroupDescribeTopicPartitions)
-
-
 class ShareGroupDescribeMember(Struct):
     member_id: str = string()
     rack_id: str | None = string(nullable="0+", default=None)
@@ -75,7 +59,7 @@ class ShareGroupDescribeMember(Struct):
     client_id: str = string()
     client_host: str = string()
     subscribed_topic_names: list[str] = array(string)
-    assignment: ShareGroupDescribeAssignment = structure(ShareGroupDescribeAssignment)
+    assignment: DescribedAssignment = structure(DescribedAssignment)
 
 
 class DescribedShareGroup(Struct):
@@ -97,7 +81,7 @@ class ShareGroupDescribeResponse(Message, key=77, versions="1", flexible="0+"):
     groups: list[DescribedShareGroup] = array(DescribedShareGroup)
 
 
-class ShareFetchAcknowledgement(Struct):
+class ShareAcknowledgement(Struct):
     first_offset: int = int64()
     last_offset: int = int64()
     acknowledge_types: list[int] = array(int8)
@@ -105,17 +89,12 @@ class ShareFetchAcknowledgement(Struct):
 
 class ShareFetchPartition(Struct):
     partition_index: int = int32()
-    acknowledgement_batches: list[ShareFetchAcknowledgement] = array(ShareFetchAcknowledgement)
+    acknowledgement_batches: list[ShareAcknowledgement] = array(ShareAcknowledgement)
 
 
 class ShareFetchTopic(Struct):
     topic_id: bytes = uuid()
     partitions: list[ShareFetchPartition] = array(ShareFetchPartition)
-
-
-class ShareFetchForgottenTopic(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32)
 
 
 class ShareFetchRequest(Message, key=78, versions="1-2", flexible="0+"):
@@ -132,10 +111,10 @@ class ShareFetchRequest(Message, key=78, versions="1-2", flexible="0+"):
     share_acquire_mode: int = int8("2+", ignorable=True)
     is_renew_ack: bool = boolean("2+")
     topics: list[ShareFetchTopic] = array(ShareFetchTopic)
-    forgotten_topics_data: list[ShareFetchForgottenTopic] = array(ShareFetchForgottenTopic)
+    forgotten_topics_data: list[TopicIdPartitions] = array(TopicIdPartitions)
 
 
-class ShareFetchLeaderIdAndEpoch(Struct):
+class ShareLeaderIdAndEpoch(Struct):
     leader_id: int = int32()
     leader_epoch: int = int32()
 
@@ -152,7 +131,7 @@ class ShareFetchPartitionData(Struct):
     error_message: str | None = string(nullable="0+", default=None)
     acknowledge_error_code: int = int16()
     acknowledge_error_message: str | None = string(nullable="0+", default=None)
-    current_leader: ShareFetchLeaderIdAndEpoch = structure(ShareFetchLeaderIdAndEpoch)
+    current_leader: ShareLeaderIdAndEpoch = structure(ShareLeaderIdAndEpoch)
     records: bytes | memoryview | None = records(nullable="0+")
     acquired_records: list[AcquiredRecords] = array(AcquiredRecords)
 
@@ -162,7 +141,7 @@ class ShareFetchableTopicResponse(Struct):
     partitions: list[ShareFetchPartitionData] = array(ShareFetchPartitionData)
 
 
-class ShareFetchNodeEndpoint(Struct):
+class ShareNodeEndpoint(Struct):
     node_id: int = int32()
     host: str = string()
     port: int = int32()
@@ -177,23 +156,7 @@ class ShareFetchResponse(Message, key=78, versions="1-2", flexible="0+"):
     error_message: str | None = string(nullable="0+", default=None)
     acquisition_lock_timeout_ms: int = int32()
     responses: list[ShareFetchableTopicResponse] = array(ShareFetchableTopicResponse)
-    node_endpoints: list[ShareFetchNodeEndpoint] = array(ShareFetchNodeEndpoint)
-
-
-class ShareAcknowledgement(Struct):
-    first_offset: int = int64()
-    last_offset: int = int64()
-    acknowledge_types: list[int] = array(int8)
-
-
-class AcknowledgePartition(Struct):
-    partition_index: int = int32()
-    acknowledgement_batches: list[ShareAcknowledgement] = array(ShareAcknowledgement)
-
-
-class AcknowledgeTopic(Struct):
-    topic_id: bytes = uuid()
-    partitions: list[AcknowledgePartition] = array(AcknowledgePartition)
+    node_endpoints: list[ShareNodeEndpoint] = array(ShareNodeEndpoint)
 
 
 class ShareAcknowledgeRequest(Message, key=79, versions="1-2", flexible="0+"):
@@ -203,31 +166,19 @@ class ShareAcknowledgeRequest(Message, key=79, versions="1-2", flexible="0+"):
     member_id: str | None = string(nullable="0+")
     share_session_epoch: int = int32()
     is_renew_ack: bool = boolean("2+")
-    topics: list[AcknowledgeTopic] = array(AcknowledgeTopic)
-
-
-class ShareAcknowledgeLeaderIdAndEpoch(Struct):
-    leader_id: int = int32()
-    leader_epoch: int = int32()
+    topics: list[ShareFetchTopic] = array(ShareFetchTopic)
 
 
 class ShareAcknowledgePartitionData(Struct):
     partition_index: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
-    current_leader: ShareAcknowledgeLeaderIdAndEpoch = structure(ShareAcknowledgeLeaderIdAndEpoch)
+    current_leader: ShareLeaderIdAndEpoch = structure(ShareLeaderIdAndEpoch)
 
 
 class ShareAcknowledgeTopicResponse(Struct):
     topic_id: bytes = uuid()
     partitions: list[ShareAcknowledgePartitionData] = array(ShareAcknowledgePartitionData)
-
-
-class ShareAcknowledgeNodeEndpoint(Struct):
-    node_id: int = int32()
-    host: str = string()
-    port: int = int32()
-    rack: str | None = string(nullable="0+", default=None)
 
 
 class ShareAcknowledgeResponse(Message, key=79, versions="1-2", flexible="0+"):
@@ -238,7 +189,7 @@ class ShareAcknowledgeResponse(Message, key=79, versions="1-2", flexible="0+"):
     error_message: str | None = string(nullable="0+", default=None)
     acquisition_lock_timeout_ms: int = int32("2+", ignorable=True)
     responses: list[ShareAcknowledgeTopicResponse] = array(ShareAcknowledgeTopicResponse)
-    node_endpoints: list[ShareAcknowledgeNodeEndpoint] = array(ShareAcknowledgeNodeEndpoint)
+    node_endpoints: list[ShareNodeEndpoint] = array(ShareNodeEndpoint)
 
 
 class DescribeShareGroupOffsetsRequestTopic(Struct):

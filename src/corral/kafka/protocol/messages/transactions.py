@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.schema import Message, Struct, array, boolean, int8, int16, int32, int64, string, uuid
 
 
@@ -124,14 +125,9 @@ class WriteTxnMarkersRequest(Message, key=27, versions="0-2", flexible="1+"):
     markers: list[WritableTxnMarker] = array(WritableTxnMarker)
 
 
-class WritableTxnMarkerPartitionResult(Struct):
-    partition_index: int = int32()
-    error_code: int = int16()
-
-
 class WritableTxnMarkerTopicResult(Struct):
     name: str = string()
-    partitions: list[WritableTxnMarkerPartitionResult] = array(WritableTxnMarkerPartitionResult)
+    partitions: list[PartitionError] = array(PartitionError)
 
 
 class WritableTxnMarkerResult(Struct):
@@ -171,15 +167,10 @@ class TxnOffsetCommitRequest(Message, key=28, versions="0-6", flexible="3+"):
     topics: list[TxnOffsetCommitRequestTopic] = array(TxnOffsetCommitRequestTopic)
 
 
-class TxnOffsetCommitResponsePartition(Struct):
-    partition_index: int = int32()
-    error_code: int = int16()
-
-
 class TxnOffsetCommitResponseTopic(Struct):
     name: str = string("0-5", ignorable=True)
     topic_id: bytes = uuid("6+", ignorable=True)
-    partitions: list[TxnOffsetCommitResponsePartition] = array(TxnOffsetCommitResponsePartition)
+    partitions: list[PartitionError] = array(PartitionError)
 
 
 class TxnOffsetCommitResponse(Message, key=28, versions="0-6", flexible="3+"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates, read_batches
+from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates, encode_batches, read_batches
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
@@ -90,15 +90,7 @@ class ShareStateStore:
             state_epoch=epochs[0],
             leader_epoch=epochs[1],
             start_offset=start_offset,
-            state_batches=[
-                share_state.StateBatch(
-                    first_offset=batch.first,
-                    last_offset=batch.last,
-                    delivery_state=batch.state,
-                    delivery_count=batch.deliveries,
-                )
-                for batch in changes
-            ],
+            state_batches=encode_batches(changes),
         )
         topic = share_state.WriteTopic(topic_id=key.topic_id, partitions=[partition])
         request = share_state.WriteShareGroupStateRequest(group_id=key.group_id, topics=[topic])

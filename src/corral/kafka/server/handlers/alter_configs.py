@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError, RequestTooLargeError
 from corral.kafka.log.config import TOPIC_KEYS, ConfigType, text_of
@@ -19,7 +19,6 @@ from corral.kafka.protocol.messages.configs import (
     AlterConfigsResponse,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource,
-    IncrementalAlterConfigsResourceResponse,
     IncrementalAlterConfigsResponse,
 )
 from corral.kafka.server.group_configs import group_entity
@@ -36,7 +35,6 @@ if TYPE_CHECKING:
     from corral.kafka.server.group_configs import GroupConfigs
     from corral.kafka.server.requests.request import Request
 
-R = TypeVar("R", AlterConfigsResourceResponse, IncrementalAlterConfigsResourceResponse)
 
 _NAMES: Final = {TOPIC: "TOPIC", BROKER: "BROKER", LOGGER: "BROKER_LOGGER", CLIENT_METRICS: "CLIENT_METRICS"}
 """The types of resources, as Kafka's messages name them."""
@@ -55,17 +53,15 @@ class AlterConfigsHandlers:
 
     async def alter(self, request: Request, message: AlterConfigsRequest) -> None:
         """Replace all settings of resources."""
-        responses = await self._alter_all(message, AlterConfigsResourceResponse)
-        request.reply(AlterConfigsResponse(responses=responses))
+        request.reply(AlterConfigsResponse(responses=await self._alter_all(message)))
 
     async def alter_incrementally(self, request: Request, message: IncrementalAlterConfigsRequest) -> None:
         """Change single settings of resources."""
-        responses = await self._alter_all(message, IncrementalAlterConfigsResourceResponse)
-        request.reply(IncrementalAlterConfigsResponse(responses=responses))
+        request.reply(IncrementalAlterConfigsResponse(responses=await self._alter_all(message)))
 
     async def _alter_all(
-        self, message: AlterConfigsRequest | IncrementalAlterConfigsRequest, response: type[R]
-    ) -> list[R]:
+        self, message: AlterConfigsRequest | IncrementalAlterConfigsRequest
+    ) -> list[AlterConfigsResourceResponse]:
         counts = Counter((each.resource_type, each.resource_name) for each in message.resources)
         responses = []
         resources: Sequence[AlterConfigsResource | IncrementalAlterConfigsResource] = message.resources
@@ -84,7 +80,11 @@ class AlterConfigsHandlers:
                 is_replacement=isinstance(message, AlterConfigsRequest),
                 validate_only=message.validate_only,
             )
-            responses.append(response(error_code=code, error_message=text, resource_type=kind, resource_name=name))
+            responses.append(
+                AlterConfigsResourceResponse(
+                    error_code=code, error_message=text, resource_type=kind, resource_name=name
+                )
+            )
         return responses
 
     async def _alter(

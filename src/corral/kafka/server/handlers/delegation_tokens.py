@@ -11,13 +11,13 @@ from corral.kafka.protocol.messages.security import (
     CreateDelegationTokenRequest,
     CreateDelegationTokenResponse,
     DescribedDelegationToken,
-    DescribedDelegationTokenRenewer,
     DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse,
     ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
+    TokenPrincipal,
 )
 from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.network.connection import Connection
@@ -192,5 +192,5 @@ def _description(token: Token, version: int) -> DescribedDelegationToken:
         )
     for renewer in token.renewers:
         kind, _, name = renewer.partition(":")
-        described.renewers.append(DescribedDelegationTokenRenewer(principal_type=kind, principal_name=name))
+        described.renewers.append(TokenPrincipal(principal_type=kind, principal_name=name))
     return described

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.log.dirs.manager import CordonedError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
-    AlterReplicaLogDirPartitionResult,
     AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
     AlterReplicaLogDirTopicResult,
@@ -20,6 +19,7 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
+from corral.kafka.protocol.messages.common import PartitionError
 from corral.system.errors import StorageError
 from corral.system.turns import in_turns
 
@@ -86,7 +86,7 @@ class LogDirHandlers:
                 result = results.setdefault(topic.name, AlterReplicaLogDirTopicResult(topic_name=topic.name))
                 for index in topic.partitions:
                     code = self._move(topic.name, index, wanted.path)
-                    result.partitions.append(AlterReplicaLogDirPartitionResult(partition_index=index, error_code=code))
+                    result.partitions.append(PartitionError(partition_index=index, error_code=code))
         request.reply(AlterReplicaLogDirsResponse(results=list(results.values())))
 
     def _move(self, topic: str, index: int, path: str) -> ErrorCode:

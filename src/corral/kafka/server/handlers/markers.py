@@ -12,6 +12,7 @@ from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import Origin
 from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.messages.transactions import (
     DescribeProducersPartitionResponse,
     DescribeProducersProducerState,
@@ -19,7 +20,6 @@ from corral.kafka.protocol.messages.transactions import (
     DescribeProducersResponse,
     DescribeProducersTopicResponse,
     WritableTxnMarker,
-    WritableTxnMarkerPartitionResult,
     WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest,
@@ -179,9 +179,7 @@ def _result(marker: WritableTxnMarker, failures: Failures) -> WritableTxnMarkerR
             WritableTxnMarkerTopicResult(
                 name=topic.name,
                 partitions=[
-                    WritableTxnMarkerPartitionResult(
-                        partition_index=index, error_code=failures.get((topic.name, index), 0)
-                    )
+                    PartitionError(partition_index=index, error_code=failures.get((topic.name, index), 0))
                     for index in topic.partition_indexes
                 ],
             )

@@ -17,9 +17,9 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
+    DescribeTopicPartitionsCursor,
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
-    DescribeTopicPartitionsResponseCursor,
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
     MetadataRequest,
@@ -237,7 +237,7 @@ class MetadataHandlers:
                 if room or index >= self.metadata.partition_count(name):
                     continue
             if not room:
-                response.next_cursor = DescribeTopicPartitionsResponseCursor(topic_name=name, partition_index=index)
+                response.next_cursor = DescribeTopicPartitionsCursor(topic_name=name, partition_index=index)
                 break
         response.topics += refused
         request.reply(response)

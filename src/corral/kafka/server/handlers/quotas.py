@@ -11,13 +11,12 @@ from corral.kafka.protocol.messages.configs import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntryData,
     AlterClientQuotasResponse,
-    AlterClientQuotasResponseEntityData,
     AlterClientQuotasResponseEntryData,
-    DescribeClientQuotasEntityData,
     DescribeClientQuotasEntryData,
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
     DescribeClientQuotasValueData,
+    QuotaEntityData,
 )
 from corral.kafka.quotas.entities import (
     Match,
@@ -59,10 +58,7 @@ class QuotaHandlers:
             if quotas and is_wanted(entity, wanted, is_strict=message.strict):
                 entries.append(
                     DescribeClientQuotasEntryData(
-                        entity=[
-                            DescribeClientQuotasEntityData(entity_type=kind, entity_name=name)
-                            for kind, name in entity.items()
-                        ],
+                        entity=[QuotaEntityData(entity_type=kind, entity_name=name) for kind, name in entity.items()],
                         values=[DescribeClientQuotasValueData(key=key, value=value) for key, value in quotas.items()],
                     )
                 )
@@ -73,10 +69,7 @@ class QuotaHandlers:
         entries = []
         for entry in message.entries:
             code, text = await self._alter(entry, validate_only=message.validate_only)
-            entity = [
-                AlterClientQuotasResponseEntityData(entity_type=each.entity_type, entity_name=each.entity_name)
-                for each in sorted(entry.entity, key=lambda each: each.entity_type)
-            ]
+            entity = sorted(entry.entity, key=lambda each: each.entity_type)
             entries.append(AlterClientQuotasResponseEntryData(error_code=code, error_message=text, entity=entity))
         request.reply(AlterClientQuotasResponse(entries=entries))
 

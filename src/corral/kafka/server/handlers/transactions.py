@@ -32,13 +32,11 @@ from corral.kafka.protocol.messages.transactions import (
     ListTransactionsResponse,
     ListTransactionsTransactionState,
     TxnOffsetCommitRequest,
-    TxnOffsetCommitResponse,
-    TxnOffsetCommitResponsePartition,
-    TxnOffsetCommitResponseTopic,
 )
 from corral.kafka.server.handlers.groups.classic import caller
 from corral.kafka.server.produce.transaction_admission import Refused
-from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, Transaction
+from corral.kafka.server.requests.refusals import refuse_all
+from corral.kafka.transactions.transaction import NO_PRODUCER, SECOND_PROTOCOL, State, Transaction, indexes_by_topic
 
 if TYPE_CHECKING:
     from corral.kafka.groups.coordinator import GroupCoordinator
@@ -205,7 +203,7 @@ class TransactionHandlers:
         def commit(refused: Refused) -> None:
             if refused:
                 code = _for_offsets(next(iter(refused.values())), request.version)
-                request.reply(_refuse_offsets(message, code))
+                request.reply(refuse_all(message, request.version, code))
             else:
                 self.groups.commit_transactional_offsets(
                     message, caller(request), request.reply, self.clock.monotonic_ms()
@@ -257,9 +255,7 @@ class TransactionHandlers:
         if found is None:
             missing = code or ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
             return DescribeTransactionsTransactionState(error_code=missing, transactional_id=transactional_id)
-        topics: dict[str, list[int]] = {}
-        for topic, index in sorted(found.partitions):
-            topics.setdefault(topic, []).append(index)
+        topics = indexes_by_topic(found.partitions)
         return DescribeTransactionsTransactionState(
             transactional_id=transactional_id,
             transaction_state=found.state.title,
@@ -267,9 +263,7 @@ class TransactionHandlers:
             transaction_start_time_ms=found.started_ms,
             producer_id=found.producer_id,
             producer_epoch=found.epoch,
-            topics=[
-                DescribeTransactionsTopicData(topic=topic, partitions=indexes) for topic, indexes in topics.items()
-            ],
+            topics=[DescribeTransactionsTopicData(topic=topic, partitions=indexes) for topic, indexes in topics],
         )
 
     async def list_transactions(self, request: Request, message: ListTransactionsRequest) -> None:
@@ -331,19 +325,3 @@ def _for_offsets(code: ErrorCode, version: int) -> ErrorCode:
     if code == ErrorCode.TRANSACTION_ABORTABLE and version < _OFFSETS_ABORTABLE:
         return ErrorCode.INVALID_TXN_STATE
     return _known(code, knows_fencing=False)
-
-
-def _refuse_offsets(message: TxnOffsetCommitRequest, code: ErrorCode) -> TxnOffsetCommitResponse:
-    return TxnOffsetCommitResponse(
-        topics=[
-            TxnOffsetCommitResponseTopic(
-                name=topic.name,
-                topic_id=topic.topic_id,
-                partitions=[
-                    TxnOffsetCommitResponsePartition(partition_index=each.partition_index, error_code=code)
-                    for each in topic.partitions
-                ],
-            )
-            for topic in message.topics
-        ]
-    )

@@ -8,17 +8,16 @@ from typing import Any, Final, TypeVar
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import (
-    AlterReplicaLogDirPartitionResult,
     AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
     AlterReplicaLogDirTopicResult,
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
 )
+from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.messages.configs import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
-    AlterClientQuotasResponseEntityData,
     AlterClientQuotasResponseEntryData,
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
@@ -71,7 +70,7 @@ def refuse_all(message: Message, version: int, code: ErrorCode) -> Message:
             results=[
                 AlterReplicaLogDirTopicResult(
                     topic_name=topic.name,
-                    partitions=refuse_items(AlterReplicaLogDirPartitionResult, topic.partitions, version, code),
+                    partitions=refuse_items(PartitionError, topic.partitions, version, code),
                 )
                 for directory in message.dirs
                 for topic in directory.topics
@@ -87,14 +86,7 @@ def refuse_all(message: Message, version: int, code: ErrorCode) -> Message:
     if isinstance(message, AlterClientQuotasRequest):
         return AlterClientQuotasResponse(
             entries=[
-                AlterClientQuotasResponseEntryData(
-                    error_code=code,
-                    error_message=TEXTS[code],
-                    entity=[
-                        AlterClientQuotasResponseEntityData(entity_type=part.entity_type, entity_name=part.entity_name)
-                        for part in entry.entity
-                    ],
-                )
+                AlterClientQuotasResponseEntryData(error_code=code, error_message=TEXTS[code], entity=entry.entity)
                 for entry in message.entries
             ]
         )

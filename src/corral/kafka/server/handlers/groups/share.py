@@ -137,15 +137,13 @@ class ShareGroupHandlers:
 
     async def alter_offsets(self, request: Request, message: AlterShareGroupOffsetsRequest) -> None:
         """Let an empty group begin at other offsets. The group need not exist yet."""
-        response = AlterShareGroupOffsetsResponse()
         try:
             await self._ensure_state_topic()
             group = self.groups.share_group_to_reset(message.group_id)
         except RequestError as error:
-            response.error_code = error.code
-            response.error_message = str(error)
-            request.reply(response)
+            request.reply(AlterShareGroupOffsetsResponse(error_code=error.code, error_message=str(error)))
             return
+        response = AlterShareGroupOffsetsResponse()
         for topic in message.topics:
             topic_id = self.metadata.topic_id(topic.topic_name)
             result = AlterShareGroupOffsetsResponseTopic(topic_name=topic.topic_name, topic_id=topic_id)
@@ -166,14 +164,12 @@ class ShareGroupHandlers:
 
     async def delete_offsets(self, request: Request, message: DeleteShareGroupOffsetsRequest) -> None:
         """Let an empty group forget topics."""
-        response = DeleteShareGroupOffsetsResponse()
         try:
             group = self.groups.find_share_group(message.group_id, must_be_empty=True)
         except RequestError as error:
-            response.error_code = error.code
-            response.error_message = str(error)
-            request.reply(response)
+            request.reply(DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=str(error)))
             return
+        response = DeleteShareGroupOffsetsResponse()
         for topic in message.topics:
             topic_id = self.metadata.topic_id(topic.topic_name)
             result = DeleteShareGroupOffsetsResponseTopic(topic_name=topic.topic_name, topic_id=topic_id)

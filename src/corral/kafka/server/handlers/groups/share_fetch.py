@@ -13,23 +13,20 @@ from corral.kafka.groups.share.reader import FetchLimits, ShareReader
 from corral.kafka.groups.share.sessions import CLOSE, OPEN, ShareSession
 from corral.kafka.groups.share.state import ShareKey
 from corral.kafka.protocol.errors import ErrorCode, RequestError
+from corral.kafka.protocol.messages.share_groups import AcquiredRecords as AcquiredRecordsField
 from corral.kafka.protocol.messages.share_groups import (
-    AcknowledgeTopic,
-    ShareAcknowledgeLeaderIdAndEpoch,
-    ShareAcknowledgeNodeEndpoint,
     ShareAcknowledgePartitionData,
     ShareAcknowledgeRequest,
     ShareAcknowledgeResponse,
     ShareAcknowledgeTopicResponse,
     ShareFetchableTopicResponse,
-    ShareFetchLeaderIdAndEpoch,
-    ShareFetchNodeEndpoint,
     ShareFetchPartitionData,
     ShareFetchRequest,
     ShareFetchResponse,
     ShareFetchTopic,
+    ShareLeaderIdAndEpoch,
+    ShareNodeEndpoint,
 )
-from corral.kafka.protocol.messages.share_groups import AcquiredRecords as AcquiredRecordsField
 from corral.kafka.security.acls import Operation, ResourceType
 
 if TYPE_CHECKING:
@@ -193,23 +190,17 @@ class ShareFetchHandlers:
             share.sessions.close(session)
             share.release(session)
         topics: dict[bytes, ShareAcknowledgeTopicResponse] = {}
-        leaders: set[int] = set()
+        leaders = _NewLeaders(self.metadata, request)
         for (topic_id, index), (error_code, text) in results.items():
             result = ShareAcknowledgePartitionData(partition_index=index, error_code=error_code, error_message=text)
             topics.setdefault(topic_id, ShareAcknowledgeTopicResponse(topic_id=topic_id)).partitions.append(result)
             if error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-                leader, leader_epoch = find_leader(self.metadata, topic_id, index)
-                result.current_leader = ShareAcknowledgeLeaderIdAndEpoch(leader_id=leader, leader_epoch=leader_epoch)
-                leaders.add(leader)
+                result.current_leader = leaders.add(topic_id, index)
         request.reply(
             ShareAcknowledgeResponse(
                 acquisition_lock_timeout_ms=share.settings.share_limits(session.group_id).lock_ms,
                 responses=list(topics.values()),
-                node_endpoints=[
-                    ShareAcknowledgeNodeEndpoint(node_id=leader, host=endpoint.host, port=endpoint.port)
-                    for leader in leaders
-                    if (endpoint := self.metadata.endpoint(leader, request.listener)) is not None
-                ],
+                node_endpoints=leaders.endpoints(),
             )
         )
 
@@ -222,9 +213,7 @@ def _check_fetch(message: ShareFetchRequest, *, has_acknowledgements: bool) -> N
         raise RequestError(ErrorCode.INVALID_REQUEST, "a request that renews locks cannot fetch")
 
 
-def _acknowledgements(
-    topics: Sequence[ShareFetchTopic | AcknowledgeTopic],
-) -> dict[TopicIdPartition, list[Acknowledgement]]:
+def _acknowledgements(topics: Sequence[ShareFetchTopic]) -> dict[TopicIdPartition, list[Acknowledgement]]:
     return {
         (topic.topic_id, partition.partition_index): [
             Acknowledgement(batch.first_offset, batch.last_offset, batch.acknowledge_types)
@@ -260,8 +249,7 @@ class _Results:
     """The answer to a ShareFetch, by partition."""
 
     def __init__(self, metadata: MetadataCache, request: Request) -> None:
-        self._metadata = metadata
-        self._request = request
+        self._leaders = _NewLeaders(metadata, request)
         self._partitions: dict[TopicIdPartition, ShareFetchPartitionData] = {}
 
     @property
@@ -288,25 +276,36 @@ class _Results:
     def response(self, lock_ms: int) -> ShareFetchResponse:
         """Everything, with the new leaders of partitions that have moved."""
         topics: dict[bytes, ShareFetchableTopicResponse] = {}
-        leaders: set[int] = set()
         for (topic_id, index), result in self._partitions.items():
             topics.setdefault(topic_id, ShareFetchableTopicResponse(topic_id=topic_id)).partitions.append(result)
             if ErrorCode.NOT_LEADER_OR_FOLLOWER in (result.error_code, result.acknowledge_error_code):
-                leader, epoch = find_leader(self._metadata, topic_id, index)
-                result.current_leader = ShareFetchLeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
-                leaders.add(leader)
+                result.current_leader = self._leaders.add(topic_id, index)
         return ShareFetchResponse(
             acquisition_lock_timeout_ms=lock_ms,
             responses=list(topics.values()),
-            node_endpoints=[
-                ShareFetchNodeEndpoint(node_id=leader, host=endpoint.host, port=endpoint.port)
-                for leader in leaders
-                if (endpoint := self._metadata.endpoint(leader, self._request.listener)) is not None
-            ],
+            node_endpoints=self._leaders.endpoints(),
         )
 
 
-def find_leader(metadata: MetadataCache, topic_id: bytes, index: int) -> tuple[int, int]:
-    """Id and epoch of the leader of a partition; -1 if it is unknown."""
-    state = metadata.partition(metadata.topic_name(topic_id) or "", index)
-    return (state.leader, state.leader_epoch) if state else (-1, -1)
+class _NewLeaders:
+    """Tells a client where partitions have moved (KIP-951)."""
+
+    def __init__(self, metadata: MetadataCache, request: Request) -> None:
+        self._metadata = metadata
+        self._listener = request.listener
+        self._ids: set[int] = set()
+
+    def add(self, topic_id: bytes, index: int) -> ShareLeaderIdAndEpoch:
+        """Id and epoch of the leader of a partition; -1 if it is unknown."""
+        state = self._metadata.partition(self._metadata.topic_name(topic_id) or "", index)
+        leader, epoch = (state.leader, state.leader_epoch) if state else (-1, -1)
+        self._ids.add(leader)
+        return ShareLeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
+
+    def endpoints(self) -> list[ShareNodeEndpoint]:
+        """The addresses of these leaders."""
+        return [
+            ShareNodeEndpoint(node_id=leader, host=endpoint.host, port=endpoint.port)
+            for leader in self._ids
+            if (endpoint := self._metadata.endpoint(leader, self._listener)) is not None
+        ]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.groups.share.state import ShareKey, ShareState, read_batches
+from corral.kafka.groups.share.state import ShareKey, ShareState, encode_batches, read_batches
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
 from corral.kafka.protocol.messages.share_state import PartitionResult, ReadPartitionResult, SummaryPartitionResult
@@ -37,15 +37,7 @@ def _read(states: ShareStates, key: ShareKey, asked: share_state.ReadPartition, 
         if state is not None:
             result.state_epoch = state.state_epoch
             result.start_offset = state.start_offset
-            result.state_batches = [
-                share_state.StateBatch(
-                    first_offset=batch.first,
-                    last_offset=batch.last,
-                    delivery_state=batch.state,
-                    delivery_count=batch.deliveries,
-                )
-                for batch in state.batches
-            ]
+            result.state_batches = encode_batches(state.batches)
         answer(result)
 
     states.read(key, asked.leader_epoch, found)

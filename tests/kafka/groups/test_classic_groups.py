@@ -319,5 +319,5 @@ def test_consumers_that_chose_their_partitions_commit_with_an_id_of_their_own() 
         ],
     )
     for _ in range(2):
-        answer = groups.call("commit_offsets", message, 9)
+        answer = groups.call("offsets.commit", message, 9)
         assert answer.topics[0].partitions[0].error_code == ErrorCode.NONE

@@ -40,7 +40,7 @@ DAY_MS = 86_400_000
 
 
 def commit(groups: Groups, offset: int, *, version: int = 9, **fields: Any) -> int:
-    answer = groups.call("commit_offsets", commit_request(offset, **fields), version)
+    answer = groups.call("offsets.commit", commit_request(offset, **fields), version)
     return int(answer.topics[0].partitions[0].error_code)
 
 
@@ -48,14 +48,14 @@ def fetch(groups: Groups, topic: str = "t", partition: int = 0, *, stable: bool 
     """Offset, or the error code."""
     topics = [OffsetFetchRequestTopics(name=topic, partition_indexes=[partition])]
     request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=topics)], require_stable=stable)
-    found = groups.coordinator.fetch_offsets(request, Caller("c", "127.0.0.1", 9)).groups[0].topics[0].partitions[0]
+    found = groups.coordinator.offsets.fetch(request, Caller("c", "127.0.0.1", 9)).groups[0].topics[0].partitions[0]
     return ErrorCode(found.error_code) if found.error_code else found.committed_offset
 
 
 def test_an_offset_shows_when_it_is_replicated() -> None:
     groups = Groups()
     groups.journal.is_slow = True
-    answers = groups.start("commit_offsets", commit_request(5), 9)
+    answers = groups.start("offsets.commit", commit_request(5), 9)
     assert not answers
     assert fetch(groups) == -1
     groups.journal.finish()
@@ -84,7 +84,7 @@ def test_every_version_finds_what_was_committed(version: int) -> None:
         by_id = Topics.topic_id("t") if version >= 10 else bytes(16)
         named = OffsetFetchRequestTopics(name="" if version >= 10 else "t", topic_id=by_id, partition_indexes=[0, 1])
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=[named])])
-    response = groups.coordinator.fetch_offsets(request, Caller("c", "127.0.0.1", version))
+    response = groups.coordinator.offsets.fetch(request, Caller("c", "127.0.0.1", version))
     response = type(response).decode(bytes(response.encode(version)), version)
     topic = response.topics[0] if version < 8 else response.groups[0].topics[0]
     assert [(one.committed_offset, one.metadata) for one in topic.partitions] == [(7, "m"), (-1, "")]
@@ -104,7 +104,7 @@ def test_who_may_commit() -> None:
     assert commit(groups, 3, **(me | {"generation_id_or_member_epoch": 2})) == ErrorCode.REBALANCE_IN_PROGRESS
     request = commit_request(1)
     request.topics[0].partitions[0].committed_metadata = "long"
-    answer = Groups(offset_metadata_max_bytes=3).call("commit_offsets", request)
+    answer = Groups(offset_metadata_max_bytes=3).call("offsets.commit", request)
     assert answer.topics[0].partitions[0].error_code == ErrorCode.OFFSET_METADATA_TOO_LARGE
 
 
@@ -122,7 +122,7 @@ def test_offsets_of_a_transaction_count_when_it_is_committed(*, is_committed: bo
         topics=[TxnOffsetCommitRequestTopic(name="t", partitions=[one])],
     )
     groups.journal.is_slow = True
-    answers = groups.start("commit_transactional_offsets", request, 3)
+    answers = groups.start("offsets.commit_transactional", request, 3)
     assert fetch(groups, stable=True) == ErrorCode.UNSTABLE_OFFSET_COMMIT
     assert not answers
     groups.journal.finish()
@@ -225,7 +225,7 @@ def test_large_commits_are_written_in_several_batches() -> None:
     groups = Groups(Topics(t=12_000))
     partitions = [OffsetCommitRequestPartition(partition_index=n, committed_metadata="") for n in range(12_000)]
     topics = [OffsetCommitRequestTopic(name="t", partitions=partitions)]
-    answer = groups.call("commit_offsets", OffsetCommitRequest(group_id="g", topics=topics))
+    answer = groups.call("offsets.commit", OffsetCommitRequest(group_id="g", topics=topics))
     assert {one.error_code for one in answer.topics[0].partitions} == {0}
     assert len(groups.journal.batches) == 3
     assert all(len(batch) < 1 << 20 for batch in groups.journal.batches)

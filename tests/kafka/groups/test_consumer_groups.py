@@ -295,7 +295,7 @@ def test_offsets_are_committed_with_the_epoch_of_the_partition() -> None:
                 )
             ],
         )
-        return int(groups.call("commit_offsets", message, version).topics[0].partitions[0].error_code)
+        return int(groups.call("offsets.commit", message, version).topics[0].partitions[0].error_code)
 
     assert commit(1) == ErrorCode.NONE
     assert commit(1, version=8) == ErrorCode.UNSUPPORTED_VERSION

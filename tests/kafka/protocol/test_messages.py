@@ -20,7 +20,7 @@ from corral.kafka.protocol.messages.consumer_protocol import ConsumerProtocolSub
 from corral.kafka.protocol.messages.groups import JoinGroupRequest, JoinGroupResponse
 from corral.kafka.protocol.messages.transactions import EndTxnRequest, EndTxnResponse
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.protocol.schema import Message
+from corral.kafka.protocol.schema import Message, int16, string
 from tests.support.kafka.random_messages import ALL, draw
 
 TOPIC_ID = bytes(range(1, 17))
@@ -137,3 +137,15 @@ def test_values_that_a_version_cannot_hold_are_not_lost_silently() -> None:
         static.encode(4)
     with pytest.raises(ProtocolError, match="no version 99"):
         JoinGroupResponse().encode(99)
+
+
+def test_inherited_fields_come_first() -> None:
+    class Base(Message, versions="0"):
+        name: str = string()
+
+    class Derived(Base, versions="0"):
+        number: int = int16()
+
+    assert Base(name="a").encode(0) == b"\0\1a"
+    assert Derived(name="a", number=2).encode(0) == b"\0\1a\0\2"
+    assert Derived.decode(b"\0\1a\0\2", 0) == Derived(name="a", number=2)

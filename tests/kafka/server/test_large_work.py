@@ -27,7 +27,7 @@ def test_offsets_of_a_deleted_topic_go_in_turns_and_those_of_its_successor_stay(
     def commit(group_id: str) -> None:
         request = commit_request(1)
         request.group_id = group_id
-        groups.call("commit_offsets", request)
+        groups.call("offsets.commit", request)
 
     for number in range(200):
         commit(str(number))

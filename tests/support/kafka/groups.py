@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from operator import attrgetter
 from typing import Any
 
 from corral.kafka.groups.config import GroupConfig
@@ -124,7 +125,7 @@ class Groups:
         """A list that gets the answer."""
         answers: list[Any] = []
         caller = Caller(client_id, "127.0.0.1", version)
-        getattr(self.coordinator, method)(message, caller, answers.append, self.now_ms)
+        attrgetter(method)(self.coordinator)(message, caller, answers.append, self.now_ms)
         return answers
 
     # Members of classic groups

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from random import Random
-from typing import Final, NoReturn, TypeVar
+from typing import Any, Final, TypeVar
 
 from corral.kafka.groups import membership
 from corral.kafka.groups.classic.group import ClassicGroup
@@ -20,6 +20,7 @@ from corral.kafka.groups.consumer import conversion
 from corral.kafka.groups.consumer import requests as consumer_requests
 from corral.kafka.groups.consumer.group import ConsumerGroup
 from corral.kafka.groups.group import Group, GroupContext, unattended
+from corral.kafka.groups.incremental_group import IncrementalGroup
 from corral.kafka.groups.loading import LoadedGroups
 from corral.kafka.groups.offsets.committed import CommittedOffset, CommittedOffsets
 from corral.kafka.groups.offsets.expiry import OffsetExpiry
@@ -34,7 +35,7 @@ from corral.kafka.groups.share.group import ShareGroup
 from corral.kafka.groups.streams import requests as streams_requests
 from corral.kafka.groups.streams.group import StreamsGroup
 from corral.kafka.protocol.errors import ErrorCode, RequestError
-from corral.kafka.protocol.messages import consumer_groups, groups, offsets, share_groups, streams_groups, transactions
+from corral.kafka.protocol.messages import consumer_groups, groups, offsets, share_groups, streams_groups
 from corral.kafka.records.batch import BatchHeader, Record
 from corral.kafka.replication.journal import Journal
 from corral.system.timers import Timers
@@ -74,8 +75,8 @@ class GroupCoordinator:
         self._context = GroupContext(
             config, self.settings, topics, self.timers, random, wall_ms, self.registry.write, self._member_left
         )
-        self._offsets = OffsetRequests(self._context, self.registry, journal)
-        self._expiry = OffsetExpiry(self._context, self.registry, self._offsets)
+        self.offsets = OffsetRequests(self._context, self.registry, journal)
+        self._expiry = OffsetExpiry(self._context, self.registry, self.offsets)
         self._loading: dict[int, LoadedGroups] = {}
 
     # The partitions of __consumer_offsets, see corral.kafka.replication.journal.JournalReader
@@ -146,30 +147,19 @@ class GroupCoordinator:
         group = None if error else self.registry.find(message.group_id)
         if not error and group is None and message.member_id:
             error = ErrorCode.UNKNOWN_MEMBER_ID
-        if isinstance(group, ConsumerGroup) and group.has_members:
-            if conversion.accepts_classic_members(self._context):
-                self._join_consumer_group(group, message, caller, answer, now_ms)
+        if isinstance(group, ConsumerGroup) and group.has_members and conversion.accepts_classic_members(self._context):
+            try:
+                consumer_classic.join(group, self._context, message, caller, answer, now_ms)
+            except RequestError as refused:
+                error = refused.code
+            else:
                 return
-            error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-        elif isinstance(group, ShareGroup | StreamsGroup) and group.has_members:
+        elif isinstance(group, IncrementalGroup) and group.has_members:
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         if error:
             answer(groups.JoinGroupResponse(error_code=error, member_id=message.member_id, protocol_name=None))
             return
         self._with_protocol(ClassicGroup, group, message.group_id).join(message, caller, answer, now_ms)
-
-    def _join_consumer_group(
-        self,
-        group: ConsumerGroup,
-        message: groups.JoinGroupRequest,
-        caller: Caller,
-        answer: Callable[[groups.JoinGroupResponse], None],
-        now_ms: int,
-    ) -> None:
-        try:
-            consumer_classic.join(group, self._context, message, caller, answer, now_ms)
-        except RequestError as error:
-            answer(groups.JoinGroupResponse(error_code=error.code, member_id=message.member_id, protocol_name=None))
 
     def _error_for(self, group_id: str) -> ErrorCode:
         return self.registry.error_for(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
@@ -362,20 +352,6 @@ class GroupCoordinator:
 
     # Committed offsets
 
-    def commit_offsets(
-        self,
-        message: offsets.OffsetCommitRequest,
-        caller: Caller,
-        reply: Callable[[offsets.OffsetCommitResponse], None],
-        now_ms: int,
-    ) -> None:
-        """Store offsets. The answer comes when they are replicated."""
-        self._offsets.commit(message, caller, reply, now_ms)
-
-    def fetch_offsets(self, message: offsets.OffsetFetchRequest, caller: Caller) -> offsets.OffsetFetchResponse:
-        """The committed offsets of groups."""
-        return self._offsets.fetch(message, caller)
-
     def committed_offsets(self, group_id: str) -> Mapping[str, Mapping[int, CommittedOffset]]:
         """The offsets of a group by topic and partition; none if this broker does not have the group."""
         group = self.registry.find(group_id)
@@ -385,20 +361,7 @@ class GroupCoordinator:
         self, message: offsets.OffsetDeleteRequest, reply: Callable[[offsets.OffsetDeleteResponse], None]
     ) -> None:
         """Delete offsets of topics that no member reads."""
-        self._offsets.delete(message, reply, self._expiry.remove_if_unused)
-
-    def commit_transactional_offsets(
-        self,
-        message: transactions.TxnOffsetCommitRequest,
-        caller: Caller,
-        reply: Callable[[transactions.TxnOffsetCommitResponse], None],
-        now_ms: int,
-    ) -> None:
-        """Store offsets that count from the moment when their transaction is committed.
-
-        The caller has made sure that the group's partition is part of the transaction.
-        """
-        self._offsets.commit_transactional(message, caller, reply, now_ms)
+        self.offsets.delete(message, reply, self._expiry.remove_if_unused)
 
     def complete_transaction(self, partition: int, producer_id: int, *, is_committed: bool) -> None:
         """A transaction marker was written to a partition of ``__consumer_offsets``."""
@@ -420,14 +383,11 @@ class GroupCoordinator:
         """Join, stay in, or leave a consumer group."""
         try:
             consumer_requests.check_heartbeat(message, caller.version, self._context)
-            self._refuse_foreign(message.group_id)
-            group = self.registry.find(message.group_id)
-            if message.member_epoch == membership.JOIN:
-                consumers = self._as_consumer_group(group, message.group_id, now_ms)
-                consumer_requests.heartbeat(consumers, self._context, message, caller, reply, now_ms)
-            elif not isinstance(group, ConsumerGroup):
-                self._refuse_kind(ConsumerGroup, message.group_id)
-            elif message.member_epoch < 0:
+            joins = message.member_epoch == membership.JOIN
+            if joins:
+                self._upgrade(message.group_id, now_ms)
+            group = self._find_kind(ConsumerGroup, message.group_id, joins=joins)
+            if message.member_epoch < 0:
                 consumer_requests.leave(group, message, reply, now_ms)
                 self._member_left(group, now_ms)
             else:
@@ -435,30 +395,33 @@ class GroupCoordinator:
         except RequestError as error:
             reply(consumer_groups.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error)))
 
-    def _refuse_foreign(self, group_id: str) -> None:
-        """Raise RequestError if this broker cannot answer for a group now."""
+    def _find(self, group_id: str) -> Group | None:
+        """The group with an id. Raises RequestError if this broker does not coordinate it now."""
         error = self.registry.error_for(group_id)
         if error:
             raise RequestError(error, f"this broker does not coordinate the group {group_id} now")
+        return self.registry.find(group_id)
 
-    def _refuse_kind(self, kind: type[Group], group_id: str) -> NoReturn:
-        group = self.registry.find(group_id)
+    def _find_kind(self, kind: type[_GroupT], group_id: str, *, joins: bool = False) -> _GroupT:
+        """The group of this kind with an id. For a member that ``joins`` it may be new. Raises RequestError."""
+        group = self._find(group_id)
+        if isinstance(group, kind):
+            return group
         text = f"there is no {kind.TYPE} group {group_id}"
         if group is not None and group.has_members:
             text = f"{group_id} is a {group.TYPE} group that has members"
+        elif joins:
+            return self._with_protocol(kind, group, group_id)
         raise RequestError(ErrorCode.GROUP_ID_NOT_FOUND, text)
 
-    def _as_consumer_group(self, group: Group | None, group_id: str, now_ms: int) -> ConsumerGroup:
-        """The group that a member of the new protocol joins, made or converted if necessary. Raises RequestError."""
-        if group is None or isinstance(group, ConsumerGroup) or not group.has_members:
-            return self._with_protocol(ConsumerGroup, group, group_id)
-        if not isinstance(group, ClassicGroup) or not conversion.can_upgrade(group, self._context):
-            self._refuse_kind(ConsumerGroup, group_id)
-        records = group.deletions()
-        consumers = conversion.to_consumer_group(group, self._context, now_ms)
-        self.registry.put(consumers)
-        consumers.save(records + consumers.all_records(), unattended)
-        return consumers
+    def _upgrade(self, group_id: str, now_ms: int) -> None:
+        """A member of the new protocol joins: convert a classic group with members, if that is allowed (KIP-848)."""
+        group = self._find(group_id)
+        if isinstance(group, ClassicGroup) and group.has_members and conversion.can_upgrade(group, self._context):
+            records = group.deletions()
+            consumers = conversion.to_consumer_group(group, self._context, now_ms)
+            self.registry.put(consumers)
+            consumers.save(records + consumers.all_records(), unattended)
 
     def _member_left(self, group: Group, now_ms: int) -> None:
         """A consumer group becomes classic again when only classic members are left."""
@@ -474,25 +437,24 @@ class GroupCoordinator:
         self, message: consumer_groups.ConsumerGroupDescribeRequest
     ) -> consumer_groups.ConsumerGroupDescribeResponse:
         """State, epochs and members of consumer groups."""
-        response = consumer_groups.ConsumerGroupDescribeResponse()
-        for group_id in message.group_ids:
-            group, error, text = self._find_kind(ConsumerGroup, group_id)
-            response.groups.append(
-                group.describe()
-                if group
-                else consumer_groups.DescribedConsumerGroup(group_id=group_id, error_code=error, error_message=text)
-            )
-        return response
+        described = self._describe(ConsumerGroup, message.group_ids, consumer_groups.DescribedConsumerGroup)
+        return consumer_groups.ConsumerGroupDescribeResponse(groups=described)
 
-    def _find_kind(self, kind: type[_GroupT], group_id: str) -> tuple[_GroupT | None, ErrorCode, str | None]:
-        """A group of this kind, or why there is none."""
-        error = self._error_for(group_id)
-        if error:
-            return None, error, None
-        group = self.registry.find(group_id)
-        if isinstance(group, kind):
-            return group, error, None
-        return None, ErrorCode.GROUP_ID_NOT_FOUND, f"there is no {kind.TYPE} group {group_id}"
+    def _describe(
+        self, kind: type[ConsumerGroup | StreamsGroup | ShareGroup], group_ids: list[str], refusal: Callable[..., Any]
+    ) -> list[Any]:
+        """For each id the description of its group, or a ``refusal`` that says why there is none of this kind."""
+        described = []
+        for group_id in group_ids:
+            error = self._error_for(group_id)
+            group = None if error else self.registry.find(group_id)
+            if isinstance(group, kind):
+                described.append(group.describe())
+            else:
+                text = None if error else f"there is no {kind.TYPE} group {group_id}"
+                code = error or ErrorCode.GROUP_ID_NOT_FOUND
+                described.append(refusal(group_id=group_id, error_code=code, error_message=text))
+        return described
 
     # Streams groups
 
@@ -506,12 +468,7 @@ class GroupCoordinator:
         """Join, stay in, or leave a streams group. Returns the topics that have to be created for it."""
         try:
             streams_requests.check_heartbeat(message)
-            self._refuse_foreign(message.group_id)
-            group = self.registry.find(message.group_id)
-            if message.member_epoch == membership.JOIN and (group is None or not group.has_members):
-                group = self._with_protocol(StreamsGroup, group, message.group_id)
-            if not isinstance(group, StreamsGroup):
-                self._refuse_kind(StreamsGroup, message.group_id)
+            group = self._find_kind(StreamsGroup, message.group_id, joins=message.member_epoch == membership.JOIN)
             if message.member_epoch >= membership.JOIN:
                 return streams_requests.heartbeat(group, self._context, message, caller, reply, now_ms)
             streams_requests.leave(group, message, reply, now_ms)
@@ -525,15 +482,8 @@ class GroupCoordinator:
         self, message: streams_groups.StreamsGroupDescribeRequest
     ) -> streams_groups.StreamsGroupDescribeResponse:
         """State, topology, epochs and members of streams groups."""
-        response = streams_groups.StreamsGroupDescribeResponse()
-        for group_id in message.group_ids:
-            group, error, text = self._find_kind(StreamsGroup, group_id)
-            response.groups.append(
-                group.describe()
-                if group
-                else streams_groups.DescribedStreamsGroup(group_id=group_id, error_code=error, error_message=text)
-            )
-        return response
+        described = self._describe(StreamsGroup, message.group_ids, streams_groups.DescribedStreamsGroup)
+        return streams_groups.StreamsGroupDescribeResponse(groups=described)
 
     # Share groups
 
@@ -547,14 +497,9 @@ class GroupCoordinator:
         """Join, stay in, or leave a share group."""
         try:
             share.check_heartbeat(message)
-            self._refuse_foreign(message.group_id)
-            group = self.registry.find(message.group_id)
-            if message.member_epoch == share.JOIN and (group is None or not group.has_members):
-                group = self._with_protocol(ShareGroup, group, message.group_id)
-            if not isinstance(group, ShareGroup):
-                self._refuse_kind(ShareGroup, message.group_id)
-            elif message.member_epoch == share.LEAVE:
-                group.leave(message, reply, now_ms)
+            group = self._find_kind(ShareGroup, message.group_id, joins=message.member_epoch == share.JOIN)
+            if message.member_epoch == share.LEAVE:
+                group.leave(message, reply)
             else:
                 group.heartbeat(message, caller, reply, now_ms)
         except RequestError as error:
@@ -562,18 +507,14 @@ class GroupCoordinator:
 
     def find_share_group(self, group_id: str, *, must_be_empty: bool = False) -> ShareGroup:
         """A share group. Raises RequestError if there is none, or if it has members and must not have any."""
-        self._refuse_foreign(group_id)
-        group = self.registry.find(group_id)
-        if not isinstance(group, ShareGroup):
-            self._refuse_kind(ShareGroup, group_id)
+        group = self._find_kind(ShareGroup, group_id)
         if must_be_empty and group.has_members:
             raise RequestError(ErrorCode.NON_EMPTY_GROUP, f"the share group {group_id} has members")
         return group
 
     def share_group_to_reset(self, group_id: str) -> ShareGroup:
         """A share group without members. It may be new, and begins to exist with the first topic that it gets."""
-        self._refuse_foreign(group_id)
-        if self.registry.find(group_id) is None:
+        if self._find(group_id) is None:
             return ShareGroup(group_id, self._context, CommittedOffsets())
         return self.find_share_group(group_id, must_be_empty=True)
 
@@ -586,12 +527,5 @@ class GroupCoordinator:
         self, message: share_groups.ShareGroupDescribeRequest
     ) -> share_groups.ShareGroupDescribeResponse:
         """State, epochs and members of share groups."""
-        response = share_groups.ShareGroupDescribeResponse()
-        for group_id in message.group_ids:
-            group, error, text = self._find_kind(ShareGroup, group_id)
-            response.groups.append(
-                group.describe()
-                if group
-                else share_groups.DescribedShareGroup(group_id=group_id, error_code=error, error_message=text)
-            )
-        return response
+        described = self._describe(ShareGroup, message.group_ids, share_groups.DescribedShareGroup)
+        return share_groups.ShareGroupDescribeResponse(groups=described)

@@ -120,35 +120,6 @@ class Group:
         raise NotImplementedError
 
 
-class IncrementalGroup(Group):
-    """A group that is stored in many records, of which only those that change are written."""
-
-    def __init__(self, group_id: str, context: GroupContext, offsets: CommittedOffsets) -> None:
-        super().__init__(group_id, context, offsets)
-        self._is_stored = True
-
-    def all_records(self) -> list[StoredRecord]:
-        """The whole group, without its offsets."""
-        raise NotImplementedError
-
-    def save(self, records: list[StoredRecord], done: Callable[[ErrorCode], None]) -> None:
-        """Write what has changed. After a failure memory is ahead of the journal, so the next write has everything."""
-        if not records:
-            done(ErrorCode.NONE)
-            return
-        if not self._is_stored:
-            # Deletions first: a key that is deleted here may belong to a member that has come back.
-            records = [record for record in records if record[1] is None] + self.all_records()
-            self._is_stored = True
-
-        def stored(error: ErrorCode) -> None:
-            if error:
-                self._is_stored = False
-            done(error)
-
-        self._context.write(self.group_id, records, stored)
-
-
 def unattended(error: ErrorCode) -> None:
     """The end of a write for which no client waits. A failed one is made up for by the next."""
 

@@ -15,7 +15,6 @@ from corral.kafka.groups.offsets.records import OFFSET_TYPES, OffsetReader
 from corral.kafka.groups.records import StoredRecord, decode_record
 from corral.kafka.groups.share.group import ShareGroup
 from corral.kafka.groups.streams.group import StreamsGroup
-from corral.kafka.groups.streams.stored import StreamsGroupMetadataKey
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import NO_PRODUCER, BatchHeader, Record
 
@@ -98,18 +97,11 @@ class LoadedGroups:
 
 def _group(group_id: str, context: GroupContext, offsets: CommittedOffsets, records: list[StoredRecord]) -> Group:
     values = {type(key): value for key, value in records}
-    if stored.ConsumerGroupMetadataKey in values:
-        consumers = ConsumerGroup(group_id, context, offsets)
-        consumers.restore(records)
-        return consumers
-    if stored.ShareGroupMetadataKey in values:
-        sharing = ShareGroup(group_id, context, offsets)
-        sharing.restore(records)
-        return sharing
-    if StreamsGroupMetadataKey in values:
-        streams = StreamsGroup(group_id, context, offsets)
-        streams.restore(records)
-        return streams
+    for kind in (ConsumerGroup, ShareGroup, StreamsGroup):
+        if kind.KEYS.own[-1] in values:
+            restored = kind(group_id, context, offsets)
+            restored.restore(records)
+            return restored
     group = ClassicGroup(group_id, context, offsets)
     value = values.get(stored.GroupMetadataKey)
     if isinstance(value, stored.GroupMetadataValue):

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from corral.kafka.groups.group import GroupContext
-from corral.kafka.groups.reconciling import Item
+from corral.kafka.groups.incremental_group import Item
 from corral.kafka.groups.reconciling_group import Member, ReconcilingGroup
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.protocol.errors import ErrorCode, RequestError
@@ -20,9 +20,30 @@ LEFT_FOR_NOW: Final = -2
 class Heartbeat(Protocol):
     """What the heartbeats of both kinds of groups say."""
 
+    group_id: str
     member_id: str
     member_epoch: int
     instance_id: str | None
+    rack_id: str | None
+    rebalance_timeout_ms: int
+
+
+def problem_of(message: Heartbeat, *, may_lack_id: bool = False) -> str:
+    """How a heartbeat contradicts itself; empty if it does not."""
+    epoch = message.member_epoch
+    if not message.group_id:
+        return "the group id is empty"
+    if not message.member_id and not may_lack_id:
+        return "the member id is empty"
+    if "" in (message.instance_id, message.rack_id):
+        return f"the {'instance' if message.instance_id == '' else 'rack'} id is empty"
+    if epoch < LEFT_FOR_NOW:
+        return f"{epoch} is not a valid member epoch"
+    if epoch == LEFT_FOR_NOW and message.instance_id is None:
+        return f"only a static member can leave with epoch {LEFT_FOR_NOW}"
+    if epoch == JOIN and message.rebalance_timeout_ms == -1:
+        return "a member that joins must have a rebalance timeout"
+    return ""
 
 
 def find_member(
@@ -51,7 +72,6 @@ def find_member(
                 text = f"the instance id {instance_id} is in use by a member that has not left"
                 raise RequestError(ErrorCode.UNRELEASED_INSTANCE_ID, text)
             records += group.replace_member(static, member_id or context.new_id())
-            records.append(static.metadata_record(group.group_id))
             return static, False
     member = group.members.get(member_id) if member_id else None
     if member is None:
@@ -91,12 +111,12 @@ def advance(
 ) -> None:
     """Let a heartbeat have its effect on the group and its member. ``records`` gets what has to be stored."""
     if group.topics_have_changed() or is_changed or is_new:
-        records.append(group.raise_epoch())
+        records += group.raise_epoch()
     if is_changed or is_new:
-        records.insert(0, member.metadata_record(group.group_id))
+        records.insert(0, group.metadata_record(member))
     records += group.assign(now_ms)
     if group.reconcile(member, owned, now_ms) or is_new:
-        records.append(member.assignment_record(group.group_id))
+        records.append(group.assignment_record(member))
     group.keep_alive(member, now_ms)
 
 
@@ -115,5 +135,5 @@ def leave(group: ReconcilingGroup[Member, Item], message: Heartbeat, now_ms: int
     if message.member_epoch == LEFT_FOR_NOW:
         member.previous_epoch, member.epoch = member.epoch, LEFT_FOR_NOW
         group.keep_alive(member, now_ms)
-        return [member.assignment_record(group.group_id)]
-    return [*group.remove_member(member), group.raise_epoch()]
+        return [group.assignment_record(member)]
+    return group.remove_member(member) + group.raise_epoch()

@@ -1,16 +1,13 @@
-"""How a member comes from what it has to what it should have, without two members ever having the same."""
+"""Reconciles a member's assignment with its target, so that no two members ever have the same item (KIP-848)."""
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import Generic
 
-from corral.kafka.groups.records import StoredRecord
-
-Item = TypeVar("Item", bound=Hashable)
-"""What members share: partitions, or tasks."""
+from corral.kafka.groups.incremental_group import GroupMember, Item
 
 
 class MemberState(enum.IntEnum):
@@ -24,17 +21,10 @@ class MemberState(enum.IntEnum):
 
 
 @dataclass(slots=True)
-class ReconcilingMember(Generic[Item]):
+class ReconcilingMember(GroupMember, Generic[Item]):
     """What a member said about itself, and what it has, each with the epoch at which the member got it."""
 
-    member_id: str
-    instance_id: str | None = None
-    rack_id: str | None = None
-    client_id: str = ""
-    client_host: str = ""
     rebalance_timeout_ms: int = -1
-    epoch: int = 0
-    previous_epoch: int = -1
     state: MemberState = MemberState.STABLE
     assigned: dict[Item, int] = field(default_factory=dict)
     revoking: dict[Item, int] = field(default_factory=dict)
@@ -73,11 +63,3 @@ class ReconcilingMember(Generic[Item]):
             self.previous_epoch = self.epoch
             self.epoch = target_epoch
         return before != (self.assigned, self.revoking, self.epoch, self.state)
-
-    def metadata_record(self, group_id: str) -> StoredRecord:
-        """What the member said about itself."""
-        raise NotImplementedError
-
-    def assignment_record(self, group_id: str) -> StoredRecord:
-        """What it has, and its epochs."""
-        raise NotImplementedError

@@ -1,18 +1,17 @@
-"""What consumer groups and streams groups have in common: the coordinator assigns, and members only send heartbeats.
+"""What consumer groups and streams groups have in common: no two members have the same item at any time.
 
-Three epochs lead from a change to its effect. A change of members, subscriptions or topics raises the epoch of the
-*group*. An assignor computes the target assignment, which then has this epoch. Each *member* comes to the target by
-itself, at its heartbeats: first it gives up what others should have, then it gets what others have given up.
+A member comes to its target in steps: first it gives up what others should have, then it gets what they have given up.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import ClassVar, Final, Generic, TypeVar
+from collections.abc import Iterable
+from typing import Final, TypeVar
 
-from corral.kafka.groups.group import GroupContext, IncrementalGroup, unattended
+from corral.kafka.groups.group import GroupContext
+from corral.kafka.groups.incremental_group import IncrementalGroup, Item
 from corral.kafka.groups.offsets.committed import CommittedOffsets
-from corral.kafka.groups.reconciling import Item, MemberState, ReconcilingMember
+from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.protocol.errors import ErrorCode
 
@@ -25,57 +24,27 @@ _REVOCATION: Final = 0
 Member = TypeVar("Member", bound=ReconcilingMember)  # type: ignore[type-arg]
 
 
-class ReconcilingGroup(IncrementalGroup, Generic[Member, Item]):
-    """The members of a group, and what each should have."""
-
-    SETTINGS: ClassVar[str]
-    """Begin of the names of the settings for groups of this kind."""
+class ReconcilingGroup(IncrementalGroup[Member, Item]):
+    """Adds static members, the owners of items, and the checks of committed offsets."""
 
     def __init__(self, group_id: str, context: GroupContext, offsets: CommittedOffsets) -> None:
         super().__init__(group_id, context, offsets)
-        self.epoch = 0
-        self.assignment_epoch = 0
-        self.members: dict[str, Member] = {}
         self.static: dict[str, str] = {}
         """Member ids by instance id."""
-        self.target: dict[str, frozenset[Item]] = {}
         self._assigned_at_ms: int | None = None
-        """When this coordinator has assigned, and the same by the wall clock, as it is stored."""
-        self._assignment_timestamp = 0
+        """When this coordinator has last assigned."""
 
     # What kinds of groups add
-
-    def raise_epoch(self) -> StoredRecord:
-        """Members, subscriptions or topics have changed. Returns the record of the group."""
-        raise NotImplementedError
 
     def topics_have_changed(self) -> bool:
         """Whether the group needs a new epoch because of changes to topics."""
         raise NotImplementedError
 
-    def assign(self, now_ms: int) -> list[StoredRecord]:
-        """Compute the target assignment if it is out of date. Returns the records to write."""
-        raise NotImplementedError
+    def is_delayed(self, now_ms: int) -> bool:
+        """Whether nothing is assigned yet, because other members may still join."""
+        return False
 
-    def put_member(self, member: Member) -> None:
-        """Add a member. Its id must not be in use."""
-        self.members[member.member_id] = member
-        if member.instance_id is not None:
-            self.static[member.instance_id] = member.member_id
-        self._take(member, (*member.assigned, *member.revoking))
-
-    def remove_member(self, member: Member) -> list[StoredRecord]:
-        """Forget a member. Returns the records that delete it, without those of the new epoch."""
-        member_id = member.member_id
-        del self.members[member_id]
-        if member.instance_id is not None and self.static.get(member.instance_id) == member_id:
-            del self.static[member.instance_id]
-        self._release(member, (*member.assigned, *member.revoking))
-        self.target.pop(member_id, None)
-        self._cancel_timers(member_id)
-        return []
-
-    def _target_record(self, member_id: str) -> StoredRecord:
+    def _compute_target(self) -> dict[str, frozenset[Item]]:
         raise NotImplementedError
 
     def _take(self, member: Member, items: Iterable[Item]) -> None:
@@ -112,11 +81,29 @@ class ReconcilingGroup(IncrementalGroup, Generic[Member, Item]):
         )
         return "Stable" if is_settled else "Reconciling"
 
-    @property
-    def member_count(self) -> int:
-        return len(self.members)
-
     # Members
+
+    def put_member(self, member: Member) -> None:
+        super().put_member(member)
+        if member.instance_id is not None:
+            self.static[member.instance_id] = member.member_id
+        self._take(member, (*member.assigned, *member.revoking))
+
+    def remove_member(self, member: Member) -> list[StoredRecord]:
+        if member.instance_id is not None and self.static.get(member.instance_id) == member.member_id:
+            del self.static[member.instance_id]
+        self._release(member, (*member.assigned, *member.revoking))
+        return super().remove_member(member)
+
+    def assign(self, now_ms: int) -> list[StoredRecord]:
+        """Compute the target assignment if it is out of date, but not too often: many members may join at once."""
+        if self.epoch <= self.assignment_epoch or self.is_delayed(now_ms):
+            return []
+        interval_ms = self._setting("assignment.interval.ms")
+        if self.target and self._assigned_at_ms is not None and now_ms < self._assigned_at_ms + interval_ms:
+            return []
+        self._assigned_at_ms = now_ms
+        return self._set_target(self._compute_target())
 
     def replace_member(self, old: Member, member_id: str) -> list[StoredRecord]:
         """A static member is back under another id: it gets what the old one had, and its target."""
@@ -125,8 +112,7 @@ class ReconcilingGroup(IncrementalGroup, Generic[Member, Item]):
         old.member_id = member_id
         self.put_member(old)
         self.target[member_id] = target
-        records.append(self._target_record(member_id))
-        return records
+        return [*records, self._target_record(member_id), self.metadata_record(old)]
 
     def reconcile(self, member: Member, owned: frozenset[Item] | None, now_ms: int) -> bool:
         """Bring a member closer to its target. Whether anything has changed."""
@@ -157,18 +143,7 @@ class ReconcilingGroup(IncrementalGroup, Generic[Member, Item]):
             return interval_ms
         return min(interval_ms, _BUSY_INTERVAL_MS)
 
-    def _setting(self, name: str) -> int:
-        return self._context.settings.number(self.group_id, self.SETTINGS + name)
-
     # Time
-
-    def keep_alive(self, member: Member, now_ms: int) -> None:
-        """Restart the session timeout of a member."""
-        deadline_ms = now_ms + self._session_timeout_ms(member)
-        self._context.timers.start((self.group_id, member.member_id), deadline_ms, self._expiry_of(member))
-
-    def _session_timeout_ms(self, member: Member) -> int:
-        return self._setting("session.timeout.ms")
 
     def _start_revocation_timer(self, member: Member, now_ms: int) -> None:
         self._context.timers.start(
@@ -177,27 +152,15 @@ class ReconcilingGroup(IncrementalGroup, Generic[Member, Item]):
             self._expiry_of(member),
         )
 
-    def _expiry_of(self, member: Member) -> Callable[[int], None]:
-        def expire(now_ms: int) -> None:
-            if self.members.get(member.member_id) is member:
-                self.save([*self.remove_member(member), self.raise_epoch()], unattended)
-                self._context.member_left(self, now_ms)
-
-        return expire
-
     def start_timers(self, now_ms: int) -> None:
         for member in self.members.values():
             self.keep_alive(member, now_ms)
             if member.state is MemberState.UNREVOKED:
                 self._start_revocation_timer(member, now_ms)
 
-    def stop(self, error: ErrorCode) -> None:
-        for member_id in self.members:
-            self._cancel_timers(member_id)
-
     def _cancel_timers(self, member_id: str) -> None:
-        for timer in ((), (_REVOCATION,)):
-            self._context.timers.cancel((self.group_id, member_id, *timer))
+        super()._cancel_timers(member_id)
+        self._context.timers.cancel((self.group_id, member_id, _REVOCATION))
 
     # Committed offsets
 

@@ -6,7 +6,7 @@ import struct
 from typing import Final
 
 from corral.kafka.groups import stored
-from corral.kafka.groups.streams import stored as streams_stored
+from corral.kafka.groups.streams import stored as streams
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.protocol.schema import Message
 
@@ -20,28 +20,22 @@ _TYPES: Final[dict[int, tuple[type[Message], type[Message]]]] = {
     2: (stored.GroupMetadataKey, stored.GroupMetadataValue),
     3: (stored.ConsumerGroupMetadataKey, stored.ConsumerGroupMetadataValue),
     5: (stored.ConsumerGroupMemberMetadataKey, stored.ConsumerGroupMemberMetadataValue),
-    6: (stored.ConsumerGroupTargetAssignmentMetadataKey, stored.ConsumerGroupTargetAssignmentMetadataValue),
-    7: (stored.ConsumerGroupTargetAssignmentMemberKey, stored.ConsumerGroupTargetAssignmentMemberValue),
+    6: (stored.ConsumerGroupTargetAssignmentMetadataKey, stored.TargetAssignmentMetadataValue),
+    7: (stored.ConsumerGroupTargetAssignmentMemberKey, stored.TargetAssignmentMemberValue),
     8: (stored.ConsumerGroupCurrentMemberAssignmentKey, stored.ConsumerGroupCurrentMemberAssignmentValue),
     10: (stored.ShareGroupMemberMetadataKey, stored.ShareGroupMemberMetadataValue),
     11: (stored.ShareGroupMetadataKey, stored.ShareGroupMetadataValue),
-    12: (stored.ShareGroupTargetAssignmentMetadataKey, stored.ShareGroupTargetAssignmentMetadataValue),
-    13: (stored.ShareGroupTargetAssignmentMemberKey, stored.ShareGroupTargetAssignmentMemberValue),
+    12: (stored.ShareGroupTargetAssignmentMetadataKey, stored.TargetAssignmentMetadataValue),
+    13: (stored.ShareGroupTargetAssignmentMemberKey, stored.TargetAssignmentMemberValue),
     14: (stored.ShareGroupCurrentMemberAssignmentKey, stored.ShareGroupCurrentMemberAssignmentValue),
     15: (stored.ShareGroupStatePartitionMetadataKey, stored.ShareGroupStatePartitionMetadataValue),
     16: (stored.ConsumerGroupRegularExpressionKey, stored.ConsumerGroupRegularExpressionValue),
-    17: (streams_stored.StreamsGroupMetadataKey, streams_stored.StreamsGroupMetadataValue),
-    19: (streams_stored.StreamsGroupMemberMetadataKey, streams_stored.StreamsGroupMemberMetadataValue),
-    20: (
-        streams_stored.StreamsGroupTargetAssignmentMetadataKey,
-        streams_stored.StreamsGroupTargetAssignmentMetadataValue,
-    ),
-    21: (streams_stored.StreamsGroupTargetAssignmentMemberKey, streams_stored.StreamsGroupTargetAssignmentMemberValue),
-    22: (
-        streams_stored.StreamsGroupCurrentMemberAssignmentKey,
-        streams_stored.StreamsGroupCurrentMemberAssignmentValue,
-    ),
-    23: (streams_stored.StreamsGroupTopologyKey, streams_stored.StreamsGroupTopologyValue),
+    17: (streams.StreamsGroupMetadataKey, streams.StreamsGroupMetadataValue),
+    19: (streams.StreamsGroupMemberMetadataKey, streams.StreamsGroupMemberMetadataValue),
+    20: (streams.StreamsGroupTargetAssignmentMetadataKey, stored.TargetAssignmentMetadataValue),
+    21: (streams.StreamsGroupTargetAssignmentMemberKey, streams.StreamsGroupTargetAssignmentMemberValue),
+    22: (streams.StreamsGroupCurrentMemberAssignmentKey, streams.StreamsGroupCurrentMemberAssignmentValue),
+    23: (streams.StreamsGroupTopologyKey, streams.StreamsGroupTopologyValue),
 }
 
 StoredRecord = tuple[Message, Message | None]

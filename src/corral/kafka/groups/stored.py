@@ -53,10 +53,20 @@ class GroupMetadataValue(Message, versions="0-4", flexible="4+"):
     members: list[MemberMetadata] = array(MemberMetadata)
 
 
-class ConsumerGroupMetadataKey(Message, key=3, versions="0"):
-    """Names a consumer group."""
+class GroupKey(Message):
+    """The key of a record about a whole consumer, streams or share group."""
 
     group_id: str = string()
+
+
+class MemberKey(GroupKey):
+    """The key of a record about one of its members."""
+
+    member_id: str = string()
+
+
+class ConsumerGroupMetadataKey(GroupKey, key=3, versions="0"):
+    """Names a consumer group."""
 
 
 class ConsumerGroupMetadataValue(Message, key=3, versions="0", flexible="0+"):
@@ -66,11 +76,8 @@ class ConsumerGroupMetadataValue(Message, key=3, versions="0", flexible="0+"):
     metadata_hash: int = int64(tag=0, tagged="0+")
 
 
-class ConsumerGroupMemberMetadataKey(Message, key=5, versions="0"):
+class ConsumerGroupMemberMetadataKey(MemberKey, key=5, versions="0"):
     """Names a member of a consumer group."""
-
-    group_id: str = string()
-    member_id: str = string()
 
 
 class ClassicProtocol(Struct):
@@ -100,37 +107,29 @@ class ConsumerGroupMemberMetadataValue(Message, key=5, versions="0", flexible="0
     """Kafka writes null explicitly, and reads a missing tag as a structure of defaults."""
 
 
-class ConsumerGroupTargetAssignmentMetadataKey(Message, key=6, versions="0"):
+class ConsumerGroupTargetAssignmentMetadataKey(GroupKey, key=6, versions="0"):
     """Names the target assignment of a consumer group."""
 
-    group_id: str = string()
 
-
-class ConsumerGroupTargetAssignmentMetadataValue(Message, key=6, versions="0", flexible="0+"):
-    """The epoch of the target assignment."""
+class TargetAssignmentMetadataValue(Message, versions="0", flexible="0+"):
+    """The epoch of the target assignment of a consumer, streams or share group."""
 
     assignment_epoch: int = int32()
     assignment_timestamp: int = int64(tag=0, tagged="0+", ignorable=True)
 
 
-class ConsumerGroupTargetAssignmentMemberKey(Message, key=7, versions="0"):
+class ConsumerGroupTargetAssignmentMemberKey(MemberKey, key=7, versions="0"):
     """Names the target assignment of a member."""
 
-    group_id: str = string()
-    member_id: str = string()
 
-
-class ConsumerGroupTargetAssignmentMemberValue(Message, key=7, versions="0", flexible="0+"):
-    """The partitions that a member should get."""
+class TargetAssignmentMemberValue(Message, versions="0", flexible="0+"):
+    """The partitions that a member of a consumer or share group should get."""
 
     topic_partitions: list[TopicIdPartitions] = array(TopicIdPartitions)
 
 
-class ConsumerGroupCurrentMemberAssignmentKey(Message, key=8, versions="0"):
+class ConsumerGroupCurrentMemberAssignmentKey(MemberKey, key=8, versions="0"):
     """Names the current assignment of a member."""
-
-    group_id: str = string()
-    member_id: str = string()
 
 
 class ConsumerGroupCurrentMemberAssignmentValueTopicPartitions(Struct):
@@ -153,10 +152,9 @@ class ConsumerGroupCurrentMemberAssignmentValue(Message, key=8, versions="0", fl
     )
 
 
-class ConsumerGroupRegularExpressionKey(Message, key=16, versions="0"):
+class ConsumerGroupRegularExpressionKey(GroupKey, key=16, versions="0"):
     """Names a regular expression of a consumer group."""
 
-    group_id: str = string()
     regular_expression: str = string()
 
 
@@ -168,10 +166,8 @@ class ConsumerGroupRegularExpressionValue(Message, key=16, versions="0", flexibl
     timestamp: int = int64()
 
 
-class ShareGroupMetadataKey(Message, key=11, versions="0"):
+class ShareGroupMetadataKey(GroupKey, key=11, versions="0"):
     """Names a share group."""
-
-    group_id: str = string()
 
 
 class ShareGroupMetadataValue(Message, key=11, versions="0", flexible="0+"):
@@ -181,11 +177,8 @@ class ShareGroupMetadataValue(Message, key=11, versions="0", flexible="0+"):
     metadata_hash: int = int64()
 
 
-class ShareGroupMemberMetadataKey(Message, key=10, versions="0"):
+class ShareGroupMemberMetadataKey(MemberKey, key=10, versions="0"):
     """Names a member of a share group."""
-
-    group_id: str = string()
-    member_id: str = string()
 
 
 class ShareGroupMemberMetadataValue(Message, key=10, versions="0", flexible="0+"):
@@ -197,37 +190,16 @@ class ShareGroupMemberMetadataValue(Message, key=10, versions="0", flexible="0+"
     subscribed_topic_names: list[str] = array(string)
 
 
-class ShareGroupTargetAssignmentMetadataKey(Message, key=12, versions="0"):
+class ShareGroupTargetAssignmentMetadataKey(GroupKey, key=12, versions="0"):
     """Names the target assignment of a share group."""
 
-    group_id: str = string()
 
-
-class ShareGroupTargetAssignmentMetadataValue(Message, key=12, versions="0", flexible="0+"):
-    """The epoch of the target assignment."""
-
-    assignment_epoch: int = int32()
-    assignment_timestamp: int = int64(tag=0, tagged="0+", ignorable=True)
-
-
-class ShareGroupTargetAssignmentMemberKey(Message, key=13, versions="0"):
+class ShareGroupTargetAssignmentMemberKey(MemberKey, key=13, versions="0"):
     """Names the target assignment of a member."""
 
-    group_id: str = string()
-    member_id: str = string()
 
-
-class ShareGroupTargetAssignmentMemberValue(Message, key=13, versions="0", flexible="0+"):
-    """The partitions that a member should get."""
-
-    topic_partitions: list[TopicIdPartitions] = array(TopicIdPartitions)
-
-
-class ShareGroupCurrentMemberAssignmentKey(Message, key=14, versions="0"):
+class ShareGroupCurrentMemberAssignmentKey(MemberKey, key=14, versions="0"):
     """Names the current assignment of a member."""
-
-    group_id: str = string()
-    member_id: str = string()
 
 
 class ShareGroupCurrentMemberAssignmentValue(Message, key=14, versions="0", flexible="0+"):
@@ -239,10 +211,8 @@ class ShareGroupCurrentMemberAssignmentValue(Message, key=14, versions="0", flex
     assigned_partitions: list[TopicIdPartitions] = array(TopicIdPartitions)
 
 
-class ShareGroupStatePartitionMetadataKey(Message, key=15, versions="0"):
+class ShareGroupStatePartitionMetadataKey(GroupKey, key=15, versions="0"):
     """Names the list of partitions that a share group reads."""
-
-    group_id: str = string()
 
 
 class TopicInfo(Struct):

@@ -76,14 +76,17 @@ STRUCT: Final = object()
 
 @dataclass_transform(kw_only_default=True)
 class _StructType(type):
-    """Makes the fields of a class body its slots."""
+    """Makes the fields of a class body its slots. They follow those of the base class."""
 
     def __new__(mcls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **options: Any) -> _StructType:
         fields = {key: value for key, value in namespace.items() if isinstance(value, Field)}
         for key in fields:
             del namespace[key]
         namespace["__slots__"] = (*fields, *namespace.get("__slots__", ()))
-        namespace["_fields"] = fields
+        namespace["_fields"] = {**(bases[0]._fields if bases else {}), **fields}  # type: ignore[attr-defined]
+        if bases:
+            # The constructor that a base class has made for itself lacks the new fields.
+            namespace["__init__"] = Struct.__init__
         return super().__new__(mcls, name, bases, namespace, **options)
 
 

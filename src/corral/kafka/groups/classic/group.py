@@ -245,6 +245,15 @@ class ClassicGroup(Group):
             member.join_reply(JoinGroupResponse(error_code=error, member_id=member_id, protocol_name=None))
             member.join_reply = None
 
+    def _refuse_waiting(self, member: ClassicMember, error: ErrorCode) -> None:
+        """Refuse the JoinGroup and the SyncGroup that a member waits for."""
+        if member.join_reply is not None:
+            self._joined -= 1
+            self._refuse_join(member, error)
+        if member.sync_reply is not None:
+            member.sync_reply(SyncGroupResponse(error_code=error))
+            member.sync_reply = None
+
     def _generation_for(self, member: ClassicMember, *, skip_assignment: bool = False) -> JoinGroupResponse:
         """The answer with the current generation. Only the leader gets the list of members."""
         is_leader = member.member_id == self._leader
@@ -275,12 +284,7 @@ class ClassicGroup(Group):
         self.members.remove(member)
         self._context.timers.cancel((self.group_id, old_id))
         self._unsynced.discard(old_id)
-        if member.join_reply is not None:
-            self._joined -= 1
-            self._refuse_join(member, ErrorCode.FENCED_INSTANCE_ID)
-        if member.sync_reply is not None:
-            member.sync_reply(SyncGroupResponse(error_code=ErrorCode.FENCED_INSTANCE_ID))
-            member.sync_reply = None
+        self._refuse_waiting(member, ErrorCode.FENCED_INSTANCE_ID)
         member.member_id = member_id
         member.client_id = caller.client_id
         member.client_host = caller.client_host
@@ -530,12 +534,7 @@ class ClassicGroup(Group):
         self._unsynced.discard(member.member_id)
         if member.member_id == self._leader:
             self._leader = None
-        if member.join_reply is not None:
-            self._joined -= 1
-            self._refuse_join(member, ErrorCode.UNKNOWN_MEMBER_ID)
-        if member.sync_reply is not None:
-            member.sync_reply(SyncGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID))
-            member.sync_reply = None
+        self._refuse_waiting(member, ErrorCode.UNKNOWN_MEMBER_ID)
 
     def _members_left(self, now_ms: int) -> None:
         if self.state is not ClassicState.EMPTY:
@@ -624,10 +623,7 @@ class ClassicGroup(Group):
         self._pending.clear()
         for member in list(self.members.values()):
             timers.cancel((self.group_id, member.member_id))
-            self._refuse_join(member, error)
-            if member.sync_reply is not None:
-                member.sync_reply(SyncGroupResponse(error_code=error))
-                member.sync_reply = None
+            self._refuse_waiting(member, error)
         self._joined = 0
 
     def deletions(self) -> list[StoredRecord]:

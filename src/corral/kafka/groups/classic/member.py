@@ -3,48 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from corral.kafka.protocol.messages.groups import JoinGroupRequest, JoinGroupResponse, SyncGroupResponse
 
 
+@dataclass(slots=True, eq=False)
 class ClassicMember:
-    """What a member said about itself, and the answers that it waits for."""
+    """What a member said about itself, and the responses that it waits for."""
 
-    __slots__ = (
-        "assignment",
-        "client_host",
-        "client_id",
-        "instance_id",
-        "join_reply",
-        "member_id",
-        "protocols",
-        "rebalance_timeout_ms",
-        "session_timeout_ms",
-        "sync_reply",
-    )
-
-    def __init__(
-        self,
-        member_id: str,
-        instance_id: str | None,
-        client_id: str,
-        client_host: str,
-        rebalance_timeout_ms: int,
-        session_timeout_ms: int,
-        protocols: list[tuple[str, bytes]],
-        assignment: bytes = b"",
-    ) -> None:
-        self.member_id = member_id
-        self.instance_id = instance_id
-        self.client_id = client_id
-        self.client_host = client_host
-        self.rebalance_timeout_ms = rebalance_timeout_ms
-        self.session_timeout_ms = session_timeout_ms
-        self.protocols = protocols
-        """Names of assignors with the member's metadata for each, the preferred one first."""
-        self.assignment = assignment
-        self.join_reply: Callable[[JoinGroupResponse], None] | None = None
-        self.sync_reply: Callable[[SyncGroupResponse], None] | None = None
+    member_id: str
+    instance_id: str | None
+    client_id: str
+    client_host: str
+    rebalance_timeout_ms: int
+    session_timeout_ms: int
+    protocols: list[tuple[str, bytes]]
+    """Names of assignors with the member's metadata for each, the preferred one first."""
+    assignment: bytes = b""
+    join_reply: Callable[[JoinGroupResponse], None] | None = None
+    sync_reply: Callable[[SyncGroupResponse], None] | None = None
 
     def update(self, message: JoinGroupRequest) -> None:
         """Take over what a JoinGroup says."""

@@ -15,6 +15,7 @@ from corral.kafka.groups.consumer.assignors import Assignment
 from corral.kafka.groups.consumer.group import ConsumerGroup
 from corral.kafka.groups.consumer.member import ConsumerMember, by_topic
 from corral.kafka.groups.group import GroupContext, unattended
+from corral.kafka.groups.membership import advance
 from corral.kafka.groups.ports import Caller, Topics
 from corral.kafka.groups.reconciling import MemberState
 from corral.kafka.groups.records import StoredRecord
@@ -58,19 +59,13 @@ def join(
         session_timeout_ms=message.session_timeout_ms,
         supported_protocols=[ClassicProtocol(name=one.name, metadata=one.metadata) for one in message.protocols],
     )
-    has_new_metadata = is_new or member.classic != classic
+    has_new_metadata = not is_new and member.classic != classic
     member.classic = classic
     member.rebalance_timeout_ms = rebalance_timeout_ms(message)
     is_changed = group.update_member(member, frozenset(subscription.topics), "", None)
-    if group.topics_have_changed() or is_changed or is_new:
-        records.append(group.raise_epoch())
-    if has_new_metadata or is_changed:
-        records.insert(0, member.metadata_record(group.group_id))
-    records += group.assign(now_ms)
-    owned = _owned(subscription, context.topics)
-    if group.reconcile(member, owned, now_ms) or is_new:
-        records.append(member.assignment_record(group.group_id))
-    group.keep_alive(member, now_ms)
+    if has_new_metadata and not is_changed:
+        records.insert(0, group.metadata_record(member))
+    advance(group, member, _owned(subscription, context.topics), records, now_ms, is_changed=is_changed, is_new=is_new)
     group.forget_classic_timer(member)
     group.expect_classic(member, now_ms)
     response = JoinGroupResponse(
@@ -130,7 +125,6 @@ def _find_member(
             raise RequestError(ErrorCode.FENCED_INSTANCE_ID, "another member uses this instance id now")
         if not member_id:
             records += group.replace_member(static, f"{instance_id}-{context.new_id()}")
-            records.append(static.metadata_record(group.group_id))
         return static, False
     member = group.members.get(member_id) if member_id else None
     if member is not None:
@@ -213,5 +207,5 @@ def leave(group: ConsumerGroup, identity: MemberIdentity) -> ErrorCode:
     member = group.members.get(member_id)
     if member is None:
         return ErrorCode.UNKNOWN_MEMBER_ID
-    group.save([*group.remove_member(member), group.raise_epoch()], unattended)
+    group.save(group.remove_member(member) + group.raise_epoch(), unattended)
     return ErrorCode.NONE

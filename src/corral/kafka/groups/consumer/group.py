@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
-from corral.kafka.groups.classic.subscriptions import CONSUMER_PROTOCOL
 from corral.kafka.groups.consumer.assignors import ASSIGNORS, NOTHING, Assignment, Subscriber, TopicIdPartition
 from corral.kafka.groups.consumer.member import (
     ConsumerMember,
@@ -14,22 +13,20 @@ from corral.kafka.groups.consumer.member import (
     describe_assignment,
     read_topic_partitions,
 )
-from corral.kafka.groups.group import GroupContext, deletion
+from corral.kafka.groups.group import GroupContext
+from corral.kafka.groups.incremental_group import RecordKeys
 from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling_group import ReconcilingGroup
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.stored import (
     ConsumerGroupCurrentMemberAssignmentKey,
-    ConsumerGroupCurrentMemberAssignmentValue,
     ConsumerGroupMemberMetadataKey,
-    ConsumerGroupMemberMetadataValue,
     ConsumerGroupMetadataKey,
     ConsumerGroupMetadataValue,
     ConsumerGroupTargetAssignmentMemberKey,
-    ConsumerGroupTargetAssignmentMemberValue,
     ConsumerGroupTargetAssignmentMetadataKey,
-    ConsumerGroupTargetAssignmentMetadataValue,
+    TargetAssignmentMemberValue,
 )
 from corral.kafka.groups.subscribed_topics import SubscribedTopics, Subscription
 from corral.kafka.protocol.errors import ErrorCode
@@ -40,7 +37,14 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
     """The members of a group, their subscriptions, and the owner of each partition."""
 
     TYPE = "consumer"
-    SETTINGS = "consumer."
+    KEYS = RecordKeys(
+        ConsumerGroupCurrentMemberAssignmentKey,
+        ConsumerGroupTargetAssignmentMemberKey,
+        ConsumerGroupMemberMetadataKey,
+        ConsumerGroupTargetAssignmentMetadataKey,
+        (ConsumerGroupMetadataKey,),
+    )
+    MEMBER = ConsumerMember
 
     def __init__(self, group_id: str, context: GroupContext, offsets: CommittedOffsets) -> None:
         super().__init__(group_id, context, offsets)
@@ -50,10 +54,6 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
         self._assignors: Counter[str] = Counter()
 
     # What the group looks like from outside
-
-    @property
-    def protocol_type(self) -> str:
-        return CONSUMER_PROTOCOL
 
     def is_subscribed_to(self, topic: str) -> bool:
         return topic in self._topics
@@ -95,7 +95,6 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
         return wanted or self._context.config.group_consumer_assignors[0]
 
     def put_member(self, member: ConsumerMember) -> None:
-        """Add a member. Its id must not be in use."""
         super().put_member(member)
         self._topics.add(member.subscription)
         self._count_assignor(member.assignor, 1)
@@ -134,11 +133,9 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
                 del self._assignors[name]
 
     def remove_member(self, member: ConsumerMember) -> list[StoredRecord]:
-        """Forget a member. Returns the records that delete it, without those of the new epoch."""
-        super().remove_member(member)
         self._topics.remove(member.subscription)
         self._count_assignor(member.assignor, -1)
-        return deletion(self._member_keys(member.member_id))
+        return super().remove_member(member)
 
     def _take(self, member: ConsumerMember, items: Iterable[TopicIdPartition]) -> None:
         for partition in items:
@@ -157,23 +154,16 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
 
     # Epochs and assignments
 
-    def raise_epoch(self) -> StoredRecord:
-        """Members, subscriptions or topics have changed. Returns the record of the group."""
+    def raise_epoch(self) -> list[StoredRecord]:
         self.epoch += 1
         self._topics.remember()
-        return self._group_record()
+        return self._own_records()
 
     def topics_have_changed(self) -> bool:
         """Whether topics that the group reads were created, deleted, or got partitions since the last epoch."""
         return self._topics.have_changed(self._context.topics_version)
 
-    def assign(self, now_ms: int) -> list[StoredRecord]:
-        """Compute the target assignment if it is out of date, but not too often: many members may join at once."""
-        if self.epoch <= self.assignment_epoch:
-            return []
-        interval_ms = self._context.settings.number(self.group_id, "consumer.assignment.interval.ms")
-        if self.target and self._assigned_at_ms is not None and now_ms < self._assigned_at_ms + interval_ms:
-            return []
+    def _compute_target(self) -> dict[str, Assignment]:
         topic_ids: dict[Subscription, frozenset[bytes]] = {}
         subscribers = []
         for member in self.members.values():
@@ -182,13 +172,7 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
                 topic_ids[subscription] = self._topics.ids(subscription)
             previous = self.target.get(member.member_id, NOTHING)
             subscribers.append(Subscriber(member.member_id, member.instance_id, topic_ids[subscription], previous))
-        target = ASSIGNORS[self.assignor_name](subscribers, self._topics.partition_counts())
-        changed = [member_id for member_id, assignment in target.items() if self.target.get(member_id) != assignment]
-        self.target = target
-        self.assignment_epoch = self.epoch
-        self._assigned_at_ms = now_ms
-        self._assignment_timestamp = self._context.wall_ms()
-        return [*(self._target_record(member_id) for member_id in changed), self._target_epoch_record()]
+        return ASSIGNORS[self.assignor_name](subscribers, self._topics.partition_counts())
 
     def _reachable_target(self, member: ConsumerMember) -> Assignment:
         target = super()._reachable_target(member)
@@ -242,81 +226,28 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
 
     # Storage
 
-    def all_records(self) -> list[StoredRecord]:
-        """The whole group, without its offsets."""
-        records = [member.metadata_record(self.group_id) for member in self.members.values()]
-        records.append(self._group_record())
-        records += [self._target_record(member_id) for member_id in self.target]
-        records.append(self._target_epoch_record())
-        records += [member.assignment_record(self.group_id) for member in self.members.values()]
-        return records
+    def _own_records(self) -> list[StoredRecord]:
+        value = ConsumerGroupMetadataValue(epoch=self.epoch, metadata_hash=self._topics.hash)
+        return [(ConsumerGroupMetadataKey(group_id=self.group_id), value)]
 
-    def _group_record(self) -> StoredRecord:
-        key = ConsumerGroupMetadataKey(group_id=self.group_id)
-        return key, ConsumerGroupMetadataValue(epoch=self.epoch, metadata_hash=self._topics.hash)
+    def _restore_own(self, value: ConsumerGroupMetadataValue) -> None:
+        self.epoch = value.epoch
+        self._topics.hash = value.metadata_hash
 
-    def _target_epoch_record(self) -> StoredRecord:
-        key = ConsumerGroupTargetAssignmentMetadataKey(group_id=self.group_id)
-        return key, ConsumerGroupTargetAssignmentMetadataValue(
-            assignment_epoch=self.assignment_epoch, assignment_timestamp=self._assignment_timestamp
-        )
+    def _target_value(self, target: Assignment) -> TargetAssignmentMemberValue:
+        return TargetAssignmentMemberValue(topic_partitions=as_topic_partitions(target))
 
-    def _target_record(self, member_id: str) -> StoredRecord:
-        key = ConsumerGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id)
-        return key, ConsumerGroupTargetAssignmentMemberValue(
-            topic_partitions=as_topic_partitions(self.target[member_id])
-        )
+    def _read_target(self, value: TargetAssignmentMemberValue) -> Assignment:
+        return read_topic_partitions(value.topic_partitions)
 
-    def _member_keys(
-        self, member_id: str
-    ) -> tuple[
-        ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupMemberMetadataKey
-    ]:
-        return (
-            ConsumerGroupCurrentMemberAssignmentKey(group_id=self.group_id, member_id=member_id),
-            ConsumerGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id),
-            ConsumerGroupMemberMetadataKey(group_id=self.group_id, member_id=member_id),
-        )
-
-    def deletions(self) -> list[StoredRecord]:
-        keys = [key for member_id in self.members for key in self._member_keys(member_id)]
-        return deletion(
-            [
-                *keys,
-                ConsumerGroupTargetAssignmentMetadataKey(group_id=self.group_id),
-                ConsumerGroupMetadataKey(group_id=self.group_id),
-            ]
-        )
-
-    def restore(self, records: Iterable[StoredRecord]) -> None:
-        """Take over what was stored."""
-        members: dict[str, ConsumerMember] = {}
-        for key, value in records:
-            if isinstance(value, ConsumerGroupMetadataValue):
-                self.epoch = value.epoch
-                self._topics.hash = value.metadata_hash
-            elif isinstance(value, ConsumerGroupTargetAssignmentMetadataValue):
-                self.assignment_epoch = value.assignment_epoch
-                self._assignment_timestamp = value.assignment_timestamp
-            elif isinstance(key, ConsumerGroupMemberMetadataKey) and isinstance(
-                value, ConsumerGroupMemberMetadataValue
-            ):
-                members.setdefault(key.member_id, ConsumerMember(key.member_id)).restore_metadata(value)
-            elif isinstance(key, ConsumerGroupCurrentMemberAssignmentKey) and isinstance(
-                value, ConsumerGroupCurrentMemberAssignmentValue
-            ):
-                members.setdefault(key.member_id, ConsumerMember(key.member_id)).restore_assignment(value)
-            elif isinstance(key, ConsumerGroupTargetAssignmentMemberKey) and isinstance(
-                value, ConsumerGroupTargetAssignmentMemberValue
-            ):
-                self.target[key.member_id] = read_topic_partitions(value.topic_partitions)
+    def _put_restored(self, members: Collection[ConsumerMember]) -> None:
         # Principals are not stored. Until a member's next heartbeat, its pattern matches only what the group had.
         assigned = {topic_id for partitions in self.target.values() for topic_id, _ in partitions}
 
         def was_assigned(topic: str) -> bool:
             return self._context.topics.topic_id(topic) in assigned
 
-        for member in members.values():
+        for member in members:
             member.may_describe = was_assigned if member.pattern else None
             self.put_member(member)
 

@@ -6,15 +6,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from corral.kafka.groups.consumer.assignors import Assignment, TopicIdPartition
+from corral.kafka.groups.incremental_group import GroupMember
 from corral.kafka.groups.ports import TopicFilter, Topics
 from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
-from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.stored import (
     ClassicMemberMetadata,
-    ConsumerGroupCurrentMemberAssignmentKey,
     ConsumerGroupCurrentMemberAssignmentValue,
     ConsumerGroupCurrentMemberAssignmentValueTopicPartitions,
-    ConsumerGroupMemberMetadataKey,
     ConsumerGroupMemberMetadataValue,
 )
 from corral.kafka.groups.subscribed_topics import Subscription
@@ -39,11 +37,8 @@ class ConsumerMember(ReconcilingMember[TopicIdPartition]):
         """Names and pattern together."""
         return Subscription(self.topics, self.pattern, self.may_describe)
 
-    def metadata_record(self, group_id: str) -> StoredRecord:
-        """What the member said about itself."""
-        return ConsumerGroupMemberMetadataKey(
-            group_id=group_id, member_id=self.member_id
-        ), ConsumerGroupMemberMetadataValue(
+    def metadata_value(self) -> ConsumerGroupMemberMetadataValue:
+        return ConsumerGroupMemberMetadataValue(
             instance_id=self.instance_id,
             rack_id=self.rack_id,
             client_id=self.client_id,
@@ -55,11 +50,8 @@ class ConsumerMember(ReconcilingMember[TopicIdPartition]):
             classic_member_metadata=self.classic,
         )
 
-    def assignment_record(self, group_id: str) -> StoredRecord:
-        """Its partitions and epochs."""
-        return ConsumerGroupCurrentMemberAssignmentKey(
-            group_id=group_id, member_id=self.member_id
-        ), ConsumerGroupCurrentMemberAssignmentValue(
+    def assignment_value(self) -> ConsumerGroupCurrentMemberAssignmentValue:
+        return ConsumerGroupCurrentMemberAssignmentValue(
             member_epoch=self.epoch,
             previous_member_epoch=self.previous_epoch,
             state=self.state,
@@ -68,11 +60,8 @@ class ConsumerMember(ReconcilingMember[TopicIdPartition]):
         )
 
     def restore_metadata(self, value: ConsumerGroupMemberMetadataValue) -> None:
-        """Take over what was stored."""
+        GroupMember.restore_metadata(self, value)
         self.instance_id = value.instance_id
-        self.rack_id = value.rack_id
-        self.client_id = value.client_id
-        self.client_host = value.client_host.removeprefix("/")
         self.topics = frozenset(value.subscribed_topic_names)
         self.pattern = value.subscribed_topic_regex or ""
         self.rebalance_timeout_ms = value.rebalance_timeout_ms
@@ -80,9 +69,7 @@ class ConsumerMember(ReconcilingMember[TopicIdPartition]):
         self.classic = value.classic_member_metadata
 
     def restore_assignment(self, value: ConsumerGroupCurrentMemberAssignmentValue) -> None:
-        """Take over what was stored."""
-        self.epoch = value.member_epoch
-        self.previous_epoch = value.previous_member_epoch
+        GroupMember.restore_assignment(self, value)
         self.state = MemberState(value.state)
         self.assigned = _restore(value.assigned_partitions, value.member_epoch)
         self.revoking = _restore(value.partitions_pending_revocation, value.member_epoch)

@@ -9,7 +9,7 @@ from corral.kafka.groups.consumer.assignors import ASSIGNORS
 from corral.kafka.groups.consumer.group import ConsumerGroup
 from corral.kafka.groups.consumer.member import ConsumerMember, as_topic_partitions, read_topic_partitions
 from corral.kafka.groups.group import GroupContext
-from corral.kafka.groups.membership import JOIN, LEFT_FOR_NOW, find_member
+from corral.kafka.groups.membership import JOIN, find_member
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.topic_patterns import InvalidPatternError
@@ -26,23 +26,9 @@ HeartbeatReply = Callable[[ConsumerGroupHeartbeatResponse], None]
 def check_heartbeat(message: ConsumerGroupHeartbeatRequest, version: int, context: GroupContext) -> None:
     """Refuse a request that contradicts itself. Raises RequestError."""
     epoch = message.member_epoch
-    problem = ""
-    if not message.group_id:
-        problem = "the group id is empty"
-    elif message.instance_id == "":
-        problem = "the instance id is empty"
-    elif message.rack_id == "":
-        problem = "the rack id is empty"
-    elif not message.member_id and (version >= _MEMBER_CHOOSES_ID or epoch != JOIN):
-        problem = "the member id is empty"
-    elif epoch < LEFT_FOR_NOW:
-        problem = f"{epoch} is not a valid member epoch"
-    elif epoch == LEFT_FOR_NOW and message.instance_id is None:
-        problem = f"only a static member can leave with epoch {LEFT_FOR_NOW}"
-    elif epoch == JOIN:
-        if message.rebalance_timeout_ms == -1:
-            problem = "a member that joins must have a rebalance timeout"
-        elif message.topic_partitions is None or message.topic_partitions:
+    problem = membership.problem_of(message, may_lack_id=version < _MEMBER_CHOOSES_ID and epoch == JOIN)
+    if not problem and epoch == JOIN:
+        if message.topic_partitions is None or message.topic_partitions:
             problem = "a member that joins must say that it owns no partitions"
         elif message.subscribed_topic_names is None and message.subscribed_topic_regex is None:
             problem = "a member that joins must say what it subscribes to, even if that is nothing yet"
@@ -90,18 +76,9 @@ def heartbeat(
     )
     if message.member_epoch == JOIN or is_full or member.assigned.keys() != had:
         response.assignment = HeartbeatAssignment(topic_partitions=as_topic_partitions(member.assigned))
-
-    member_id = member.member_id
-
-    def stored(error: ErrorCode) -> None:
-        if not error and group.members.get(member_id) is not member:
-            error = ErrorCode.UNKNOWN_MEMBER_ID  # its session has expired meanwhile: others may have its partitions
-        if error:
-            reply(ConsumerGroupHeartbeatResponse(error_code=error))
-        else:
-            reply(response)
-
-    group.save(records, stored)
+    group.save_heartbeat(
+        member, records, lambda error: reply(ConsumerGroupHeartbeatResponse(error_code=error) if error else response)
+    )
 
 
 def _update(
@@ -147,9 +124,5 @@ def leave(
     """A member leaves, or a static member leaves for a short time. Raises RequestError."""
     records = membership.leave(group, message, now_ms)
     response = ConsumerGroupHeartbeatResponse(member_id=message.member_id, member_epoch=message.member_epoch)
-
-    def stored(error: ErrorCode) -> None:
-        # The member is gone in any case: there is nothing to gain from telling it about a failed write.
-        reply(response)
-
-    group.save(records, stored)
+    # The member is gone in any case: there is nothing to gain from telling it about a failed write.
+    group.save(records, lambda _: reply(response))

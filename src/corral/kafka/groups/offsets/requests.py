@@ -180,7 +180,10 @@ class OffsetRequests:
         reply: Callable[[TxnOffsetCommitResponse], None],
         now_ms: int,
     ) -> None:
-        """Store offsets that count from the moment when their transaction is committed."""
+        """Store offsets that count from the moment when their transaction is committed.
+
+        The caller has made sure that the group's partition is part of the transaction.
+        """
         group, error = self._committing_group(message, now_ms, version=caller.version, is_transactional=True)
         accepted, codes = self._check_topics(message, message.topics, group, error, -1)
 

@@ -1,15 +1,16 @@
 """Streams groups (KIP-1071): the instances of a Kafka Streams application share its tasks.
 
 The first member tells the coordinator what the application does. From that the coordinator works out which topics it
-needs and how many tasks it has, see ``streams_topology.py``.
+needs and how many tasks it has, see ``topology.py``.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
-from corral.kafka.groups.group import GroupContext, deletion
+from corral.kafka.groups.group import GroupContext
+from corral.kafka.groups.incremental_group import RecordKeys
 from corral.kafka.groups.offsets.committed import CommittedOffsets
 from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling_group import ReconcilingGroup
@@ -17,15 +18,12 @@ from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.streams.member import StreamsMember, as_task_ids, read_tasks
 from corral.kafka.groups.streams.stored import (
     StreamsGroupCurrentMemberAssignmentKey,
-    StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataKey,
-    StreamsGroupMemberMetadataValue,
     StreamsGroupMetadataKey,
     StreamsGroupMetadataValue,
     StreamsGroupTargetAssignmentMemberKey,
     StreamsGroupTargetAssignmentMemberValue,
     StreamsGroupTargetAssignmentMetadataKey,
-    StreamsGroupTargetAssignmentMetadataValue,
     StreamsGroupTopologyKey,
     StreamsGroupTopologyValue,
 )
@@ -51,7 +49,14 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
     """The members of an application, its topology, and who has each task."""
 
     TYPE = "streams"
-    SETTINGS = "streams."
+    KEYS = RecordKeys(
+        StreamsGroupCurrentMemberAssignmentKey,
+        StreamsGroupTargetAssignmentMemberKey,
+        StreamsGroupMemberMetadataKey,
+        StreamsGroupTargetAssignmentMetadataKey,
+        (StreamsGroupTopologyKey, StreamsGroupMetadataKey),
+    )
+    MEMBER = StreamsMember
 
     def __init__(self, group_id: str, context: GroupContext, offsets: CommittedOffsets) -> None:
         super().__init__(group_id, context, offsets)
@@ -77,10 +82,6 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
     @property
     def state_name(self) -> str:
         return "NotReady" if self.members and self.plan.problem else super().state_name
-
-    @property
-    def protocol_type(self) -> str:
-        return "streams"
 
     def is_subscribed_to(self, topic: str) -> bool:
         return any(topic in part.sources for part in self.plan.parts.values())
@@ -159,12 +160,11 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
     # Members
 
     def remove_member(self, member: StreamsMember) -> list[StoredRecord]:
-        """Forget a member. Returns the records that delete it, without those of the new epoch."""
-        super().remove_member(member)
+        records = super().remove_member(member)
         if not self.members:
             self.shutdown_by = ""
             self._assign_from_ms = None
-        return deletion(self._member_keys(member.member_id))
+        return records
 
     def _take(self, member: StreamsMember, items: Iterable[Task]) -> None:
         for task in items:
@@ -233,37 +233,23 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
 
     # Epochs and assignments
 
-    def raise_epoch(self) -> StoredRecord:
-        """Members, topology or topics have changed. Returns the record of the group."""
+    def raise_epoch(self) -> list[StoredRecord]:
         self.epoch = max(self.epoch + 1, _FIRST_EPOCH)
         self._hash = self._plan_hash
-        return self._group_record()
+        return [self._group_record()]
 
     def is_delayed(self, now_ms: int) -> bool:
-        """Whether the tasks are not assigned yet, because other members may still join."""
         if self._assign_from_ms is None:
             self._assign_from_ms = now_ms + (0 if self.target else self._setting("initial.rebalance.delay.ms"))
         return now_ms < self._assign_from_ms
 
-    def assign(self, now_ms: int) -> list[StoredRecord]:
-        """Compute the target assignment if it is out of date, but not too often: many members may join at once."""
-        if self.epoch <= self.assignment_epoch or self.is_delayed(now_ms):
-            return []
-        interval_ms = self._setting("assignment.interval.ms")
-        if self.target and self._assigned_at_ms is not None and now_ms < self._assigned_at_ms + interval_ms:
-            return []
+    def _compute_target(self) -> dict[str, Tasks]:
         work = [Work(name, part.tasks, part.is_stateful) for name, part in sorted(self.plan.parts.items())]
         workers = [
             Worker(member.member_id, member.process_id, self.target.get(member.member_id, NO_TASKS))
             for member in self.members.values()
         ]
-        target = assign_tasks(workers, work, self._setting("num.standby.replicas"))
-        changed = [member_id for member_id, tasks in target.items() if self.target.get(member_id) != tasks]
-        self.target = target
-        self.assignment_epoch = self.epoch
-        self._assigned_at_ms = now_ms
-        self._assignment_timestamp = self._context.wall_ms()
-        return [*(self._target_record(member_id) for member_id in changed), self._target_epoch_record()]
+        return assign_tasks(workers, work, self._setting("num.standby.replicas"))
 
     @property
     def _target_epoch(self) -> int:
@@ -276,16 +262,15 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
 
     # Storage
 
-    def all_records(self) -> list[StoredRecord]:
-        """The whole group, without its offsets."""
-        records = [member.metadata_record(self.group_id) for member in self.members.values()]
-        records.append(self._group_record())
-        if self.topology is not None:
-            records.append(self._topology_record(self.topology))
-        records += [self._target_record(member_id) for member_id in self.target]
-        records.append(self._target_epoch_record())
-        records += [member.assignment_record(self.group_id) for member in self.members.values()]
-        return records
+    def _own_records(self) -> list[StoredRecord]:
+        return [self._group_record(), *([] if self.topology is None else [self._topology_record(self.topology)])]
+
+    def _restore_own(self, value: StreamsGroupMetadataValue | StreamsGroupTopologyValue) -> None:
+        if isinstance(value, StreamsGroupTopologyValue):
+            self.topology = Topology(epoch=value.epoch, subtopologies=value.subtopologies)
+        else:
+            self.epoch = value.epoch
+            self._hash = value.metadata_hash
 
     def _group_record(self) -> StoredRecord:
         validated = self.topology.epoch if self.topology is not None and self.plan.parts else -1
@@ -298,65 +283,13 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
         value = StreamsGroupTopologyValue(epoch=topology.epoch, subtopologies=topology.subtopologies)
         return StreamsGroupTopologyKey(group_id=self.group_id), value
 
-    def _target_epoch_record(self) -> StoredRecord:
-        value = StreamsGroupTargetAssignmentMetadataValue(
-            assignment_epoch=self.assignment_epoch, assignment_timestamp=self._assignment_timestamp
-        )
-        return StreamsGroupTargetAssignmentMetadataKey(group_id=self.group_id), value
-
-    def _target_record(self, member_id: str) -> StoredRecord:
-        tasks = self.target[member_id]
-        value = StreamsGroupTargetAssignmentMemberValue(
-            active_tasks=as_task_ids(tasks, Role.ACTIVE), standby_tasks=as_task_ids(tasks, Role.STANDBY)
-        )
-        return StreamsGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id), value
-
-    def _member_keys(
-        self, member_id: str
-    ) -> Sequence[
-        StreamsGroupCurrentMemberAssignmentKey | StreamsGroupTargetAssignmentMemberKey | StreamsGroupMemberMetadataKey
-    ]:
-        return (
-            StreamsGroupCurrentMemberAssignmentKey(group_id=self.group_id, member_id=member_id),
-            StreamsGroupTargetAssignmentMemberKey(group_id=self.group_id, member_id=member_id),
-            StreamsGroupMemberMetadataKey(group_id=self.group_id, member_id=member_id),
+    def _target_value(self, target: Tasks) -> StreamsGroupTargetAssignmentMemberValue:
+        return StreamsGroupTargetAssignmentMemberValue(
+            active_tasks=as_task_ids(target, Role.ACTIVE), standby_tasks=as_task_ids(target, Role.STANDBY)
         )
 
-    def deletions(self) -> list[StoredRecord]:
-        keys = [key for member_id in self.members for key in self._member_keys(member_id)]
-        return deletion(
-            [
-                *keys,
-                StreamsGroupTargetAssignmentMetadataKey(group_id=self.group_id),
-                StreamsGroupTopologyKey(group_id=self.group_id),
-                StreamsGroupMetadataKey(group_id=self.group_id),
-            ]
-        )
-
-    def restore(self, records: Iterable[StoredRecord]) -> None:
-        """Take over what was stored."""
-        members: dict[str, StreamsMember] = {}
-        for key, value in records:
-            if isinstance(value, StreamsGroupMetadataValue):
-                self.epoch = value.epoch
-                self._hash = value.metadata_hash
-            elif isinstance(value, StreamsGroupTopologyValue):
-                self.topology = Topology(epoch=value.epoch, subtopologies=value.subtopologies)
-            elif isinstance(value, StreamsGroupTargetAssignmentMetadataValue):
-                self.assignment_epoch = value.assignment_epoch
-                self._assignment_timestamp = value.assignment_timestamp
-            elif isinstance(key, StreamsGroupMemberMetadataKey) and isinstance(value, StreamsGroupMemberMetadataValue):
-                members.setdefault(key.member_id, StreamsMember(key.member_id)).restore_metadata(value)
-            elif isinstance(key, StreamsGroupCurrentMemberAssignmentKey) and isinstance(
-                value, StreamsGroupCurrentMemberAssignmentValue
-            ):
-                members.setdefault(key.member_id, StreamsMember(key.member_id)).restore_assignment(value)
-            elif isinstance(key, StreamsGroupTargetAssignmentMemberKey) and isinstance(
-                value, StreamsGroupTargetAssignmentMemberValue
-            ):
-                self.target[key.member_id] = read_tasks(value.active_tasks, value.standby_tasks)
-        for member in members.values():
-            self.put_member(member)
+    def _read_target(self, value: StreamsGroupTargetAssignmentMemberValue) -> Tasks:
+        return read_tasks(value.active_tasks, value.standby_tasks)
 
 
 def _describe_tasks(tasks: Iterable[Task]) -> DescribedTasks:

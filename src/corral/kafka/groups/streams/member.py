@@ -6,14 +6,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
+from corral.kafka.groups.incremental_group import GroupMember
 from corral.kafka.groups.ports import TopicFilter
 from corral.kafka.groups.reconciling import MemberState, ReconcilingMember
-from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.streams.stored import (
     OwnedTasks,
-    StreamsGroupCurrentMemberAssignmentKey,
     StreamsGroupCurrentMemberAssignmentValue,
-    StreamsGroupMemberMetadataKey,
     StreamsGroupMemberMetadataValue,
 )
 from corral.kafka.groups.streams.tasks import Role, Task, Tasks
@@ -36,11 +34,8 @@ class StreamsMember(ReconcilingMember[Task]):
     may_describe: TopicFilter | None = None
     """Limits what the patterns of the topology match. It is not stored: each heartbeat brings it."""
 
-    def metadata_record(self, group_id: str) -> StoredRecord:
-        """What the member said about itself."""
-        return StreamsGroupMemberMetadataKey(
-            group_id=group_id, member_id=self.member_id
-        ), StreamsGroupMemberMetadataValue(
+    def metadata_value(self) -> StreamsGroupMemberMetadataValue:
+        return StreamsGroupMemberMetadataValue(
             instance_id=self.instance_id,
             rack_id=self.rack_id,
             client_id=self.client_id,
@@ -52,11 +47,8 @@ class StreamsMember(ReconcilingMember[Task]):
             client_tags=list(self.tags),
         )
 
-    def assignment_record(self, group_id: str) -> StoredRecord:
-        """Its tasks and epochs."""
-        return StreamsGroupCurrentMemberAssignmentKey(
-            group_id=group_id, member_id=self.member_id
-        ), StreamsGroupCurrentMemberAssignmentValue(
+    def assignment_value(self) -> StreamsGroupCurrentMemberAssignmentValue:
+        return StreamsGroupCurrentMemberAssignmentValue(
             member_epoch=self.epoch,
             previous_member_epoch=self.previous_epoch,
             state=self.state + _FIRST_STATE,
@@ -67,11 +59,8 @@ class StreamsMember(ReconcilingMember[Task]):
         )
 
     def restore_metadata(self, value: StreamsGroupMemberMetadataValue) -> None:
-        """Take over what was stored."""
+        GroupMember.restore_metadata(self, value)
         self.instance_id = value.instance_id
-        self.rack_id = value.rack_id
-        self.client_id = value.client_id
-        self.client_host = value.client_host.removeprefix("/")
         self.rebalance_timeout_ms = value.rebalance_timeout_ms
         self.topology_epoch = value.topology_epoch
         self.process_id = value.process_id
@@ -79,9 +68,7 @@ class StreamsMember(ReconcilingMember[Task]):
         self.tags = value.client_tags
 
     def restore_assignment(self, value: StreamsGroupCurrentMemberAssignmentValue) -> None:
-        """Take over what was stored."""
-        self.epoch = value.member_epoch
-        self.previous_epoch = value.previous_member_epoch
+        GroupMember.restore_assignment(self, value)
         self.state = MemberState(value.state - _FIRST_STATE)
         self.assigned = _restore(value.active_tasks, Role.ACTIVE) | _restore(value.standby_tasks, Role.STANDBY)
         self.revoking = _restore(value.active_tasks_pending_revocation, Role.ACTIVE) | _restore(

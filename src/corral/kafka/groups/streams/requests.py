@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from corral.kafka.groups import membership
 from corral.kafka.groups.group import GroupContext
-from corral.kafka.groups.membership import JOIN, LEFT_FOR_NOW, find_member
+from corral.kafka.groups.membership import JOIN, find_member
 from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import StoredRecord
 from corral.kafka.groups.streams.group import StreamsGroup
@@ -31,31 +31,16 @@ _TASK_OFFSET_INTERVAL_MS = 60_000
 
 def check_heartbeat(message: StreamsGroupHeartbeatRequest) -> None:
     """Refuse a request that contradicts itself. Raises RequestError."""
-    epoch = message.member_epoch
-    problem = ""
-    if not message.group_id:
-        problem = "the group id is empty"
-    elif not message.member_id:
-        problem = "the member id is empty"
-    elif message.instance_id == "":
-        problem = "the instance id is empty"
-    elif message.rack_id == "":
-        problem = "the rack id is empty"
-    elif epoch < LEFT_FOR_NOW:
-        problem = f"{epoch} is not a valid member epoch"
-    elif epoch == LEFT_FOR_NOW and message.instance_id is None:
-        problem = f"only a static member can leave with epoch {LEFT_FOR_NOW}"
-    elif epoch == JOIN:
+    problem = membership.problem_of(message)
+    if not problem and message.member_epoch == JOIN:
         owned = (message.active_tasks, message.standby_tasks, message.warmup_tasks)
-        if message.rebalance_timeout_ms == -1:
-            problem = "a member that joins must have a rebalance timeout"
-        elif any(tasks is None or tasks for tasks in owned):
+        if any(tasks is None or tasks for tasks in owned):
             problem = "a member that joins must say that it owns no tasks"
         elif not message.process_id:
             problem = "a member that joins must have a process id"
         elif message.topology is None:
             problem = "a member that joins must have a topology"
-    elif message.topology is not None:
+    elif not problem and message.topology is not None:
         problem = "only a member that joins can have a topology"
     if problem:
         raise RequestError(ErrorCode.INVALID_REQUEST, problem)
@@ -135,14 +120,10 @@ def heartbeat(
     if message.endpoint_information_epoch != group.endpoint_epoch:
         response.partitions_by_user_endpoint = group.endpoints()
 
-    member_id = member.member_id
-
     def stored(error: ErrorCode) -> None:
-        if not error and group.members.get(member_id) is not member:
-            error = ErrorCode.UNKNOWN_MEMBER_ID  # its session has expired meanwhile: others may have its tasks
         reply(StreamsGroupHeartbeatResponse(error_code=error, status=None) if error else response)
 
-    group.save(records, stored)
+    group.save_heartbeat(member, records, stored)
     return group.plan.missing
 
 
@@ -159,7 +140,7 @@ def _replaces(group: StreamsGroup, member_id: str, topology: Topology) -> bool:
 
 def _update(group: StreamsGroup, member: StreamsMember, message: StreamsGroupHeartbeatRequest, caller: Caller) -> bool:
     """Take over what a heartbeat says about a member. Whether that has changed."""
-    before = member.metadata_record(group.group_id)
+    before = member.metadata_value()
     member.may_describe = caller.may_describe
     if message.rack_id is not None:
         member.rack_id = message.rack_id
@@ -177,7 +158,7 @@ def _update(group: StreamsGroup, member: StreamsMember, message: StreamsGroupHea
         member.client_host = caller.client_host
     if message.shutdown_application:
         group.shutdown_by = member.member_id
-    return member.metadata_record(group.group_id) != before
+    return member.metadata_value() != before
 
 
 def _statuses(group: StreamsGroup, member: StreamsMember, now_ms: int) -> list[StreamsGroupStatus]:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+from corral.kafka.groups.stored import GroupKey, MemberKey
 from corral.kafka.protocol.messages.streams_groups import Endpoint, KeyValue, Subtopology, TaskIds
 from corral.kafka.protocol.schema import Message, Struct, array, int8, int32, int64, string, structure
 
 
-class StreamsGroupMetadataKey(Message, key=17, versions="0"):
+class StreamsGroupMetadataKey(GroupKey, key=17, versions="0"):
     """Names a streams group."""
-
-    group_id: str = string()
 
 
 class StreamsGroupMetadataValue(Message, key=17, versions="0", flexible="0+"):
@@ -20,11 +19,8 @@ class StreamsGroupMetadataValue(Message, key=17, versions="0", flexible="0+"):
     validated_topology_epoch: int = int32(default=-1, tag=0, tagged="0+")
 
 
-class StreamsGroupMemberMetadataKey(Message, key=19, versions="0"):
+class StreamsGroupMemberMetadataKey(MemberKey, key=19, versions="0"):
     """Names a member of a streams group."""
-
-    group_id: str = string()
-    member_id: str = string()
 
 
 class StreamsGroupMemberMetadataValue(Message, key=19, versions="0", flexible="0+"):
@@ -41,24 +37,12 @@ class StreamsGroupMemberMetadataValue(Message, key=19, versions="0", flexible="0
     client_tags: list[KeyValue] = array(KeyValue)
 
 
-class StreamsGroupTargetAssignmentMetadataKey(Message, key=20, versions="0"):
+class StreamsGroupTargetAssignmentMetadataKey(GroupKey, key=20, versions="0"):
     """Names the target assignment of a streams group."""
 
-    group_id: str = string()
 
-
-class StreamsGroupTargetAssignmentMetadataValue(Message, key=20, versions="0", flexible="0+"):
-    """The epoch of the target assignment."""
-
-    assignment_epoch: int = int32()
-    assignment_timestamp: int = int64(tag=0, tagged="0+", ignorable=True)
-
-
-class StreamsGroupTargetAssignmentMemberKey(Message, key=21, versions="0"):
+class StreamsGroupTargetAssignmentMemberKey(MemberKey, key=21, versions="0"):
     """Names the target assignment of a member."""
-
-    group_id: str = string()
-    member_id: str = string()
 
 
 class StreamsGroupTargetAssignmentMemberValue(Message, key=21, versions="0", flexible="0+"):
@@ -69,11 +53,8 @@ class StreamsGroupTargetAssignmentMemberValue(Message, key=21, versions="0", fle
     warmup_tasks: list[TaskIds] = array(TaskIds)
 
 
-class StreamsGroupCurrentMemberAssignmentKey(Message, key=22, versions="0"):
+class StreamsGroupCurrentMemberAssignmentKey(MemberKey, key=22, versions="0"):
     """Names the current assignment of a member."""
-
-    group_id: str = string()
-    member_id: str = string()
 
 
 class OwnedTasks(Struct):
@@ -98,10 +79,8 @@ class StreamsGroupCurrentMemberAssignmentValue(Message, key=22, versions="0", fl
     warmup_tasks_pending_revocation: list[OwnedTasks] = array(OwnedTasks)
 
 
-class StreamsGroupTopologyKey(Message, key=23, versions="0"):
+class StreamsGroupTopologyKey(GroupKey, key=23, versions="0"):
     """Names the topology of a streams group."""
-
-    group_id: str = string()
 
 
 class StreamsGroupTopologyValue(Message, key=23, versions="0", flexible="0+"):

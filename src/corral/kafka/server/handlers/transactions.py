@@ -205,7 +205,7 @@ class TransactionHandlers:
                 code = _for_offsets(next(iter(refused.values())), request.version)
                 request.reply(refuse_all(message, request.version, code))
             else:
-                self.groups.commit_transactional_offsets(
+                self.groups.offsets.commit_transactional(
                     message, caller(request), request.reply, self.clock.monotonic_ms()
                 )
 

@@ -38,7 +38,7 @@ class OffsetHandlers:
 
     def commit(self, request: Request, message: OffsetCommitRequest) -> None:
         """Answered when the offsets are replicated."""
-        self.groups.commit_offsets(message, caller(request), request.reply, self.clock.monotonic_ms())
+        self.groups.offsets.commit(message, caller(request), request.reply, self.clock.monotonic_ms())
 
     def fetch(self, request: Request, message: OffsetFetchRequest) -> Awaitable[None] | None:
         """Look committed offsets up."""
@@ -48,7 +48,7 @@ class OffsetHandlers:
             committed = self.groups.committed_offsets(asked.group_id)
             if sum(map(len, committed.values())) > _FETCHED_AT_ONCE:
                 return self._fetch_all_in_turns(request, message, committed)
-        request.reply(self.groups.fetch_offsets(message, caller(request)))
+        request.reply(self.groups.offsets.fetch(message, caller(request)))
         return None
 
     async def _fetch_all_in_turns(
@@ -65,7 +65,7 @@ class OffsetHandlers:
 
         async def handle(piece: Message) -> Message:
             assert isinstance(piece, OffsetFetchRequest)
-            response = self.groups.fetch_offsets(piece, caller(request))
+            response = self.groups.offsets.fetch(piece, caller(request))
             request.apply_amendments(response)
             return response
 

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from corral.timeline import datasources
 from corral.timeline.catalog import Catalog
 from corral.timeline.engine import connect
 from corral.timeline.rollup.roller import Counts, Roller
@@ -69,7 +70,8 @@ def druid(input_format=None, **schema):
 def store(home, given, *runs):
     """Add each run, which is a list of batches, with a new roller and a commit. Returns the counts and problems."""
     counts, problems = Counts(), []
-    with DataSet.create(home, given.name, given.columns(), given.given) as data_set:
+    datasources.create_if_missing(home, given.name, given.columns(), given.given, None)
+    with DataSet(home / given.name) as data_set:
         for batches in runs:
             with connect(threads=1) as connection:
                 roller = Roller(given, connection, data_set.manifest.columns)
@@ -80,10 +82,10 @@ def store(home, given, *runs):
                     rolled = roller.add(batch, NOON_MS)
                     counts = counts.plus(rolled.counts)
                     problems += [problem.reason for problem in rolled.problems]
-                roller.merge_pending()
+                roller.prepare_commit(data_set.manifest.segments, NOON_MS)
                 data_set.commit(
-                    data_set.write(connection, "pending", columns=roller.columns),
-                    [segment.file for segment in data_set.manifest.segments if roller.is_truncated],
+                    data_set.write(connection, "pending", unit=given.unit, columns=roller.columns),
+                    [segment.file for segment in data_set.manifest.segments if roller.replaces(segment)],
                     columns=roller.columns,
                     state_files=()
                     if state is None

@@ -181,13 +181,6 @@ def test_columns_of_an_earlier_specification_stay_empty():
         assert connection.execute("SELECT a, n, p, b, size FROM pending").fetchall() == [("x", 1, 7.0, None, None)]
 
 
-def test_a_sum_that_is_too_large_does_not_stop_the_task():
-    messages = sent(*[{"size": 9 * 10**18, "d": 1e308}] * 3, b'{"size": 1e400, "d": NaN}')
-    given = {"measures": {"size": "sum(size) as long", "d": "sum(d)", "f": "max(d) as float"}}
-    rows, _, _ = roll(given, messages)
-    assert rows[0][1] == 2**63 - 1
-
-
 TIMES = [
     ("2026-01-01T12:00:00Z", "auto", None),
     ("2026-01-01 13:00:00+01:00", "auto", None),

@@ -39,6 +39,7 @@ _KIND: Final = re.compile(r"^[A-Z][A-Za-z ]+ Error: ")
 _TRACEBACK: Final = re.compile(r"Traceback \(most recent call last\):\n(?:  .*\n)*\w+: ")
 """DuckDB adds it to the errors of a file system in Python."""
 _FILE: Final = re.compile(r"\.(?:parquet|segment)['\"]")
+_BEYOND_LONG: Final = re.compile(r'value "?([-+.\w]+).* (?:INT64|BIGINT)\b')
 _MISSING_FILE: Final = "No files found"
 
 
@@ -135,6 +136,8 @@ class Query:
         message = _first_part(error)
         if _FILE.search(message):
             return DamagedDataError(f"a file of a data set cannot be read: {message}")
+        if isinstance(error, duckdb.ConversionException) and (number := _BEYOND_LONG.search(message)):
+            return QueryError(f"{number[1]} overflows a long (64 bits): compute it with doubles, as in SUM(1.0 * x)")
         return QueryError(message)
 
 

@@ -31,6 +31,15 @@ def unit_of(segment: Segment) -> str:
     return next((unit for unit, longest in _LONGEST_HOURS.items() if hours <= longest), "year")
 
 
+def list_intervals(connection: duckdb.DuckDBPyConnection, source: str, unit: str) -> list[tuple[int, int]]:
+    """The start and the end, in milliseconds, of each ``unit`` of time in which a table has rows."""
+    starts = f"SELECT DISTINCT date_trunc('{unit}', {TIME}::TIMESTAMP) AS start FROM {source}"
+    return connection.execute(
+        f"SELECT epoch_ms(start), epoch_ms(start + INTERVAL '1 {unit}') FROM ({starts}) "
+        "WHERE start IS NOT NULL ORDER BY start"
+    ).fetchall()
+
+
 def write_segments(
     connection: duckdb.DuckDBPyConnection,
     source: str,
@@ -63,17 +72,12 @@ def write_segments(
     # The writer keeps a group in memory, and a sketch takes a thousand values there.
     group_size = _SKETCHES if any(column.merge is Merge.STATE for column in columns) else _ROWS
     settings = ", ".join(["FORMAT parquet", "COMPRESSION zstd", f"ROW_GROUP_SIZE {group_size}", *options])
-    intervals = connection.execute(
-        f"SELECT start, start + INTERVAL '1 {unit}', epoch_ms(start), epoch_ms(start + INTERVAL '1 {unit}') "
-        f"FROM (SELECT DISTINCT date_trunc('{unit}', {TIME}::TIMESTAMP) AS start FROM {source}) ORDER BY start"
-    ).fetchall()
-    for start, end, start_ms, end_ms in intervals:
+    for start_ms, end_ms in list_intervals(connection, source, unit):
+        is_inside = f"{TIME} >= epoch_ms({start_ms}::BIGINT) AND {TIME} < epoch_ms({end_ms}::BIGINT)"
         path = path_for(start_ms, end_ms)
         try:
             [(rows,)] = connection.execute(
-                f"COPY (SELECT {selected} FROM {source} WHERE {TIME} >= $1 AND {TIME} < $2 {order}) "
-                f"TO {text(str(path))} ({settings})",
-                [start, end],
+                f"COPY (SELECT {selected} FROM {source} WHERE {is_inside} {order}) TO {text(str(path))} ({settings})"
             ).fetchall()
         except duckdb.IOException as error:
             raise StorageError(f"cannot write the file: {error}", path) from error

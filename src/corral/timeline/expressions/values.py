@@ -54,14 +54,17 @@ def as_double(value: Value) -> str:
 
 
 def as_long(value: Value) -> str:
-    """SQL for a BIGINT. Fractions are cut off; text that is not a number becomes null."""
+    """SQL for a BIGINT. Fractions are cut off, and text that is not a number becomes null.
+
+    A number beyond 64 bits fails the statement, because a sum would skip a null without a message.
+    """
     if value.type in _NUMBERS:
         return plain(value).sql
     if value.type is ValueType.DOUBLE:
-        return f"TRY_CAST(trunc({value.sql}) AS BIGINT)"
+        return f"CAST(trunc({value.sql}) AS BIGINT)"
     text = as_string(value)
     # DuckDB rounds '1.5' when it casts it to BIGINT, and a double would lose digits of large numbers.
-    return f"TRY_CAST(trunc(TRY_CAST({text} AS DECIMAL(38, 6))) AS BIGINT)"
+    return f"CAST(trunc(TRY_CAST({text} AS DECIMAL(38, 6))) AS BIGINT)"
 
 
 def as_number(value: Value) -> Value:

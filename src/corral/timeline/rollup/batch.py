@@ -137,8 +137,7 @@ class Loader:
                 problems.append(Problem(position, str(error)))
                 continue
             except TimelineError as error:
-                place = f"{message.topic()}-{message.partition()} at offset {message.offset()}"
-                raise TimelineError(f"{place}: {error}. The data set stays before this record") from None
+                raise stop_before(message, str(error)) from None
             texts += map(as_json, records)
             places += [position] * len(records)
         # Half of a surrogate pair, which JSON can write, is not text for others.
@@ -216,6 +215,12 @@ class Loader:
             except (UnreadableError, IndexError):
                 return None
         return data.decode("utf-8", "replace")
+
+
+def stop_before(message: Message, cause: str) -> TimelineError:
+    """The error for a message that the task must not pass."""
+    place = f"{message.topic()}-{message.partition()} at offset {message.offset()}"
+    return TimelineError(f"{place}: {cause}. The data set stays before this record")
 
 
 def _divide(values: Sequence[T]) -> Iterator[Sequence[T]]:

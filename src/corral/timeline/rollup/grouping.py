@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, Merge, moment, quote
+from corral.timeline.columns import SQL_TYPES, TIME, Column, ColumnType, Merge, moment, quote, stored_types
 from corral.timeline.expressions.scope import Literals
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from corral.timeline.expressions.granularity import Granularity
     from corral.timeline.specification.model import Specification
 
-_LONG_MAX: Final = 9223372036854775807
+_LONG_MAX: Final = 2**63 - 1
 _SKETCHES_AT_ONCE: Final = 5_000
 STATES: Final = {
     ColumnType.DISTINCT: "'approx_count_distinct', ['VARCHAR']",
@@ -56,6 +56,18 @@ def group(
     )
 
 
+def create_pending_table(
+    connection: duckdb.DuckDBPyConnection, table: str, columns: Sequence[Column], given: Specification
+) -> None:
+    """Create a table for rows that will be stored. Sums of longs have 128 bits until :func:`merge_rows`."""
+    types = stored_types(columns) | dict.fromkeys(_long_sums(columns) if given.is_rolled_up else (), "HUGEINT")
+    connection.execute(f"CREATE TABLE {table} ({', '.join(f'{quote(name)} {kind}' for name, kind in types.items())})")
+
+
+def _long_sums(columns: Iterable[Column]) -> list[str]:
+    return [column.name for column in columns if column.merge is Merge.SUM and column.type is ColumnType.LONG]
+
+
 def _merge(columns: Iterable[Column], source: str, given: Specification) -> str:
     """A SELECT that merges the rows of a data set with equal times and dimensions."""
     keys: list[str] = []
@@ -68,15 +80,14 @@ def _merge(columns: Iterable[Column], source: str, given: Specification) -> str:
             if column.name != TIME:
                 keys.append(column.name)
         elif column.merge is Merge.STATE:
-            sketches[column.name] = as_stored(
-                f"combine_aggr(to_aggregate_state({name}, {STATES[column.type]}))", column.type
-            )
+            state = f"combine_aggr(to_aggregate_state({name}, {STATES[column.type]}))"
+            sketches[column.name] = f"CAST({state} AS {SQL_TYPES[column.type]})"
         elif column.merge in (Merge.FIRST, Merge.LAST):
             values |= first_or_last(column, name, time)
         elif given.reads_changes and column.type is not ColumnType.LONG:
-            values[column.name] = as_stored(_decimal_sum(name), column.type)
+            values[column.name] = _decimal_sum(name)
         else:
-            values[column.name] = as_stored(f"{column.merge}({name})", column.type)
+            values[column.name] = f"{column.merge}({name})"
     return group(source, keys, values, sketches, given.sketch_step)
 
 
@@ -100,7 +111,7 @@ def merge_rows(
         [(rows,)] = execute(f"SELECT count(*) FROM {table}").fetchall()
         # DuckDB needs up to 50 kB for each sketch that it merges, and does not count them as its memory.
         parts = rows // _SKETCHES_AT_ONCE + 1
-    execute(f"CREATE TABLE merged AS SELECT * FROM {table} LIMIT 0")
+    create_pending_table(connection, "merged", columns, given)
     time = TIME if sketch_step is None else sketch_step.floor(TIME, Literals({}))
     keys = ", ".join(
         [time, *(quote(column.name) for column in columns if column.merge is None and column.name != TIME)]
@@ -116,9 +127,28 @@ def merge_rows(
     if given.reads_changes:
         is_zero = " AND ".join(f"coalesce({quote(column.name)}, 0) = 0" for column in columns if column.merge)
         execute(f"DELETE FROM merged WHERE {is_zero}")
+    for name in _long_sums(columns):
+        _split_large_sums(connection, quote(name), columns)
     execute("DROP VIEW IF EXISTS part_of_rows")
     execute(f"DROP TABLE {table}")
     execute(f"ALTER TABLE merged RENAME TO {table}")
+
+
+def _split_large_sums(connection: duckdb.DuckDBPyConnection, name: str, columns: Sequence[Column]) -> None:
+    """Spread each sum in ``merged`` that exceeds 64 bits over several rows. Queries add them up with 128 bits."""
+    is_large = f"abs({name}) > {_LONG_MAX}"
+    if not connection.execute(f"SELECT 1 FROM merged WHERE {is_large} LIMIT 1").fetchall():
+        return
+    # The further rows must not add to other sums or to sketches. Extremes, first and last values can be repeated.
+    values = {quote(each.name): f"0 * {quote(each.name)}" for each in columns if each.merge is Merge.SUM}
+    values |= {quote(each.name): "NULL" for each in columns if each.merge is Merge.STATE}
+    values[name] = f"sign({name}) * {_LONG_MAX}"
+    replaced = ", ".join(f"{sql} AS {column}" for column, sql in values.items())
+    connection.execute(
+        f"INSERT INTO merged SELECT merged.* REPLACE ({replaced}) "
+        f'FROM merged, range(CAST(abs({name}) // {_LONG_MAX} AS BIGINT)) AS pieces(" row") WHERE {is_large}'
+    )
+    connection.execute(f"UPDATE merged SET {name} = {name} % {_LONG_MAX} WHERE {is_large}")
 
 
 def first_or_last(column: Column, value: str, time: str) -> dict[str, str]:
@@ -128,11 +158,3 @@ def first_or_last(column: Column, value: str, time: str) -> dict[str, str]:
         column.name: f"arg_{extreme}({value}, CASE WHEN {time} IS NOT NULL THEN row({time}, {value}) END)",
         moment(column.name): f"{extreme}(CASE WHEN {value} IS NOT NULL THEN {time} END)",
     }
-
-
-def as_stored(aggregate: str, kind: ColumnType) -> str:
-    """The result of an aggregate function in the type of the column. A sum that is too large becomes the largest."""
-    if kind is ColumnType.LONG:
-        limited = f"WHEN {aggregate} > {_LONG_MAX} THEN {_LONG_MAX} WHEN {aggregate} < -{_LONG_MAX} THEN -{_LONG_MAX}"
-        return f"CAST(CASE {limited} ELSE {aggregate} END AS BIGINT)"
-    return f"TRY_CAST({aggregate} AS {SQL_TYPES[kind]})"

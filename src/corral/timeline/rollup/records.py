@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 MOMENT: Final = " moment"
 """The column with the exact time of a record. A field cannot have this name by accident."""
+_ADDEND_MAX: Final = {ColumnType.FLOAT: 1e25, ColumnType.DOUBLE: 1e290}
+"""The sum of ten trillion such values is still finite, so no record makes the sum of its neighbours overflow."""
 _SHOWN: Final = 100
 """Characters of a wrong value that a message shows."""
 
@@ -125,23 +127,32 @@ class Records:
             return field.text
         return self._typed(field, column.name, column.type)
 
-    def _typed(self, field: Field, name: str, kind: ColumnType) -> str:
-        """A value in the type of a column. What is not a number becomes null, and is a problem."""
+    def _typed(self, field: Field, name: str, kind: ColumnType, *, is_added: bool = False) -> str:
+        """A value in the type of a column. What is not a number, or is too large, becomes null and is a problem."""
         if kind in (ColumnType.STRING, ColumnType.JSON, ColumnType.DISTINCT):
             return field.text
         value = Value(field.text, ValueType.STRING)
         if kind is ColumnType.LONG:
-            whole = f"TRY_CAST({value.sql} AS BIGINT)"
             # The quick cast would round a fraction.
             may_have_fraction = " OR ".join(f"contains({value.sql}, '{sign}')" for sign in ".eE")
-            number = self._keep(f"CASE WHEN {may_have_fraction} THEN {as_long(value)} ELSE {whole} END")
+            number = self._keep(
+                f"CASE WHEN NOT ({may_have_fraction}) THEN TRY_CAST({value.sql} AS BIGINT) "
+                rf"WHEN regexp_full_match({value.sql}, '-?\d+\.\d+') "
+                f"THEN TRY_CAST(split_part({value.sql}, '.', 1) AS BIGINT) ELSE TRY({as_long(value)}) END"
+            )
         else:
             double = self._keep(as_double(value))
-            number = f"CASE WHEN isfinite({double}) THEN {double} END"
+            fits = f"abs({double}) <= {_ADDEND_MAX[kind]}" if is_added else f"isfinite({double})"
+            number = f"CASE WHEN {fits} THEN {double} END"
             if kind is ColumnType.FLOAT:
                 number = f"TRY_CAST({number} AS FLOAT)"
-        shown = f"{text(name + ': ')} || left({value.sql}, {_SHOWN}) || ' is not a number'"
-        self._problems.append(f"WHEN {value.sql} IS NOT NULL AND ({number}) IS NULL THEN {shown}")
+        shown = f"{text(name + ': ')} || left({value.sql}, {_SHOWN})"
+        too_large = f" is too large for a {'sum of type ' if is_added else ''}{kind}"
+        cause = f"CASE WHEN isfinite({as_double(value)}) THEN '{too_large}' ELSE ' is not a number' END"
+        self._problems.append(f"WHEN {value.sql} IS NOT NULL AND ({number}) IS NULL THEN {shown} || {cause}")
+        if is_added and self._given.reads_changes and kind is ColumnType.LONG:
+            has_fraction = rf"regexp_matches({value.sql}, '\.\d*[1-9]\d*$') OR {as_double(value)} % 1 <> 0"
+            self._problems.append(f"WHEN {has_fraction} THEN {shown} || ' has a fraction, which a long drops'")
         return number
 
     def _keep(self, value: str) -> str:
@@ -159,7 +170,7 @@ class Records:
             field = fields[measure.field]
             if measure.field == TIME:
                 field = field._replace(text="CAST(epoch_ms(exact_time) AS VARCHAR)")
-            value = self._typed(field, measure.field, kind)
+            value = self._typed(field, measure.field, kind, is_added=measure.function is Function.SUM)
         if measure.condition is not None:
             value = f"CASE WHEN {self._passes(measure.condition, f'the filter of {measure.name}')} THEN {value} END"
         columns = [f"{value} AS {quote(input_of(index))}"]

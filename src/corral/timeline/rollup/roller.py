@@ -11,18 +11,22 @@ from corral.timeline.decoding import make_decoder
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.manifest import FieldReport
 from corral.timeline.rollup import row_state
-from corral.timeline.rollup.batch import Loader, Message, Problem
+from corral.timeline.rollup.batch import Loader, Message, Problem, stop_before
 from corral.timeline.rollup.discovery import Dimensions
 from corral.timeline.rollup.fields import FieldTable, names_in_filters, names_in_transforms, paths_of
-from corral.timeline.rollup.grouping import as_stored, first_or_last, group, merge_rows
+from corral.timeline.rollup.grouping import create_pending_table, first_or_last, group, merge_rows
 from corral.timeline.rollup.missing import update_report
 from corral.timeline.rollup.records import MOMENT, Records, dimension_of, input_of, time_from, time_of
+from corral.timeline.segments import list_intervals
 from corral.timeline.specification.model import Function, Specification
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     import duckdb
+
+    from corral.timeline.errors import TimelineError
+    from corral.timeline.manifest import Segment
 
 _PROBLEMS_MAX: Final = 1000
 """Of one batch, with their reasons. All are counted."""
@@ -78,6 +82,9 @@ class Roller:
         """Which fields of the specification records have had."""
         self.is_truncated = False
         """Whether the source table was truncated, so that the pending rows replace all stored ones."""
+        self._retracted: set[tuple[int, int]] = set()
+        """The intervals of the files from which doubles were retracted since the last commit."""
+        self._recomputed: set[tuple[int, int]] = set()
         self._dimensions = Dimensions(specification)
         in_transforms, in_filters = names_in_transforms(specification), names_in_filters(specification)
         self._in_expressions = {*in_transforms, *in_filters}
@@ -98,14 +105,15 @@ class Roller:
             None if key_format is None else make_decoder(key_format),
             reads_changes=specification.reads_changes,
         )
-        types = stored_types(self.columns)
-        connection.execute(f"CREATE TABLE pending ({', '.join(f'{quote(name)} {types[name]}' for name in types)})")
+        create_pending_table(connection, "pending", self.columns, specification)
         self.row_state = row_state.RowState(connection, self.columns) if specification.reads_changes else None
 
     def add(self, messages: Sequence[Message], now_ms: int) -> Rolled:
         """Add messages to the pending rows."""
         loaded = self._loader.load(messages)
         counts, problems, unreadable = self._add_loaded(now_ms)
+        if self.row_state is not None and counts.processedWithError and not self._given.allows_gaps:
+            raise self._describe_unusable_value(messages)
         problems = loaded.problems + problems
         failed = len(loaded.problems)
         if unreadable:
@@ -119,6 +127,16 @@ class Roller:
         return Rolled(
             counts.plus(Counts(processedBytes=loaded.size, thrownAway=loaded.empty, unparseable=failed)),
             problems[:_PROBLEMS_MAX],
+        )
+
+    def _describe_unusable_value(self, messages: Sequence[Message]) -> TimelineError:
+        [(position, problem)] = self._connection.execute(
+            f"SELECT message, problem FROM records WHERE outcome = {_Outcome.STORED_WITH_ERROR} ORDER BY record LIMIT 1"
+        ).fetchall()
+        return stop_before(
+            messages[position],
+            f"{problem}, so the figures would differ from those of the table. Fill a new data set with a "
+            "specification that fits this value, or set allow_gaps = true to list such records in errors",
         )
 
     def _add_loaded(self, now_ms: int) -> tuple[Counts, list[Problem], list[int]]:
@@ -231,7 +249,7 @@ class Roller:
             state.mark_incomplete()
         time = f"CASE WHEN {is_used} AND weight <> 0 THEN {TIME} END AS {TIME}"
         measures = [
-            f"weight * coalesce({quote(input_of(index))}, 0) AS {quote(measure.name)}"
+            f"CAST(weight AS HUGEINT) * coalesce({quote(input_of(index))}, 0) AS {quote(measure.name)}"
             for index, measure in enumerate(self._given.measures)
         ]
         selected = ", ".join([time, *dimensions, *measures])
@@ -274,10 +292,16 @@ class Roller:
 
     def _retract(self, table: str, now_ms: int) -> None:
         negated = ", ".join(
-            f"{'' if column.merge is None else '-'}{quote(column.name)} AS {quote(column.name)}"
+            f"{'' if column.merge is None else '-1::HUGEINT * '}{quote(column.name)} AS {quote(column.name)}"
             for column in self.columns
         )
         self._insert(f"SELECT {negated} FROM {table}", now_ms)
+        if self._has_double_sums:
+            self._retracted |= set(list_intervals(self._connection, table, self._given.unit))
+
+    @property
+    def _has_double_sums(self) -> bool:
+        return any(column.merge is Merge.SUM and column.type is ColumnType.DOUBLE for column in self.columns)
 
     def _insert(self, rows: str, now_ms: int) -> None:
         self._connection.execute(
@@ -295,7 +319,7 @@ class Roller:
             value, name = quote(input_of(index)), measure.name
             if is_copied:
                 is_count = measure.function is Function.COUNT
-                values[name] = f"CAST({value} IS NOT NULL AS BIGINT)" if is_count else as_stored(value, measure.type)
+                values[name] = f"CAST({value} IS NOT NULL AS BIGINT)" if is_count else value
             elif measure.function is Function.COUNT:
                 values[name] = f"count({value})"
             elif measure.function is Function.DISTINCT:
@@ -305,7 +329,7 @@ class Roller:
             elif measure.function in (Function.FIRST, Function.LAST):
                 values |= first_or_last(measure.column, value, quote(time_of(index)))
             else:
-                values[name] = as_stored(f"{measure.function}({value})", measure.type)
+                values[name] = f"{measure.function}({value})"
         if is_copied:
             selected = [TIME, *map(quote, keys), *(f"{sql} AS {quote(name)}" for name, sql in values.items())]
             return f"SELECT {', '.join(selected)} FROM {source}"
@@ -323,8 +347,33 @@ class Roller:
         """Make one row of those with equal times and dimensions."""
         merge_rows(self._connection, "pending", self.columns, self._given)
 
+    def prepare_commit(self, stored: Sequence[Segment], now_ms: int) -> None:
+        """Make the pending rows those to write. They replace the segments for which :meth:`replaces` is true.
+
+        A subtraction cannot restore the digits that a large double has rounded away: 1e20 + 1 - 1e20 is 0. So the
+        intervals with a retraction are computed again from the row state, if that has all rows.
+        """
+        if self._retracted and self.row_state is not None and not self.row_state.is_incomplete:
+            self._recomputed = set(self._retracted)
+            starts = ", ".join(str(start) for start, _ in self._retracted)
+            condition = f"epoch_ms(date_trunc('{self._given.unit}', {TIME})) IN ({starts})"
+            intervals = {(segment.start_ms, segment.end_ms) for segment in stored}
+            others = intervals - self._retracted
+            if any(start < last and first < end for start, end in others for first, last in self._retracted):
+                # These files were written with another unit of time, or by another engine.
+                self._recomputed, condition = intervals, "true"
+            self._connection.execute(f"DELETE FROM pending WHERE {condition}")
+            names = ", ".join(quote(column.name) for column in self.columns)
+            self._insert(f"SELECT {names} FROM {row_state.TABLE} WHERE {condition}", now_ms)
+        self.merge_pending()
+
+    def replaces(self, segment: Segment) -> bool:
+        """Whether the pending rows take the place of a stored file."""
+        return self.is_truncated or (segment.start_ms, segment.end_ms) in self._recomputed
+
     def clear(self) -> None:
         """Forget the pending rows."""
         self.is_truncated = False
+        self._retracted, self._recomputed = set(), set()
         # TRUNCATE would only mark them as deleted, and keep their memory.
         self._connection.execute("CREATE OR REPLACE TABLE pending AS FROM pending LIMIT 0")

@@ -379,7 +379,7 @@ class Task:
         """Make everything that was read part of the data set."""
         data_set, connection, roller, reader, progress = run
         given = self.specification
-        roller.merge_pending()
+        roller.prepare_commit(data_set.manifest.segments, self._clock.wall_ms())
         written = data_set.write(
             connection, "pending", unit=given.unit, columns=roller.columns, is_sorted=given.is_rolled_up
         )
@@ -394,8 +394,8 @@ class Task:
             path = data_set.work_directory / data_set.new_file_name(row_state.SUFFIX)
             fields["state_files"] = roller.row_state.checkpoint(path, is_caught_up=progress.is_caught_up)
         update = partial(progress.apply, report=roller.report)
-        truncated = [segment.file for segment in data_set.manifest.segments] if roller.is_truncated else []
-        data_set.commit(written, truncated, update=update, sketch_format=current_format(), **fields)
+        replaced = [segment.file for segment in data_set.manifest.segments if roller.replaces(segment)]
+        data_set.commit(written, replaced, update=update, sketch_format=current_format(), **fields)
         progress.mark_committed()
         row_state.delete_unlisted(data_set.work_directory, data_set.manifest.state_files)
         self._warn(describe(data_set.manifest.report))

@@ -66,7 +66,7 @@ def _power(arguments: Arguments) -> Value:
     left, right = as_number(arguments[0]), as_number(arguments[1])
     result = f"pow({left.sql}, {right.sql})"
     if left.type is right.type is LONG:
-        return Value(f"TRY_CAST({result} AS BIGINT)", LONG)
+        return Value(f"CAST({result} AS BIGINT)", LONG)
     return Value(result, DOUBLE)
 
 

@@ -90,10 +90,12 @@ def test_a_native_query_has_the_result_of_duckdb(on_duckdb, on_spark, name):
     assert actual == expected
 
 
-@pytest.mark.parametrize("sql", ["SELECT big + 2 FROM t", "SELECT SUM(big) FROM t WHERE big > 0"])
+@pytest.mark.parametrize(
+    "sql", ["SELECT big + 2 FROM t", "SELECT SUM(big) FROM t WHERE big > 0", "SELECT CAST(odd AS BIGINT) FROM t"]
+)
 def test_an_overflow_fails_on_both_engines(on_duckdb, on_spark, sql):
     for database in (on_duckdb, on_spark):
-        with pytest.raises(QueryError, match=r"(?i)overflow|out of range"):
+        with pytest.raises((QueryError, UnsupportedError), match=r"(?i)overflow|out of range|beyond the range"):
             result_of(database, sql)
 
 

@@ -118,7 +118,8 @@ QUERIES = {
             "TRUNCATE(odd, 1)",
             "odd > 1e308",
         ),
-        *("CAST(odd AS BIGINT)", "odd = odd", "f = 0.1", "f * f", "f / 3", "f + d", "SAFE_DIVIDE(n, d)", "0.1 + d"),
+        *("odd = odd", "f = 0.1", "f * f", "f / 3", "f + d", "SAFE_DIVIDE(n, d)", "0.1 + d"),
+        "CAST(CASE WHEN odd NOT BETWEEN 1e18 AND 1e308 THEN odd END AS BIGINT)",
         *("CAST(d AS DECIMAL)", "SQRT(ABS(odd))", "POWER(d, 2)", "EXP(d)", "LN(id + 1)", "LOG10(id + 1)"),
     ),
     "strings": _of_each_row(

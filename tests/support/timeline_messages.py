@@ -82,11 +82,12 @@ def store(home, given, *runs):
                     rolled = roller.add(batch, NOON_MS)
                     counts = counts.plus(rolled.counts)
                     problems += [problem.reason for problem in rolled.problems]
-                roller.prepare_commit(data_set.manifest.segments, NOON_MS)
+                roller.prepare_commit(data_set, NOON_MS)
                 data_set.commit(
                     data_set.write(connection, "pending", unit=given.unit, columns=roller.columns),
                     [segment.file for segment in data_set.manifest.segments if roller.replaces(segment)],
                     columns=roller.columns,
+                    report=roller.report,
                     state_files=()
                     if state is None
                     else state.checkpoint(data_set.directory / data_set.new_file_name(".state")),

@@ -100,6 +100,13 @@ BY_TAG = [(None, 1), ("a", 2), ("b", 1), ("c", 1)]
             [("[a, b]", "[a, b]", "a", None)],
         ),
         ("SELECT ANY_VALUE(more), STRING_AGG(id, ''), ARRAY_AGG(n - id) FROM clicks", [(None, "0123", [1, 0, -1, -2])]),
+        (
+            "SELECT ARRAY_AGG(tags), ARRAY_AGG(DISTINCT tags), STRING_AGG(UPPER(tags), '') FROM clicks",
+            [(["a", "a", "b", "c", None], [None, "a", "b", "c"], "AABC")],
+        ),
+        ("SELECT ARRAY_AGG(DISTINCT tags), STRING_AGG(tags, '') FROM clicks WHERE id = 'x'", [(None, None)]),
+        ("SELECT ARRAY_QUANTILE(ARRAY[0, 10, NULL, 20], 0.75)", [(15,)]),
+        ("SELECT COUNT(*) FROM clicks WHERE TIME_IN_INTERVAL(__time, CAST('2026/P1Y' AS VARCHAR))", [(4,)]),
         ("SELECT id FROM clicks LIMIT 2 OFFSET 1", [("1",), ("2",)]),
         ("SELECT x FROM clicks, UNNEST(ARRAY[3, 1, 4, 2]) AS t(x) LIMIT 3", [(3,), (1,), (4,)]),
         ("SELECT id FROM (SELECT * FROM clicks ORDER BY id DESC) LIMIT 1", [("3",)]),

@@ -35,6 +35,24 @@ def test_forms_of_the_answer(ask):
     ]
 
 
+@pytest.mark.parametrize(
+    ("sql", "warning"),
+    [
+        ('SELECT BIT_AND("count") FROM visits', "BIT_AND"),
+        ("SELECT EXTRACT(ISOYEAR FROM __time) FROM visits", "ISOYEAR"),
+        ("SELECT TIME_EXTRACT(__time, 'isoyear') FROM visits", "ISOYEAR"),
+        (f"SELECT * FROM ({SQL}) LIMIT 1", "Druid ignores the ORDER BY"),
+        (f"WITH v AS ({SQL}) SELECT * FROM v LIMIT 1", "Druid ignores the ORDER BY"),
+        (f"SELECT * FROM ({SQL} LIMIT 2) LIMIT 1", None),
+        (f"SELECT COUNT(*) FROM ({SQL}) LIMIT 1", None),
+    ],
+)
+def test_a_result_that_can_differ_from_druids_has_a_warning(ask, sql, warning):
+    result = ask("--csv", sql)
+    assert result.exit_code == 0
+    assert result.stderr.startswith(f"Warning: {warning}") if warning else not result.stderr
+
+
 def test_mistakes(ask, tmp_path):
     assert ask("SELECT regoin FROM visits").stderr == "Error: there is no column regoin; did you mean region?\n"
     assert "exclude each other" in ask("--csv", "--json", "SELECT 1").stderr

@@ -13,6 +13,8 @@ from corral.timeline.errors import TimelineError
 from corral.timeline.expressions.periods import to_datetime
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from corral.timeline.decoding import Decoder, Record
 
 _IMAGES: Final = {"c": ("after",), "r": ("after",), "u": ("before", "after"), "d": ("before",)}
@@ -35,6 +37,8 @@ class Image(NamedTuple):
     """1 adds the row and -1 subtracts it. 0 is a delete that needs only the key; None is a tombstone."""
     key: str = ""
     """The topic and the primary key. The image then replaces whatever was added for this key."""
+    schema: str = ""
+    """JSON with the columns that the row has, and their types if the record has a schema."""
 
 
 TRUNCATION: Final = Image({}, 0, "*")
@@ -72,8 +76,13 @@ def _payload(record: Record) -> Record | None:
     return record["payload"] if isinstance(record["payload"], dict) else None
 
 
-def read_images(decoder: Decoder, topic: str, key: bytes | None, value: bytes | None) -> list[Image]:
-    """The row images of a message. Raises UnreadableError, and TimelineError if sums would become wrong."""
+def read_images(
+    decoder: Decoder, topic: str, key: bytes | None, value: bytes | None, used: Collection[str] | None = None
+) -> list[Image]:
+    """The row images of a message. Raises UnreadableError, and TimelineError if sums would become wrong.
+
+    Their schemas have the ``used`` columns, or all.
+    """
     primary_key = _read_key(decoder, key)
     identity = json.dumps([topic, primary_key], default=str)
     images = []
@@ -100,9 +109,10 @@ def read_images(decoder: Decoder, topic: str, key: bytes | None, value: bytes | 
                 f"the change record does not have the whole row in {' and '.join(rows)}. The source must log "
                 "full rows: binlog_row_image=FULL in MySQL, REPLICA IDENTITY FULL in PostgreSQL"
             )
-        if change is not record and record.get("schema"):
-            _apply_schema(rows, record["schema"])
-        images += [Image(row, 1 if name == "after" else -1, identity if is_keyed else "") for name, row in rows.items()]
+        types = _apply_schema(rows, record["schema"]) if change is not record and record.get("schema") else {}
+        schema = json.dumps({name: types.get(name) for name in newest or () if used is None or name in used})
+        for name, row in rows.items():
+            images.append(Image(row, 1 if name == "after" else -1, identity if is_keyed else "", schema))
     return images
 
 
@@ -122,13 +132,22 @@ def _read_rows(change: Record) -> dict[str, Any]:
     return {name: change[name] if isinstance(change.get(name), dict) else None for name in _IMAGES[operation]}
 
 
-def _apply_schema(rows: dict[str, Any], schema: Any) -> None:
+def _apply_schema(rows: dict[str, Any], schema: Any) -> dict[str, str]:
+    """Convert the values of the rows. Returns the type of each column."""
+    types = {}
     try:
         for field in schema["fields"]:
             if field["field"] in rows:
                 _convert_logical_types(rows[field["field"]], field["fields"])
+                types = {column["field"]: _describe_type(column) for column in field["fields"]}
     except (KeyError, TypeError, ValueError, OverflowError, AttributeError) as error:
         raise UnreadableError(f"the payload does not fit its schema: {error!r}") from None
+    return types
+
+
+def _describe_type(column: dict[str, Any]) -> str:
+    """The type, with the scale of a decimal and the values of an enum."""
+    return f"{column.get('name') or column.get('type')} {column.get('parameters') or ''}"
 
 
 def _convert_logical_types(row: dict[str, Any], columns: list[dict[str, Any]]) -> None:

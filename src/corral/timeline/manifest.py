@@ -67,6 +67,8 @@ class FieldReport(NamedTuple):
     """The fields that no record has had, each with the nearest one that exists."""
     has_changes: bool = False
     """Whether change records were read as events."""
+    drift: Sequence[str] = ()
+    """Signs that a datasource of change records differs from its table."""
 
 
 @dataclass(frozen=True)
@@ -178,7 +180,9 @@ def from_json(content: Mapping[str, Any]) -> Manifest:
         specification=redact_tree(content["specification"]),
         version=content["version"],
         identities={topic: Identity(**ids) for topic, ids in content.get("identities", {}).items()},
-        report=FieldReport(**report | {"seen": frozenset(report.get("seen", ()))}),
+        report=FieldReport(
+            **report | {"seen": frozenset(report.get("seen", ())), "drift": tuple(report.get("drift", ()))}
+        ),
         state_files=tuple(StateFile(**each) for each in content.get("state_files", ())),
         sketch_format=content.get("sketch_format", FIRST_SKETCH_FORMAT),
     )

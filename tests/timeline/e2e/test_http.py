@@ -160,6 +160,8 @@ def test_result_formats(server):
         f"{server.url}/druid/v2/sql", data="SELECT 1 AS a", headers={"content-type": "text/plain"}, timeout=60
     )
     assert plain.text == '[{"a":1}]\n'
+    assert "X-Druid-Response-Context" not in plain.headers
+    assert "BIT_AND" in ask(server, "SELECT BIT_AND(1)").headers["X-Druid-Response-Context"]
 
 
 def test_values_that_json_does_not_have(server):

@@ -47,6 +47,8 @@ def query(
     context: dict[str, Any] = {"sqlTimeZone": time_zone}
     with open_database(home, spark) as database:
         statement = prepare(database, text, now_ms=Clock().wall_ms(), context=context, shows_estimates=True)
+        for warning in statement.warnings:
+            click.echo(f"Warning: {warning}", err=True)
         with run(database, statement) as result:
             writer = Writer(result, statement, "csv" if as_csv else "objectLines", Headers(names=as_csv))
             if not (as_csv or as_json):

@@ -54,14 +54,14 @@ def as_double(value: Value) -> str:
 
 
 def as_long(value: Value) -> str:
-    """SQL for a BIGINT. Fractions are cut off, and text that is not a number becomes null.
+    """SQL for a BIGINT. Fractions are cut off, and what is not a finite number becomes null.
 
     A number beyond 64 bits fails the statement, because a sum would skip a null without a message.
     """
     if value.type in _NUMBERS:
         return plain(value).sql
     if value.type is ValueType.DOUBLE:
-        return f"CAST(trunc({value.sql}) AS BIGINT)"
+        return f"CAST(CASE WHEN isfinite({value.sql}) THEN trunc({value.sql}) END AS BIGINT)"
     text = as_string(value)
     # DuckDB rounds '1.5' when it casts it to BIGINT, and a double would lose digits of large numbers.
     return f"CAST(trunc(TRY_CAST({text} AS DECIMAL(38, 6))) AS BIGINT)"

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote_plus
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from corral.timeline.database import Database
     from corral.timeline.http.execution import Execution
 
+log = logging.getLogger(__name__)
+
 _ROWS_AT_ONCE: Final = 8192
 _CANCEL_TRIES: Final = 10
 _CANCEL_AGAIN_S: Final = 0.02
@@ -39,6 +42,7 @@ class QueryRoutes:
         self._database = database
         self._execution = execution
         self._clock = clock
+        self._logged: set[str] = set()
 
     @property
     def routes(self) -> list[Route]:
@@ -60,6 +64,7 @@ class QueryRoutes:
         # Known before the statement is read, so that the answer can name it. A SET in the statement cannot change it.
         query_id = str(context.get("sqlQueryId") or context.get("queryId") or uuid.uuid4())
         parameters = read_parameters(given.get("parameters"))
+        answer_headers = {"X-Druid-SQL-Query-Id": query_id}
 
         def start() -> Iterator[str]:
             statement = prepare(
@@ -69,6 +74,9 @@ class QueryRoutes:
                 parameters=parameters,
                 context=context,
             )._replace(query_id=query_id)
+            if statement.warnings:
+                answer_headers["X-Druid-Response-Context"] = json.dumps({"warnings": statement.warnings})
+                self._log_once(statement.warnings)
             result = run(self._database, statement)
             try:
                 writer = Writer(result, statement, format_, headers)
@@ -84,7 +92,6 @@ class QueryRoutes:
                     yield writer.write(rows)
                 yield writer.end()
 
-        answer_headers = {"X-Druid-SQL-Query-Id": query_id}
         if headers.names:
             answer_headers["X-Druid-SQL-Header-Included"] = "yes"
         return await self._execution.answer(
@@ -94,6 +101,12 @@ class QueryRoutes:
             FORMATS.get(format_.lower(), "application/json"),
             answer_headers,
         )
+
+    def _log_once(self, warnings: Sequence[str]) -> None:
+        """Dashboards do not show the headers of a response, and repeat their queries."""
+        for warning in set(warnings) - self._logged:
+            self._logged.add(warning)
+            log.warning("in the result of a query: %s", warning)
 
     async def _run_native(self, request: Request) -> Response:
         query = await read_json(request)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from corral.timeline.changes import TRUNCATION, limit_truncation, read_images
@@ -26,6 +26,7 @@ _DEFAULTS: Final = {
     "kafka": "NULL",
     "weight": "1",
     "row_key": "NULL::VARCHAR",
+    "row_schema": "NULL::VARCHAR",
     "topic_partition": "NULL",
     "sent_ms": "NULL",
 }
@@ -68,9 +69,9 @@ class Loaded(NamedTuple):
 class Loader:
     """Puts messages into the table ``messages``: a row for each record.
 
-    Its columns are the position of the ``message``, the ``value`` and the ``kafka`` fields as JSON, and the ``weight``
-    and ``row_key`` of a :class:`~corral.timeline.changes.Image`, with its ``topic_partition`` and Kafka's
-    timestamp ``sent_ms``.
+    Its columns are the position of the ``message``, the ``value`` and the ``kafka`` fields as JSON, and the ``weight``,
+    ``row_key`` and ``row_schema`` of a :class:`~corral.timeline.changes.Image`, with its ``topic_partition`` and
+    Kafka's timestamp ``sent_ms``.
     """
 
     def __init__(
@@ -82,8 +83,10 @@ class Loader:
         key_decoder: Decoder | None,
         *,
         reads_changes: bool = False,
+        used_columns: Collection[str] | None = None,
     ) -> None:
-        """``kafka_fields`` are those of the envelope that are needed."""
+        """``kafka_fields`` are those of the envelope that are needed; ``used_columns`` those of a table."""
+        self._used_columns = used_columns
         self._connection = connection
         self._decoder = decoder
         self._envelope = envelope
@@ -126,7 +129,7 @@ class Loader:
             try:
                 if self._reads_changes:
                     topic = message.topic() or ""
-                    changed = read_images(self._decoder, topic, message.key(), message.value())
+                    changed = read_images(self._decoder, topic, message.key(), message.value(), self._used_columns)
                     if changed == [TRUNCATION]:
                         changed = [limit_truncation(topic, message.partition(), message.headers())]
                     images += changed
@@ -147,6 +150,7 @@ class Loader:
             columns |= {
                 "weight": (image.weight for image in images),
                 "row_key": (image.key for image in images),
+                "row_schema": (image.schema for image in images),
                 "topic_partition": (messages[position].partition() for position in places),
                 "sent_ms": (messages[position].timestamp()[1] for position in places),
             }
@@ -175,6 +179,7 @@ class Loader:
             f"TRY_CAST({selected['message']} AS INTEGER) AS message, value, "
             f"CAST({selected['kafka']} AS VARCHAR) AS kafka, "
             f"TRY_CAST({selected['weight']} AS INTEGER) AS weight, {selected['row_key']} AS row_key, "
+            f"{selected['row_schema']} AS row_schema, "
             f"CAST({selected['topic_partition']} AS INTEGER) AS topic_partition, "
             f"CAST({selected['sent_ms']} AS BIGINT) AS sent_ms "
             f"FROM (SELECT {split} FROM (SELECT {joined}))",

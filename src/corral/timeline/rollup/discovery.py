@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("corral.timeline")
 
 _DISCOVERED_MAX: Final = 1000
-_INTERNAL: Final = re.compile(r" (row|moment|key|version|partition|sent|input \d+|time \d+)", re.IGNORECASE)
+_INTERNAL: Final = re.compile(
+    r" (row|moment|key|version|partition|sent|schema|specification|input \d+|time \d+)", re.IGNORECASE
+)
 """The names of the roll-up's own columns, which a record must not be able to take."""
 _SHORT_TYPES: Final = {Kind.LONG: ColumnType.LONG, Kind.DOUBLE: ColumnType.DOUBLE}
 _DRUID_TYPES: Final = _SHORT_TYPES | {

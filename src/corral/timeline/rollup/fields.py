@@ -83,6 +83,20 @@ def names_in_filters(given: Specification) -> list[str]:
     return _names_in(given, lambda scope: [translate_filter(each, scope, place) for place, each in filters.items()])
 
 
+def names_read(given: Specification) -> list[str]:
+    """The fields that a specification reads from records, without those that it discovers."""
+    named = [given.time.field, *(column.name for column in given.dimensions), *names_in_filters(given)]
+    for measure in given.measures:
+        named += filter(None, [measure.field, None if measure.time == TIME else measure.time])
+    computed = {transform.name for transform in given.transforms} - {TIME}
+    return list(dict.fromkeys([*(name for name in named if name not in computed), *names_in_transforms(given)]))
+
+
+def columns_read(given: Specification) -> set[str] | None:
+    """The columns of a source table that a specification reads; None if it reads all."""
+    return None if given.discovers else {str(path[0]) for name in names_read(given) for path in paths_of(given, name)}
+
+
 def paths_of(given: Specification, name: str) -> list[Path]:
     """Where a record can have a field. The first path with a value counts."""
     path = given.paths.get(name)

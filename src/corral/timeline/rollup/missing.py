@@ -38,7 +38,7 @@ def update_report(
     kinds = table.kinds([table.raw[name] for name in unseen])
     seen = report.seen | {name for name, kind in zip(unseen, kinds, strict=True) if kind}
     missing = {name: report.missing.get(name) or _nearest(name, existing) for name in unseen if name not in seen}
-    return FieldReport(seen, missing, report.has_changes or any(map(is_change, sample)))
+    return report._replace(seen=seen, missing=missing, has_changes=report.has_changes or any(map(is_change, sample)))
 
 
 def describe(report: FieldReport) -> list[str]:
@@ -56,7 +56,7 @@ def describe(report: FieldReport) -> list[str]:
             "the topic has change records, but each is added like an event; "
             'for the figures of the table, fill a new data set with format = "changes"'
         )
-    return warnings
+    return [*warnings, *report.drift]
 
 
 def _parse(value: str) -> dict[str, Any]:

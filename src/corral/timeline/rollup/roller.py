@@ -13,7 +13,15 @@ from corral.timeline.manifest import FieldReport
 from corral.timeline.rollup import row_state
 from corral.timeline.rollup.batch import Loader, Message, Problem, stop_before
 from corral.timeline.rollup.discovery import Dimensions
-from corral.timeline.rollup.fields import FieldTable, names_in_filters, names_in_transforms, paths_of
+from corral.timeline.rollup.drift import find_drift, fingerprint
+from corral.timeline.rollup.fields import (
+    FieldTable,
+    columns_read,
+    names_in_filters,
+    names_in_transforms,
+    names_read,
+    paths_of,
+)
 from corral.timeline.rollup.grouping import create_pending_table, first_or_last, group, merge_rows
 from corral.timeline.rollup.missing import update_report
 from corral.timeline.rollup.records import MOMENT, Records, dimension_of, input_of, time_from, time_of
@@ -27,6 +35,7 @@ if TYPE_CHECKING:
 
     from corral.timeline.errors import TimelineError
     from corral.timeline.manifest import Segment
+    from corral.timeline.writer import Writer
 
 _PROBLEMS_MAX: Final = 1000
 """Of one batch, with their reasons. All are counted."""
@@ -86,14 +95,8 @@ class Roller:
         """The intervals of the files from which doubles were retracted since the last commit."""
         self._recomputed: set[tuple[int, int]] = set()
         self._dimensions = Dimensions(specification)
-        in_transforms, in_filters = names_in_transforms(specification), names_in_filters(specification)
-        self._in_expressions = {*in_transforms, *in_filters}
-        named = [specification.time.field, *(column.name for column in specification.dimensions), *in_filters]
-        for measure in specification.measures:
-            named += filter(None, [measure.field, None if measure.time == TIME else measure.time])
-        computed = {transform.name for transform in specification.transforms} - {TIME}
-        self._names = list(dict.fromkeys([*(name for name in named if name not in computed), *in_transforms]))
-        """The fields that the specification reads from records."""
+        self._in_expressions = {*names_in_transforms(specification), *names_in_filters(specification)}
+        self._names = names_read(specification)
         envelope = specification.envelope
         self._kafka = {name for name in self._names if envelope and envelope.has(name)} | {*self._dimensions.from_kafka}
         key_format = None if envelope is None else envelope.key_format
@@ -104,6 +107,8 @@ class Roller:
             sorted(self._kafka),
             None if key_format is None else make_decoder(key_format),
             reads_changes=specification.reads_changes,
+            # Protobuf leaves out the columns that are null, which is not a change of the schema.
+            used_columns=() if specification.format.kind == "protobuf" else columns_read(specification),
         )
         create_pending_table(connection, "pending", self.columns, specification)
         self.row_state = row_state.RowState(connection, self.columns) if specification.reads_changes else None
@@ -255,16 +260,19 @@ class Roller:
         selected = ", ".join([time, *dimensions, *measures])
         last = "SELECT max(record) FROM messages WHERE row_key <> '' GROUP BY row_key, topic_partition"
         newest = (
-            f"SELECT record, topic_partition, sent_ms FROM messages WHERE record IN ({last}) "
+            f"SELECT record, topic_partition, sent_ms, row_schema FROM messages WHERE record IN ({last}) "
             "QUALIFY row_number() OVER (PARTITION BY row_key ORDER BY sent_ms DESC, record DESC) = 1"
         )
         execute(
             f"CREATE OR REPLACE TEMP TABLE newest AS SELECT records.row_key AS {row_state.KEY}, "
-            f"chosen.topic_partition AS {row_state.PARTITION}, chosen.sent_ms AS {row_state.SENT}, {selected} "
+            f"chosen.topic_partition AS {row_state.PARTITION}, chosen.sent_ms AS {row_state.SENT}, "
+            f"chosen.row_schema AS {row_state.SCHEMA}, {fingerprint(self._given)} AS {row_state.SPECIFICATION}, "
+            f"{selected} "
             f"FROM records JOIN ({newest}) AS chosen ON records.record = chosen.record WHERE {is_current}"
         )
         self._retract(state.replace("newest"), now_ms)
-        self._insert(f"SELECT * EXCLUDE ({row_state.KEY}, {row_state.PARTITION}, {row_state.SENT}) FROM newest", now_ms)
+        own = [row_state.KEY, row_state.PARTITION, row_state.SENT, row_state.SCHEMA, row_state.SPECIFICATION]
+        self._insert(f"SELECT * EXCLUDE ({', '.join(own)}) FROM newest", now_ms)
         self._insert(f"SELECT {selected} FROM records WHERE records.row_key = '' AND {is_current}", now_ms)
 
     def _apply_truncations(self, state: row_state.RowState, now_ms: int) -> str:
@@ -347,7 +355,7 @@ class Roller:
         """Make one row of those with equal times and dimensions."""
         merge_rows(self._connection, "pending", self.columns, self._given)
 
-    def prepare_commit(self, stored: Sequence[Segment], now_ms: int) -> None:
+    def prepare_commit(self, data_set: Writer, now_ms: int) -> None:
         """Make the pending rows those to write. They replace the segments for which :meth:`replaces` is true.
 
         A subtraction cannot restore the digits that a large double has rounded away: 1e20 + 1 - 1e20 is 0. So the
@@ -357,7 +365,7 @@ class Roller:
             self._recomputed = set(self._retracted)
             starts = ", ".join(str(start) for start, _ in self._retracted)
             condition = f"epoch_ms(date_trunc('{self._given.unit}', {TIME})) IN ({starts})"
-            intervals = {(segment.start_ms, segment.end_ms) for segment in stored}
+            intervals = {(segment.start_ms, segment.end_ms) for segment in data_set.manifest.segments}
             others = intervals - self._retracted
             if any(start < last and first < end for start, end in others for first, last in self._retracted):
                 # These files were written with another unit of time, or by another engine.
@@ -366,6 +374,10 @@ class Roller:
             names = ", ".join(quote(column.name) for column in self.columns)
             self._insert(f"SELECT {names} FROM {row_state.TABLE} WHERE {condition}", now_ms)
         self.merge_pending()
+        if self.row_state is not None:
+            kept = [segment for segment in data_set.manifest.segments if not self.replaces(segment)]
+            drift = find_drift(self._connection, self._given, self.row_state, data_set, kept)
+            self.report = self.report._replace(drift=tuple(drift))
 
     def replaces(self, segment: Segment) -> bool:
         """Whether the pending rows take the place of a stored file."""

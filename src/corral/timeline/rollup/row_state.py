@@ -26,6 +26,10 @@ KEY: Final = quote(" key")
 PARTITION: Final = quote(" partition")
 SENT: Final = quote(" sent")
 """Kafka's timestamp. It orders the changes of a key that has moved, because partitions were added to its topic."""
+SCHEMA: Final = quote(" schema")
+"""That of the row's last record: see :attr:`corral.timeline.changes.Image.schema`."""
+SPECIFICATION: Final = quote(" specification")
+"""The fingerprint of the specification with which the row was read."""
 _VERSION: Final = quote(" version")
 """Grows with each checkpoint. The newest version of a key counts; one without a time is a deleted row."""
 SUFFIX: Final = ".state"
@@ -49,6 +53,7 @@ class RowState:
         self._version = 0
         types = ", ".join(f"{quote(name)} {kind}" for name, kind in stored_types(columns).items())
         own = f"{KEY} VARCHAR, {PARTITION} INTEGER, {SENT} BIGINT, {_VERSION} BIGINT"
+        own += f", {SCHEMA} VARCHAR, {SPECIFICATION} BIGINT"
         connection.execute(f"CREATE TABLE {TABLE} ({own}, {types})")
 
     def load(self, directory: Path, files: Sequence[StateFile]) -> None:

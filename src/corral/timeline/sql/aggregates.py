@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from sqlglot import exp
 
 from corral.timeline.columns import TIME as TIME_COLUMN
-from corral.timeline.expressions.multi_value import is_multi_value, to_list
+from corral.timeline.expressions.multi_value import is_multi_value, or_null, to_list
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.expressions.values import (
     ARRAYS,
@@ -185,27 +185,35 @@ def _element(expressions: Expressions, call: Call, most: int) -> Value:
 def _joined(expressions: Expressions, call: Call) -> Value:
     value = as_string(_element(expressions, call, 3))
     separator = as_string(expressions.value(call.arguments[1])) if len(call.arguments) > 1 else "''"
+    if is_multi_value(value):
+        values = _flattened(expressions, call, or_null(to_list(value)))
+        return Value(f"list_aggregate({values}, 'string_agg', {separator})", STRING)
     order = _order_of(expressions, call, value)
     return Value(f"string_agg({_distinct(call)}{value}, {separator}{order}){call.suffix}", STRING)
 
 
 def _listed(expressions: Expressions, call: Call) -> Value:
     value = plain(_element(expressions, call, 2))
-    return Value(
-        f"list({_distinct(call)}{value.sql}{_order_of(expressions, call, value.sql)}){call.suffix}",
-        _ARRAY_OF.get(value.type, ValueType.STRINGS),
-    )
+    kind = _ARRAY_OF.get(value.type, ValueType.STRINGS)
+    if is_multi_value(value.sql):
+        return Value(_flattened(expressions, call, or_null(to_list(value.sql))), kind)
+    return Value(f"list({_distinct(call)}{value.sql}{_order_of(expressions, call, value.sql)}){call.suffix}", kind)
 
 
 def _concatenated(expressions: Expressions, call: Call) -> Value:
     value = _one(expressions, call, 2)
     if value.type not in ARRAYS:
         raise PlanError(f"{call.name} needs an array")
-    joined = f"flatten(list({value.sql}{_order_of(expressions, call, None)}){call.suffix})"
+    return Value(_flattened(expressions, call, value.sql), value.type)
+
+
+def _flattened(expressions: Expressions, call: Call, values: str) -> str:
+    """SQL for one list with the elements of each row's list."""
+    joined = f"flatten(list({values}{_order_of(expressions, call, None)}){call.suffix})"
     if call.is_distinct:
         null = f"CASE WHEN list_position({joined}, NULL) IS NOT NULL THEN [NULL] ELSE [] END"
-        joined = f"({null} || list_sort(list_distinct({joined})))"
-    return Value(joined, value.type)
+        return f"(CASE WHEN {joined} IS NOT NULL THEN {null} || list_sort(list_distinct({joined})) END)"
+    return joined
 
 
 def _grouping(expressions: Expressions, call: Call) -> Value:

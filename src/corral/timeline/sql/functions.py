@@ -312,6 +312,7 @@ def _time_in_interval(expressions: Expressions, arguments: Arguments) -> Value:
 
 def interval_bounds(node: exp.Expr) -> tuple[int, int]:
     """The start and end of an interval in a literal. Raises PlanError."""
+    node = node.this if isinstance(node, exp.Cast) and node.to.is_type(*exp.DataType.TEXT_TYPES) else node
     try:
         start, end = parse_interval(node.name if isinstance(node, exp.Literal) else None)
     except SpecificationError as error:
@@ -450,6 +451,11 @@ def _scalar_in_array(expressions: Expressions, arguments: Arguments) -> Value:
     return Value(f"(CASE WHEN {found} THEN TRUE WHEN {is_known} THEN FALSE END)", ValueType.BOOLEAN)
 
 
+def _array_quantile(expressions: Expressions, arguments: Arguments) -> Value:
+    numbers = cast(expressions.value(arguments[0]), ValueType.DOUBLES)
+    return Value(f"list_aggregate({numbers.sql}, 'quantile_cont', {_fractions(expressions, arguments[1:])[0]})", DOUBLE)
+
+
 _SAME_NAME: Final = {
     1: ["abs", "acos", "asin", "atan", "cos", "cot", "exp", "log10", "sin", "sqrt", "tan", "lower", "upper", "reverse",
         "array_length", "parse_json", "try_parse_json", "to_json_string"],
@@ -561,6 +567,7 @@ SCALARS: Final[dict[str, Function]] = {
     "MV_FILTER_REGEX": _filtered("regexp_full_match(kept, {})", STRING),
     "MV_FILTER_PREFIX": _filtered("starts_with(kept, {})", STRING),
     "ARRAY_SLICE": _native("array_slice", 2, 3),
+    "ARRAY_QUANTILE": Function(_array_quantile, 2, 2),
     "STRING_TO_MV": Function(_split, 2, 2),
     "SCALAR_IN_ARRAY": Function(_scalar_in_array, 2, 2),
     "JSON_KEYS": _native("json_keys", 2),

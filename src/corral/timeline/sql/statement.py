@@ -13,6 +13,7 @@ from corral.timeline.columns import text
 from corral.timeline.database import Rows
 from corral.timeline.expressions.scope import ValueType
 from corral.timeline.sql.dialect import fill_in, parse
+from corral.timeline.sql.differences import find_differences
 from corral.timeline.sql.errors import PlanError, SqlSyntaxError
 from corral.timeline.sql.parameters import Parameter
 from corral.timeline.sql.query import Queries
@@ -30,6 +31,8 @@ class Statement(NamedTuple):
     types: list[ValueType]
     settings: Settings
     query_id: str
+    warnings: Sequence[str] = ()
+    """Why the result may differ from Druid's, or from the source table of a datasource."""
 
 
 def prepare(
@@ -69,7 +72,9 @@ def prepare(
     translated = query.sql
     if settings.outer_limit is not None:
         translated = f"SELECT * FROM ({translated}) LIMIT {settings.outer_limit}"
-    return Statement(translated, tables, list(query.columns.values()), settings, query_id)
+    drift = [f"{each.manifest.name}: {sign}" for each in queries.readings for sign in each.manifest.report.drift]
+    warnings = list(dict.fromkeys([*find_differences(last), *drift]))
+    return Statement(translated, tables, list(query.columns.values()), settings, query_id, warnings)
 
 
 def run(database: Database, statement: Statement) -> Result:

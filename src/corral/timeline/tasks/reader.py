@@ -17,8 +17,9 @@ from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.timeline.errors import TimelineError
+from corral.timeline.rollup.fields import columns_read
 from corral.timeline.tasks.sharing import EVERYTHING, Share
-from corral.timeline.tasks.unlogged_changes import Notices, describe_refill
+from corral.timeline.tasks.unlogged_changes import Notices, describe_gaps, describe_refill
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
@@ -94,6 +95,8 @@ class Reader:
         self._consumer = make_consumer(properties, own, needed)
         self._client = KafkaClient(properties, "corral-timeline", timeout_s=_STOP_S, retry_s=0)
         self.identities = dict(stored.identities)
+        self.gaps: list[str] = []
+        """A warning for each topic with a notice, if the specification allows gaps."""
         self._rebind = rebind
         self._share = share
         self._missed = 0
@@ -135,16 +138,17 @@ class Reader:
         self._is_first = False
         if new:
             self._consumer.incremental_assign(new)
-        if self._given.reads_changes and not self._given.allows_gaps:
-            self._check_notices({topic for topic, _ in self.positions})
+        self._check_notices()
 
-    def _check_notices(self, topics: Collection[str]) -> None:
+    def _check_notices(self) -> None:
+        if not self._given.reads_changes:
+            return
+        topics = {topic for topic, _ in self.positions}
         causes = self._notices.read(self._request(lambda client: self._notices.find_partitions(client, topics)))
-        for topic in sorted(causes.keys() & topics):
-            raise TimelineError(
-                f"{topic} lacks changes of its table, so the figures can be wrong: {causes[topic]}. "
-                f"{describe_refill(self._given.name)}. To go on anyway, set allow_gaps = true"
-            )
+        self.gaps = describe_gaps(causes, topics, columns_read(self._given))
+        if self.gaps and not self._given.allows_gaps:
+            refill = describe_refill(self._given.name)
+            raise TimelineError(f"{self.gaps[0]}. {refill}. To go on anyway, set allow_gaps = true")
 
     def _bind(self, places: Collection[TopicPartition]) -> None:
         """Learn the identities of topics before they are read. Stored offsets are valid only in their own log."""
@@ -268,6 +272,8 @@ class Reader:
                 self.positions[place] = max(self.positions[place], (last.offset() or 0) + 1)
             # After the records, so that a gap is measured from the last one.
             self._take_events(events)
+        if until_end and self._has_all:
+            self._check_notices()
         if not self._verify({place[0] for place, position in self.positions.items() if position != before[place]}):
             messages, self.positions, self._ends, self._missed = [], before, {}, 0
         return Gathered(messages, self.offsets(), self._has_all, self._lag(), dict(self.identities), self._missed)

@@ -288,8 +288,10 @@ class Task:
         progress.offsets, progress.identities = reader.offsets(), dict(reader.identities)
         stored = data_set.manifest
         upkeep = Upkeep(data_set, given, self._stopped)
-        if stored.columns != roller.columns or not stored.offsets or stored.identities != progress.identities:
-            # The offsets at which the task begins are stored first: the topics' ends move on.
+        # The offsets at which the task begins are stored first: the topics' ends move on.
+        is_new = stored.columns != roller.columns or not stored.offsets or stored.identities != progress.identities
+        # A commit also renews the warnings about change records.
+        if is_new or (given.reads_changes and progress.offsets):
             self._store(run)
         gather = partial(
             reader.gather,
@@ -317,7 +319,7 @@ class Task:
                 self.lag = gathered.lag
                 is_done = not self._follows and gathered.is_at_end
                 now_s = time.monotonic()
-                if progress.is_empty:
+                if progress.is_empty and set(reader.gaps) <= set(data_set.manifest.report.drift):
                     stored_s = now_s
                 elif is_done or now_s - stored_s >= self._limits.commit_s or self._is_full(roller, rows_max):
                     self._store(run)
@@ -379,7 +381,7 @@ class Task:
         """Make everything that was read part of the data set."""
         data_set, connection, roller, reader, progress = run
         given = self.specification
-        roller.prepare_commit(data_set.manifest.segments, self._clock.wall_ms())
+        roller.prepare_commit(data_set, self._clock.wall_ms())
         written = data_set.write(
             connection, "pending", unit=given.unit, columns=roller.columns, is_sorted=given.is_rolled_up
         )
@@ -393,7 +395,8 @@ class Task:
         elif progress.offsets:
             path = data_set.work_directory / data_set.new_file_name(row_state.SUFFIX)
             fields["state_files"] = roller.row_state.checkpoint(path, is_caught_up=progress.is_caught_up)
-        update = partial(progress.apply, report=roller.report)
+        report = roller.report._replace(drift=(*roller.report.drift, *reader.gaps))
+        update = partial(progress.apply, report=report)
         replaced = [segment.file for segment in data_set.manifest.segments if roller.replaces(segment)]
         data_set.commit(written, replaced, update=update, sketch_format=current_format(), **fields)
         progress.mark_committed()

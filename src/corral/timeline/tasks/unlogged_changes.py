@@ -13,7 +13,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Mapping
 
     from corral.kafka.client.client import KafkaClient
     from corral.kafka.client.properties import ClientProperties
@@ -31,8 +31,21 @@ def describe_refill(name: str) -> str:
     )
 
 
+def describe_gaps(causes: Mapping[str, str], topics: Collection[str], columns: Collection[str] | None) -> list[str]:
+    """A message for each notice that concerns these topics and columns. None stands for all columns."""
+    gaps = []
+    for key, cause in sorted(causes.items()):
+        topic, _, column = key.partition(":")
+        if topic in topics and (not column or columns is None or column.lower() in map(str.lower, columns)):
+            gaps.append(f"{topic} lacks changes of its table, so the figures can be wrong: {cause}")
+    return gaps
+
+
 class Notices:
-    """Reads ``PREFIX.unlogged`` for topics ``PREFIX.DATABASE.TABLE``. A key there is a topic, and a value the cause."""
+    """Reads ``PREFIX.unlogged`` for topics ``PREFIX.DATABASE.TABLE``.
+
+    A key there is ``TOPIC``, or ``TOPIC:COLUMN`` if only one column has changed. A value is the cause.
+    """
 
     def __init__(self, properties: ClientProperties, group: str) -> None:
         self._properties = properties
@@ -41,18 +54,21 @@ class Notices:
 
     async def find_partitions(self, client: KafkaClient, topics: Iterable[str]) -> list[TopicPartition]:
         """Where notices about these topics can be. The replicator creates its topic with the first notice."""
-        names = {f"{topic.rsplit('.', 2)[0]}.unlogged" for topic in topics if topic.count(".") >= 2}
+        # A prefix, a database and a table can all have dots in their names.
+        names = {
+            f"{topic.rsplit('.', dots)[0]}.unlogged" for topic in topics for dots in range(2, topic.count(".") + 1)
+        }
         if not names:
             return []
         described, errors = (await describe_topics(client, sorted(names))).split()
-        for name, error in errors.items():
+        for name, error in ({} if described else errors).items():
             if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and name not in self._reported:
                 self._reported.add(name)
                 log.warning("cannot read %s, so a TRUNCATE or a cascade may go unnoticed: %s", name, error)
         return [partition for topic in described.values() for partition in topic.topic_partitions]
 
     def read(self, partitions: Collection[TopicPartition]) -> dict[str, str]:
-        """The cause for each topic that has a notice. Raises KafkaException."""
+        """The cause for each key that has a notice. Raises KafkaException."""
         import confluent_kafka
         from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException
 

@@ -3,7 +3,7 @@
 
 /* The same number stands in `corral/system/native.py`. To be raised in both with each change of what Python sees:
  * functions, arguments, results, and the slots that are read. */
-enum { INTERFACE = 20 };
+enum { INTERFACE = 21 };
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT,
@@ -48,6 +48,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_requests,
         add_scan,
         add_serving,
+        add_tls,
         add_traffic,
         add_tree,
         add_watches,

@@ -113,6 +113,7 @@ int add_replay(PyObject *module);
 int add_requests(PyObject *module);
 int add_scan(PyObject *module);
 int add_serving(PyObject *module);
+int add_tls(PyObject *module);
 int add_traffic(PyObject *module);
 int add_tree(PyObject *module);
 int add_watches(PyObject *module);

@@ -27,4 +27,5 @@ export LD_PRELOAD
 # Without capture, a sanitizer's report reaches the terminal although it ends the process.
 # shellcheck disable=SC2046
 "$python" -m pytest --capture=sys "$@" $(find tests -name "test_native_*.py" -not -path "tests/interop/*" | sort) \
-    tests/zookeeper/server/test_log_flusher.py tests/zookeeper/server/e2e/test_client_sockets.py
+    tests/zookeeper/server/test_log_flusher.py tests/zookeeper/server/e2e/test_client_sockets.py \
+    tests/system/e2e/test_tls_transport.py

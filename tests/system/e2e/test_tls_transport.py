@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import socket
 import ssl
+import sys
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 import pytest
 import uvloop
 
+from corral.system.tls import transport as tls_transport
 from corral.system.tls.transport import TlsTransport, shake_hands
 from tests.support.certificates import client_context, write_pem
 
@@ -166,16 +170,80 @@ def test_the_end_of_the_stream_waits_while_reading_is_paused(tmp_path: Path, sen
     asyncio.run(test())
 
 
+class Framed(BufferedEcho):
+    """Takes frames of 3,000 bytes, and says how much of one is missing."""
+
+    received = b""
+
+    @property
+    def missing_bytes(self) -> int:
+        return -len(self.received) % 3000
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.received += self.buffer[:nbytes]
+
+
+@pytest.mark.parametrize("has_extension", [True, False])
+def test_a_frame_is_complete_with_its_last_byte_however_it_is_divided(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_extension: bool
+) -> None:
+    if not has_extension:
+        monkeypatch.setattr(tls_transport, "_native", None)
+
+    async def test(client: socket.socket, accepted: socket.socket) -> None:
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        context.load_cert_chain(write_pem(tmp_path / "server.pem", "CN=server"))
+        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        engine = client_context(tmp_path).wrap_bio(incoming, outgoing, server_hostname="localhost")
+        greeting = asyncio.create_task(shake_hands(accepted, context, 30))
+        while not engine.version():
+            try:
+                engine.do_handshake()
+            except ssl.SSLWantReadError:
+                client.sendall(outgoing.read())
+                incoming.write(await asyncio.to_thread(client.recv, 1 << 16))
+        client.sendall(outgoing.read())
+        served, secured, rng = Framed(), await greeting, random.Random(1)
+        TlsTransport(secured, served, 1)
+        marks = set()
+        for end in range(3000, 300_001, 3000):
+            for start, stop in pairwise([end - 3000, *sorted(rng.sample(range(end - 2999, end), 5)), end]):
+                engine.write(LARGE[start:stop])
+                # Up to the end of a record, or into its middle.
+                client.sendall(outgoing.read(rng.choice((-1, -1, 3, 100))))
+                await asyncio.sleep(rng.choice((0, 0.001)))
+                marks.add(secured.getsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT))
+            client.sendall(outgoing.read())
+            async with asyncio.timeout(30):
+                while len(served.received) < end:
+                    await asyncio.sleep(0)
+        assert served.received == LARGE[:300_000]
+        assert max(marks) > 1000
+        # Nothing of a damaged record arrives.
+        engine.write(b"whole")
+        engine.write(bytes(2995))
+        records = bytearray(outgoing.read())
+        records[-1] ^= 1
+        client.sendall(records)
+        await asyncio.wait_for(served.lost.wait(), 30)
+        assert served.received[300_000:] in (b"whole", b"")
+
+    with socket.create_server(("127.0.0.1", 0)) as listening, socket.create_connection(listening.getsockname()) as one:
+        one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        other, _ = listening.accept()
+        other.setblocking(False)
+        uvloop.run(test(one, other))
+
+
 def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path) -> None:
     async def test() -> None:
-        made = connections(tmp_path, Echo)
+        made = connections(tmp_path, BufferedEcho)
         served, client = await anext(made)
         secured = served.transport.get_extra_info("ssl_object")
         engine = secured._sslobj
         client.close()
         await served.lost.wait()
-        for owner in (served.transport, secured):
-            assert engine not in vars(owner).values()
+        assert sys.getrefcount(engine) == 2  # the variable, and the argument
         await made.aclose()
 
     asyncio.run(test())

@@ -10,7 +10,10 @@ import socket
 import ssl
 from collections import deque
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
+
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -29,7 +32,13 @@ _ALL_READ: Final = 0
 """After a read: nothing else has arrived."""
 _PERHAPS_MORE: Final = 1
 _CLIENT_LEFT: Final = 2
+_BETWEEN_RECORDS: Final = 3
+"""OpenSSL holds no part of a record, so the socket shows all that comes next."""
+_LOW_WATER_MAX: Final = 32 << 10
+"""For more, Linux would enlarge the socket's buffer."""
 _RETRY: Final = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
+_native: Final = NATIVE
+"""See ``native/common/tls.c``."""
 
 
 async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s: float) -> ssl.SSLSocket:
@@ -86,7 +95,10 @@ async def _ready(waiting: socket.socket, add: Callable[..., None], remove: Calla
 
 
 class TlsTransport(asyncio.Transport):
-    """A secured connection, for a protocol of asyncio."""
+    """A secured connection, for a protocol of asyncio.
+
+    A buffered protocol may have the attribute ``missing_bytes``: how much has to arrive before it can do anything.
+    """
 
     def __init__(self, secured: ssl.SSLSocket, protocol: asyncio.BaseProtocol, farewell_s: float) -> None:
         """Calls ``connection_made``. A closed connection waits for ``farewell_s`` until the client agrees."""
@@ -95,6 +107,16 @@ class TlsTransport(asyncio.Transport):
         self._secured = secured
         self._engine: Any = secured._sslobj  # type: ignore[attr-defined]
         """What the socket calls. Each of its own methods calls two others first, and small requests would feel that."""
+        self._has_pending: Callable[[], object] = self._engine.pending
+        """Whether OpenSSL holds bytes, which the socket does not show."""
+        self._read_pending: Callable[[memoryview, int], tuple[int, int]] | None = None
+        if (
+            _native is not None
+            and isinstance(protocol, asyncio.BufferedProtocol)
+            and _native.tls_read_ahead(self._engine)
+        ):
+            self._has_pending = partial(_native.tls_has_pending, self._engine)
+            self._read_pending = partial(_native.tls_read_pending, self._engine)
         self._farewell_s = farewell_s
         self._peer = None
         with suppress(OSError):  # The client may have left already.
@@ -105,6 +127,8 @@ class TlsTransport(asyncio.Transport):
         self._full = _FULL_BYTES
         self._is_full = False
         self._is_reading = False
+        self._awaited_bytes = 0
+        """The socket's low-water mark, if it is raised."""
         self._has_read_eof = False
         self._is_closing = False
         self._is_lost = False
@@ -159,8 +183,7 @@ class TlsTransport(asyncio.Transport):
         if not self._is_reading and not self._is_closing:
             self._is_reading = True
             self._loop.add_reader(self._secured, self._read)
-            if self._has_read_eof or self._secured.pending():
-                # The socket does not show what OpenSSL has read already.
+            if self._has_read_eof or self._has_pending():
                 self._loop.call_soon(self._read)
 
     def _read(self) -> None:
@@ -172,6 +195,9 @@ class TlsTransport(asyncio.Transport):
 
     def _receive(self) -> None:
         turn = 0
+        awaited = self._awaited_bytes
+        if awaited:
+            self._await(0)
         while self._is_reading:
             if self._has_read_eof:
                 self._client_left()
@@ -180,7 +206,7 @@ class TlsTransport(asyncio.Transport):
             data = b""
             try:
                 if self._is_buffered:
-                    count, then = self._fill(protocol.get_buffer(-1))
+                    count, then = self._fill(memoryview(protocol.get_buffer(-1)), awaited - turn)
                 else:
                     data, then = self._take()
                     count = len(data)
@@ -193,6 +219,10 @@ class TlsTransport(asyncio.Transport):
                 protocol.data_received(data)
             elif count:
                 protocol.buffer_updated(count)
+            if then == _BETWEEN_RECORDS:
+                if missing := getattr(protocol, "missing_bytes", 0):
+                    self._await(min(missing, _LOW_WATER_MAX))
+                return
             if then == _ALL_READ:
                 return
             if then == _CLIENT_LEFT:
@@ -201,22 +231,36 @@ class TlsTransport(asyncio.Transport):
                 continue
             turn += count
             if turn >= _TURN_BYTES:
-                if self._engine.pending():
+                if self._has_pending():
                     self._loop.call_soon(self._read)
                 return
 
-    def _fill(self, buffer: memoryview) -> tuple[int, int]:
+    def _await(self, count: int) -> None:
+        """Let the socket be readable only when it has so many bytes. Encryption makes nothing shorter.
+
+        Kafka's Java client sends two records for each partition of a request, and each would wake the process up.
+        """
+        self._awaited_bytes = count
+        with suppress(OSError):  # Then it only wakes up more often.
+            self._secured.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, count or 1)
+
+    def _fill(self, buffer: memoryview, awaited: int) -> tuple[int, int]:
         """Put what has arrived into a buffer. Returns the number of bytes, and what comes then."""
         read = self._engine.read
         size, count = len(buffer), 0
+        awaited = min(awaited, size)
         try:
             count = taken = read(size, buffer)
-            if 0 < count < _RECORD_BYTES and not self._engine.pending():
-                # Mostly a single small request, after which there is nothing to read.
-                return count, _ALL_READ
-            view = memoryview(buffer)
+            if taken and self._read_pending is not None:
+                return self._read_pending(buffer, count)
+            while taken and count < awaited:
+                taken = read(size - count, buffer[count:])
+                count += taken
+            if 0 < taken < _RECORD_BYTES and not self._has_pending():
+                # Mostly the end of a request, after which there is nothing to read.
+                return count, _BETWEEN_RECORDS
             while taken and count < size:
-                taken = read(size - count, view[count:])
+                taken = read(size - count, buffer[count:])
                 count += taken
         except _RETRY:
             if not count:
@@ -233,7 +277,7 @@ class TlsTransport(asyncio.Transport):
         then = _PERHAPS_MORE
         try:
             data: bytes = read(_RECORD_BYTES)
-            if 0 < len(data) < _RECORD_BYTES and not self._engine.pending():
+            if 0 < len(data) < _RECORD_BYTES and not self._has_pending():
                 return data, _ALL_READ
             count = 0
             while data and count < _READ_BYTES:
@@ -406,4 +450,5 @@ class TlsTransport(asyncio.Transport):
         finally:
             self._secured.close()
             # OpenSSL's 30 KB must not wait for a full garbage collection, which does not count such memory.
-            self._engine = None
+            self._engine = self._read_pending = None
+            self._has_pending = bool

@@ -10,7 +10,7 @@
 #include "broker/timeouts.h"
 #include "broker/traffic.h"
 
-enum { API_KEY = 1, TURN_PARTITIONS = 500 };
+enum { API_KEY = 1, TURN_PARTITIONS = 500, PARTITIONS_PER_MS = 32 };
 
 /* The functions have the names of the methods of `Fetch`. Those that return an int return -1 with an exception. */
 
@@ -86,6 +86,11 @@ static int has_replication_quota(PyObject *fetch) {
     return is_limited;
 }
 
+static bool is_paced(PyObject *session) {
+    return !int_in(session, in_fetch_session.session_id) && !is_set(session, in_fetch_session.is_follower) &&
+           PyDict_GET_SIZE(SLOT(session, in_fetch_session.positions)) >= PARTITIONS_PER_MS;
+}
+
 static void release(PyObject *fetch) {
     PyObject *session = SLOT(fetch, in_fetch.session);
     set_slot(SLOT(fetch, in_fetch.answer), in_response.on_lost, Py_NewRef(Py_None));
@@ -96,6 +101,7 @@ static int send_results(PyObject *fetch) {
     int is_limited = has_replication_quota(fetch);
     if (is_limited) return is_limited < 0 ? -1 : call_python(fetch, "_send");
     PyObject *session = SLOT(fetch, in_fetch.session), *parts = NULL;
+    if (is_paced(session) && call_python(fetch, "_plan_pause") < 0) return -1;
     PyDict_Clear(SLOT(session, in_fetch_session.woken));
     PyObject *partitions = select_partitions(session, results_of(fetch));
     int64_t throttle_ms = partitions ? account(fetch) : -1;
@@ -141,6 +147,12 @@ static int send_or_wait(PyObject *fetch) {
 static int start(PyObject *fetch) {
     PyObject *due = SLOT(SLOT(fetch, in_fetch.session), in_fetch_session.due);
     if (PyDict_GET_SIZE(due) > TURN_PARTITIONS) return call_python(fetch, "start");
+    if (is_paced(SLOT(fetch, in_fetch.session))) {
+        PyObject *pauses = PyObject_CallMethod(fetch, "_pause", NULL);
+        bool starts_now = pauses == Py_False;
+        if (drop_result(pauses) < 0) return -1;
+        if (!starts_now) return 0;
+    }
     if (begin(fetch) < 0 || read_keys(fetch, due, NULL) < 0) return -1;
     /* What a follower has got may end a transaction, whose markers make more partitions due. */
     if (PyList_GET_SIZE(results_of(fetch)) < PyDict_GET_SIZE(due) && call_python(fetch, "_read_newly_due") < 0)

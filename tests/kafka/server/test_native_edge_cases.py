@@ -131,6 +131,41 @@ def test_a_request_without_a_session_gets_all_its_partitions(server: Server) -> 
     ]
 
 
+@pytest.mark.parametrize(
+    ("busy", "batches", "fields", "pause_ms"),
+    [
+        (2, 1, {}, 2),
+        (1, 1, {}, 0),
+        (20, SEGMENT_BATCHES - 1, {}, 0),
+        (2, 1, {"max_bytes": 3 * len(BATCH)}, 0),
+        (2, 1, {"max_wait_ms": 0}, 0),
+        (2, 1, {"min_bytes": 0}, 0),
+        (2, 1, {"session_epoch": 0}, 0),
+    ],
+)
+def test_a_consumer_of_many_partitions_without_a_session_is_paced(
+    cluster: ReplicaCluster, busy: int, batches: int, fields: dict[str, int], pause_ms: int
+) -> None:
+    for index in range(64):
+        cluster.lead(1, 0, [1], replicas=[1], index=index)
+    server = Server(cluster.brokers[1])
+    client, leaving = Client(server), Client(server)
+    for index in range(busy):
+        append(server, index, batches)
+    for connection in (client, leaving):
+        connection.write(fetch_frame(*[0] * 64, **fields))
+        assert sum(batch_counts(connection)) == busy * batches
+        connection.write(fetch_frame(*[0] * 64, **fields))
+    if pause_ms:
+        leaving.connection.connection_lost(None)
+        server.broker.loop.run(pause_ms - 1)
+        assert batch_counts(client) is None
+        append(server, 63)
+        server.broker.loop.run(2)
+        assert leaving.responses() == []
+    assert sum(batch_counts(client)) == busy * batches + bool(pause_ms)
+
+
 def test_a_request_outlives_its_session(server: Server) -> None:
     client = Client(server)
     session_id = open_session(client)

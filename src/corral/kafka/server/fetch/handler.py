@@ -10,6 +10,7 @@ from corral.kafka.quotas.throttling import FETCHED_BYTES
 from corral.kafka.server.fetch import codec as fetch_codec
 from corral.kafka.server.fetch.consumers import refuse
 from corral.kafka.server.fetch.followers import charge_quota
+from corral.kafka.server.fetch.pacing import PARTITIONS_PER_MS, pause_ms
 from corral.kafka.server.fetch.reader import FetchReader, may_follow
 from corral.kafka.server.metrics.requests import CONSUMER, FOLLOWER
 from corral.kafka.server.network.connection import never_fetch
@@ -102,14 +103,36 @@ class Fetch:
         self._timeouts = context.timeouts
         self._wait_ms = 0
         self._turn: asyncio.TimerHandle | None = None
-        """Set while the request is between two turns of :meth:`_read_in_turns`."""
+        """Set while the request pauses, or is between two turns of :meth:`_read_in_turns`."""
         self._first_results: list[tuple[Position, FetchedPartition]] | None = None
         """What a consumer without a session found before it waited. That holds for partitions that have not changed."""
         session.is_woken = False
 
     def start(self) -> None:
         """Answer at once, or wait for records."""
+        if not (self._is_paced() and self._pause()):
+            self._read_due(self._send_or_wait)
+
+    def _is_paced(self) -> bool:
+        session = self._session
+        return not session.session_id and not session.is_follower and len(session.positions) >= PARTITIONS_PER_MS
+
+    def _pause(self) -> bool:
+        """Start later, if the previous response was too recent. Returns whether."""
+        left_ms = self._answer.connection.next_fetch_ms - self._context.clock.monotonic_ms()
+        if not 0 < left_ms <= self._request.max_wait_ms or self._request.bytes_min <= 0:
+            return False
+        self._session.request = self
+        self._answer.on_lost = self._lose
+        self._turn = self._context.loop.call_later(left_ms / 1000, self._end_pause)
+        return True
+
+    def _end_pause(self) -> None:
+        self._session.request = self._turn = None
         self._read_due(self._send_or_wait)
+
+    def _plan_pause(self) -> None:
+        self._answer.connection.next_fetch_ms = self._context.clock.monotonic_ms() + pause_ms(self._reader)
 
     def _send_or_wait(self) -> None:
         session = self._session
@@ -226,6 +249,8 @@ class Fetch:
         response = fetch_codec.build_response(
             self._head, results, self._version, throttle_ms=throttle_ms, session_id=session.session_id
         )
+        if self._is_paced():
+            self._plan_pause()
         self._release()
         if len(response) > _TURN_PARTITIONS:
             # Sending the records of many partitions takes as long as building the response.

@@ -145,6 +145,7 @@ class Connection(asyncio.BufferedProtocol):
         "is_closed",
         "listener",
         "login",
+        "next_fetch_ms",
         "principal",
         "raw_client_id",
         "request_bytes_max",
@@ -165,6 +166,8 @@ class Connection(asyncio.BufferedProtocol):
         """Handles requests instead of the broker, as long as the client has to log in."""
         self.was_active = True
         """Whether anything was received or sent since the last search for idle connections."""
+        self.next_fetch_ms = 0
+        """See :mod:`corral.kafka.server.fetch.pacing`."""
         self._service = service
         self._buffers = service.buffers
         self.request_bytes_max = service.request_bytes_max
@@ -233,6 +236,11 @@ class Connection(asyncio.BufferedProtocol):
             self._end += nbytes
             if self._end >= self._frame_end:
                 self._handle_frames(self._own, self._start, self._end)
+
+    @property
+    def missing_bytes(self) -> int:
+        """The rest of a request that has begun to arrive. See :class:`~corral.system.tls.transport.TlsTransport`."""
+        return 0 if self._own is None else max(self._frame_end - self._end, 0)
 
     # Requests.
 

@@ -5,7 +5,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import asdict
 from itertools import count, groupby
 
-from bench.harness import results
+from bench.harness import programs, results
 from bench.harness.bench import Bench, say
 from bench.harness.broker_cluster import BrokerCluster, running_cluster
 from bench.harness.brokers import BrokerSide, chosen_sides
@@ -39,7 +39,8 @@ def measure(bench: Bench) -> list[Section]:
     cases, sides = cases_named(bench.works), chosen_sides(bench)
     measured = []
     with ExitStack() as stack:
-        clients = {name: stack.enter_context(running_clients(name)) for name in {"java", *(c.client for c in cases)}}
+        names = {"java", *(case.client for case in cases)} - {"prepared"}
+        clients = {name: stack.enter_context(running_clients(name)) for name in names}
         runner = _Runner(bench, clients)
         for _, group in groupby(sorted(cases, key=setup), key=setup):
             sharing = list(group)
@@ -104,6 +105,8 @@ class _Runner:
     def _run(
         self, cluster: BrokerCluster, topic: str, workload: Workload, client: str, protocol: str, seconds: float
     ) -> Figures:
+        if client == "prepared":
+            return _send_prepared(cluster, topic, workload, int(seconds))
         properties = self._bench.base / "client.properties"
         servers = ",".join(f"127.0.0.1:{broker.ports[protocol]}" for broker in cluster.brokers.values())
         properties.write_text(f"bootstrap.servers={servers}\n{self._security.client_properties(client, protocol)}")
@@ -124,3 +127,15 @@ class _Runner:
         if workload.rate or workload.transaction:
             figures["p99_ms"] = run["p99_ms"]
         return figures
+
+
+def _send_prepared(cluster: BrokerCluster, topic: str, workload: Workload, seconds: int) -> Figures:
+    """One record for each partition in each request, from a program that leaves the machine to the broker."""
+    options = ("-c", workload.producers, "-n", workload.partitions, "-k", 1, "-r", 300, "-b", 1, "-w", 0, "-t", seconds)
+    before_s = cluster.cpu_seconds()
+    (run,) = programs.run("kafkaload", f"127.0.0.1:{cluster.brokers[1].port}", topic, *options)
+    cpu_s, sent = cluster.cpu_seconds() - before_s, run["requests"] * workload.partitions
+    if run["errors"] or cluster.count_offsets(topic) != sent:
+        raise BenchError(f"{cluster.side.name}, {workload.title}: not every record arrived exactly once: {run}")
+    rate = run["ops"] * workload.partitions / seconds
+    return {"records_s": rate, "cpu_us": cpu_s * 1e6 / sent, "memory_mib": cluster.resident_mib()}

@@ -39,6 +39,7 @@ WORKLOADS = {
 _VARIANTS = {
     "cluster": "three brokers",
     "rdkafka": "librdkafka",
+    "prepared": "prepared requests instead of a client",
     "acl": "ACLs and quota",
     "production": "SASL_SSL, ACLs and quota",
 }
@@ -60,6 +61,8 @@ class Case:
             raise BenchError(f"{name}: +production includes +acl")
         if "rdkafka" in variants and not (WORKLOADS[workload].rate or WORKLOADS[workload].transaction):
             raise BenchError(f"{name}: librdkafka runs only the fixed rates and the transactions")
+        if "prepared" in variants and name != "thirty+prepared":
+            raise BenchError(f"{name}: the only load with prepared requests is thirty+prepared")
         return cls(workload, tuple(variant for variant in _VARIANTS if variant in variants))
 
     @property
@@ -76,7 +79,7 @@ class Case:
 
     @property
     def client(self) -> str:
-        return "rdkafka" if "rdkafka" in self.variants else "java"
+        return next((client for client in ("rdkafka", "prepared") if client in self.variants), "java")
 
     @property
     def brokers(self) -> int:
@@ -92,7 +95,8 @@ class Case:
 HEADLINE = ("p100", "commit", "transactions", "flat-out", "p100+rdkafka", "p100+production", "p100+cluster")
 """The README shows these."""
 OTHERS = (
-    *("p12", "lz4", "groups", "thirty", "p1000", "c1000", "commit+rdkafka", "transactions+rdkafka", "p100+acl"),
+    *("p12", "lz4", "groups", "thirty", "thirty+prepared", "p1000", "c1000"),
+    *("commit+rdkafka", "transactions+rdkafka", "p100+acl"),
     *(f"{name}+production" for name in ("p12", "lz4", "groups", "commit", "transactions", "flat-out", "thirty")),
     *("p100+rdkafka+production", "transactions+cluster", "flat-out+cluster", "p100+cluster+production"),
 )

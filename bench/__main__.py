@@ -41,6 +41,7 @@ from bench.zookeeper import (
     failures,
     handover,
     idle,
+    java_client,
     memory,
     restart,
     resync,
@@ -52,6 +53,7 @@ from bench.zookeeper import (
 
 _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "throughput": lambda bench, _: throughput.measure(bench),
+    "java-client": lambda bench, _: java_client.measure(bench),
     "tls": lambda bench, _: tls.measure(bench),
     "startup": lambda bench, _: startup.measure(bench),
     "memory": memory.measure,

@@ -18,9 +18,8 @@ _README_ROWS = (
     ("Kafka", "messaging", "p100", ("memory_mib",)),
     ("Kafka", "broker-failover", "killed", ("outage_ms",)),
     ("Kafka", "broker-failover", "silent", ("outage_ms",)),
-    ("ZooKeeper", "throughput", "reads-30x32", ("ops_s",)),
-    ("ZooKeeper", "throughput", "writes-30x32", ("ops_s",)),
-    ("ZooKeeper, three servers", "ensemble", "writes-30x32", ("ops_s",)),
+    ("ZooKeeper", "java-client", "reads", ("ops_s", "cpu_us_per_op")),
+    ("ZooKeeper", "java-client", "writes", ("ops_s", "cpu_us_per_op")),
     ("ZooKeeper", "failover", "killed", ("outage_ms",)),
 )
 """Service, measurement, load and metrics. They are chosen before the run, so that losses show, too."""

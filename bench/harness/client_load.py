@@ -1,4 +1,4 @@
-"""The processes with real Kafka clients. One serves all runs, so that a client's JVM stays warm."""
+"""The processes with real clients. One serves all runs, so that a client's JVM stays warm."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ from bench.harness.sides import REPOSITORY, java
 
 
 class ClientLoad:
-    """bench/load/ClientLoad.java or bench/load/rdkafka_load.py."""
+    """ClientLoad.java, rdkafka_load.py or ZooKeeperLoad.java in bench/load."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
@@ -20,7 +20,7 @@ class ClientLoad:
     def run(self, options: Mapping[str, object], cpu_seconds: Callable[[], float]) -> Figures:
         """One run. ``cpu_s`` of the result is the growth of ``cpu_seconds`` during the measured time.
 
-        The options are the fields of a workload, and ``topic``, ``name`` (the prefix of groups and transactional ids),
+        Kafka's options are the fields of a workload, ``topic``, ``name`` (the prefix of groups and transactional ids),
         ``properties`` (the file that says how to connect), ``lead_in_ms`` and ``measure_ms``.
         """
         pairs = (f"{name}={int(value) if isinstance(value, bool) else value}" for name, value in options.items())
@@ -41,11 +41,25 @@ class ClientLoad:
 
 @contextmanager
 def running_clients(client: str) -> Iterator[ClientLoad]:
-    """``client`` is java or rdkafka."""
+    """``client`` is java or rdkafka for Kafka, or zookeeper."""
     if client == "java":
         jars = ApacheBroker(is_kraft=True).class_path
         class_path = f"{java_classes('ClientLoad', jars)}:{jars}"
         command = [java(), "-Xms3g", "-Xmx3g", "-Xmn1500m", "-XX:+UseSerialGC", "-cp", class_path, "ClientLoad"]
+    elif client == "zookeeper":
+        # Without a logging library, the client is silent.
+        library = (REPOSITORY / ".peers" / "apache").glob("*.jar")
+        jars = ":".join(str(jar) for jar in sorted(library) if not jar.name.startswith("logback"))
+        class_path = f"{java_classes('ZooKeeperLoad', jars)}:{jars}"
+        command = [
+            java(),
+            "-Xms1g",
+            "-XX:+UseSerialGC",
+            "-Dslf4j.internal.verbosity=ERROR",
+            "-cp",
+            class_path,
+            "ZooKeeperLoad",
+        ]
     else:
         command = [sys.executable, str(REPOSITORY / "bench" / "load" / "rdkafka_load.py")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:

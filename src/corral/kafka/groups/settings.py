@@ -22,70 +22,41 @@ _DURATION: Final = re.compile(r"P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?
 class GroupKey(NamedTuple):
     """A setting of a group."""
 
-    broker_key: str
-    """The field of :class:`GroupConfig` with the default, or nothing."""
-    default: str
+    broker_key: str = ""
+    """For numbers: the field of :class:`GroupConfig` with the default."""
     minimum: int | str = 0
     """For numbers: the smallest one, or the field of :class:`GroupConfig` that has it."""
     maximum: int | str = 0
+    default: str = ""
+    """For all other settings."""
+
+
+def _bounded(kind: str, name: str) -> GroupKey:
+    """A number whose default and bounds are all settings of the broker."""
+    return GroupKey(f"group_{kind}_{name}", f"group_{kind}_min_{name}", f"group_{kind}_max_{name}")
 
 
 GROUP_KEYS: Final = {
-    "consumer.session.timeout.ms": GroupKey(
-        "group_consumer_session_timeout_ms",
-        "45000",
-        "group_consumer_min_session_timeout_ms",
-        "group_consumer_max_session_timeout_ms",
-    ),
-    "consumer.heartbeat.interval.ms": GroupKey(
-        "group_consumer_heartbeat_interval_ms",
-        "5000",
-        "group_consumer_min_heartbeat_interval_ms",
-        "group_consumer_max_heartbeat_interval_ms",
-    ),
-    "consumer.assignment.interval.ms": GroupKey("group_consumer_assignment_interval_ms", "1000", 0, 15_000),
-    "streams.session.timeout.ms": GroupKey(
-        "group_streams_session_timeout_ms",
-        "45000",
-        "group_streams_min_session_timeout_ms",
-        "group_streams_max_session_timeout_ms",
-    ),
-    "streams.heartbeat.interval.ms": GroupKey(
-        "group_streams_heartbeat_interval_ms",
-        "5000",
-        "group_streams_min_heartbeat_interval_ms",
-        "group_streams_max_heartbeat_interval_ms",
-    ),
-    "streams.assignment.interval.ms": GroupKey("group_streams_assignment_interval_ms", "1000", 0, 15_000),
-    "streams.initial.rebalance.delay.ms": GroupKey("group_streams_initial_rebalance_delay_ms", "3000", 0, 2**31 - 1),
+    "consumer.session.timeout.ms": _bounded("consumer", "session_timeout_ms"),
+    "consumer.heartbeat.interval.ms": _bounded("consumer", "heartbeat_interval_ms"),
+    "consumer.assignment.interval.ms": GroupKey("group_consumer_assignment_interval_ms", 0, 15_000),
+    "streams.session.timeout.ms": _bounded("streams", "session_timeout_ms"),
+    "streams.heartbeat.interval.ms": _bounded("streams", "heartbeat_interval_ms"),
+    "streams.assignment.interval.ms": GroupKey("group_streams_assignment_interval_ms", 0, 15_000),
+    "streams.initial.rebalance.delay.ms": GroupKey("group_streams_initial_rebalance_delay_ms", 0, 2**31 - 1),
     "streams.num.standby.replicas": GroupKey(
-        "group_streams_num_standby_replicas", "0", 0, "group_streams_max_standby_replicas"
+        "group_streams_num_standby_replicas", 0, "group_streams_max_standby_replicas"
     ),
-    "share.session.timeout.ms": GroupKey(
-        "group_share_session_timeout_ms",
-        "45000",
-        "group_share_min_session_timeout_ms",
-        "group_share_max_session_timeout_ms",
-    ),
-    "share.heartbeat.interval.ms": GroupKey(
-        "group_share_heartbeat_interval_ms",
-        "5000",
-        "group_share_min_heartbeat_interval_ms",
-        "group_share_max_heartbeat_interval_ms",
-    ),
-    "share.record.lock.duration.ms": GroupKey(
-        "group_share_record_lock_duration_ms",
-        "30000",
-        "group_share_min_record_lock_duration_ms",
-        "group_share_max_record_lock_duration_ms",
-    ),
-    "share.delivery.count.limit": GroupKey("group_share_delivery_count_limit", "5", 2, 10),
-    "share.partition.max.record.locks": GroupKey("group_share_partition_max_record_locks", "2000", 100, 4000),
-    "share.auto.offset.reset": GroupKey("", LATEST),
-    "share.isolation.level": GroupKey("", "read_uncommitted"),
-    "share.renew.acknowledge.enable": GroupKey("", "true"),
-    DEAD_LETTER_TOPIC: GroupKey("", ""),
-    COPY_DEAD_LETTERS: GroupKey("", "false"),
+    "share.session.timeout.ms": _bounded("share", "session_timeout_ms"),
+    "share.heartbeat.interval.ms": _bounded("share", "heartbeat_interval_ms"),
+    "share.record.lock.duration.ms": _bounded("share", "record_lock_duration_ms"),
+    "share.delivery.count.limit": GroupKey("group_share_delivery_count_limit", 2, 10),
+    "share.partition.max.record.locks": GroupKey("group_share_partition_max_record_locks", 100, 4000),
+    "share.auto.offset.reset": GroupKey(default=LATEST),
+    "share.isolation.level": GroupKey(default="read_uncommitted"),
+    "share.renew.acknowledge.enable": GroupKey(default="true"),
+    DEAD_LETTER_TOPIC: GroupKey(default=""),
+    COPY_DEAD_LETTERS: GroupKey(default="false"),
 }
 """All settings of groups by their key."""
 _SWITCHES: Final = ("share.renew.acknowledge.enable", COPY_DEAD_LETTERS)

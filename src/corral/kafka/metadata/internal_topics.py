@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from corral.system.settings.declarations import setting
-from corral.system.settings.values import Whole
+from corral.system.settings.values import POSITIVE
 
 OFFSETS: Final = "__consumer_offsets"
 TRANSACTIONS: Final = "__transaction_state"
@@ -20,30 +20,22 @@ INTERNAL_TOPICS: Final = frozenset({OFFSETS, TRANSACTIONS, SHARE_GROUPS})
 class InternalTopicSettings:
     """The settings of a broker for these topics; each is named after its key in ``server.properties``."""
 
-    offsets_topic_num_partitions: int = setting("offsets.topic.num.partitions", Whole(1, decimal_only=True), 50)
-    offsets_topic_replication_factor: int = setting("offsets.topic.replication.factor", Whole(1, decimal_only=True), 3)
-    offsets_topic_segment_bytes: int = setting("offsets.topic.segment.bytes", Whole(1, decimal_only=True), 104_857_600)
-    transaction_state_log_num_partitions: int = setting(
-        "transaction.state.log.num.partitions", Whole(1, decimal_only=True), 50
-    )
-    transaction_state_log_replication_factor: int = setting(
-        "transaction.state.log.replication.factor", Whole(1, decimal_only=True), 3
-    )
-    transaction_state_log_min_isr: int = setting("transaction.state.log.min.isr", Whole(1, decimal_only=True), 2)
-    transaction_state_log_segment_bytes: int = setting(
-        "transaction.state.log.segment.bytes", Whole(1, decimal_only=True), 104_857_600
-    )
+    offsets_topic_num_partitions: int = setting("offsets.topic.num.partitions", POSITIVE, 50)
+    offsets_topic_replication_factor: int = setting("offsets.topic.replication.factor", POSITIVE, 3)
+    offsets_topic_segment_bytes: int = setting("offsets.topic.segment.bytes", POSITIVE, 104_857_600)
+    transaction_state_log_num_partitions: int = setting("transaction.state.log.num.partitions", POSITIVE, 50)
+    transaction_state_log_replication_factor: int = setting("transaction.state.log.replication.factor", POSITIVE, 3)
+    transaction_state_log_min_isr: int = setting("transaction.state.log.min.isr", POSITIVE, 2)
+    transaction_state_log_segment_bytes: int = setting("transaction.state.log.segment.bytes", POSITIVE, 104_857_600)
     share_coordinator_state_topic_num_partitions: int = setting(
-        "share.coordinator.state.topic.num.partitions", Whole(1, decimal_only=True), 50
+        "share.coordinator.state.topic.num.partitions", POSITIVE, 50
     )
     share_coordinator_state_topic_replication_factor: int = setting(
-        "share.coordinator.state.topic.replication.factor", Whole(1, decimal_only=True), 3
+        "share.coordinator.state.topic.replication.factor", POSITIVE, 3
     )
-    share_coordinator_state_topic_min_isr: int = setting(
-        "share.coordinator.state.topic.min.isr", Whole(1, decimal_only=True), 2
-    )
+    share_coordinator_state_topic_min_isr: int = setting("share.coordinator.state.topic.min.isr", POSITIVE, 2)
     share_coordinator_state_topic_segment_bytes: int = setting(
-        "share.coordinator.state.topic.segment.bytes", Whole(1, decimal_only=True), 104_857_600
+        "share.coordinator.state.topic.segment.bytes", POSITIVE, 104_857_600
     )
 
 

@@ -68,7 +68,7 @@ class GroupConfigs:
         _check_name(group_id)
         entity = group_entity(group_id)
         current = {} if is_replacement else self.entity_configs[entity]
-        config = apply_changes(current, changes, lambda _: False, lambda key: GROUP_KEYS[key].default)
+        config = apply_changes(current, changes, lambda _: False, lambda _: "")
         try:
             for key, value in config.items():
                 check_group_setting(self.group_defaults, key, value)

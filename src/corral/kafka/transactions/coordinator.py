@@ -35,7 +35,7 @@ from corral.kafka.transactions.transaction import (
     encode_key,
 )
 from corral.system.settings.declarations import setting
-from corral.system.settings.values import Whole
+from corral.system.settings.values import POSITIVE
 from corral.system.timers import Timers
 
 log: Final = logging.getLogger(__name__)
@@ -62,10 +62,8 @@ Identity = tuple[int, int]
 class TransactionSettings:
     """The settings of a broker that the coordinator needs; each is named after its key in ``server.properties``."""
 
-    transaction_max_timeout_ms: int = setting("transaction.max.timeout.ms", Whole(1, decimal_only=True), 900_000)
-    transactional_id_expiration_ms: int = setting(
-        "transactional.id.expiration.ms", Whole(1, decimal_only=True), 604_800_000
-    )
+    transaction_max_timeout_ms: int = setting("transaction.max.timeout.ms", POSITIVE, 900_000)
+    transactional_id_expiration_ms: int = setting("transactional.id.expiration.ms", POSITIVE, 604_800_000)
 
 
 class ProducerIds(Protocol):

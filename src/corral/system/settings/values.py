@@ -83,6 +83,13 @@ class Whole(Value[int]):
         return value
 
 
+POSITIVE: Final = Whole(1, decimal_only=True)
+"""The usual ranges of settings that Java reads as decimal numbers."""
+POSITIVE_LONG: Final = Whole(1, LONG_MAX, decimal_only=True)
+NOT_NEGATIVE: Final = Whole(0, decimal_only=True)
+NOT_NEGATIVE_LONG: Final = Whole(0, LONG_MAX, decimal_only=True)
+
+
 @dataclass(slots=True)
 class Fraction(Value[float]):
     """A decimal fraction between two bounds."""

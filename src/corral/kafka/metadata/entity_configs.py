@@ -101,6 +101,19 @@ class EntityConfigs:
         await self.announce(entity)
         self._replace(entity, dict(config))
 
+    async def update(
+        self, entity: str, change: Callable[[Mapping[str, str]], Mapping[str, str]], *, validate_only: bool = False
+    ) -> None:
+        """Change some settings of an entity, and keep what another broker has changed a moment ago.
+
+        Raises KeeperError, ConnectionLoss, and what ``change`` raises.
+        """
+        async with self.changing:
+            await self.refresh(entity)
+            config = change(self[entity])
+            if not validate_only:
+                await self.write(entity, config)
+
     async def refresh(self, entity: str) -> None:
         """Read the settings of an entity again: another broker may have changed them a moment ago.
 
@@ -191,16 +204,7 @@ class EntityConfigs:
             except NoAuthError as error:
                 log.error("a change of the configuration is not in force: %s", error)  # noqa: TRY400 - no bug
             self._newest_change = name
-        await self._delete_expired(old)
-
-    async def _delete_expired(self, names: list[str]) -> None:
-        """Of notifications in their order. There may be thousands, so this stops at the first one that is kept."""
-        for name in names:
-            path = f"{CONFIG_CHANGES}/{name}"
-            with suppress(NoNodeError, NoAuthError):
-                if (await self._zookeeper.get(path)).stat.ctime >= self._clock.wall_ms() - CHANGE_LIFETIME_MS:
-                    return
-                await self._zookeeper.delete(path)
+        await delete_old_notifications(self._zookeeper, CONFIG_CHANGES, old, self._clock)
 
     def _replace(self, entity: str, config: dict[str, str]) -> None:
         if config == self._configs.get(entity, {}):
@@ -216,6 +220,15 @@ class EntityConfigs:
             except Exception:
                 # One odd znode must not keep the broker from following all later changes.
                 log.exception("cannot apply the configuration of %s", entity)
+
+
+async def delete_old_notifications(zookeeper: Client, top: str, names: list[str], clock: Clock) -> None:
+    """``names`` are in their order. There may be thousands, so this stops at the first one that is kept."""
+    for name in names:
+        with suppress(NoNodeError, NoAuthError):
+            if (await zookeeper.get(f"{top}/{name}")).stat.ctime >= clock.wall_ms() - CHANGE_LIFETIME_MS:
+                return
+            await zookeeper.delete(f"{top}/{name}")
 
 
 def _setter(event: asyncio.Event) -> Callable[[object], None]:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from corral.client import BadVersionError, Change, ChangeKind, Client, NodeExistsError, NoNodeError, NotEmptyError
-from corral.kafka.metadata.entity_configs import CHANGE_LIFETIME_MS
+from corral.kafka.metadata.entity_configs import delete_old_notifications
 from corral.kafka.metadata.znodes import ZnodeDataError, in_sequence
 from corral.kafka.security.acl_matching import entry_problem
 from corral.kafka.security.acls import (
@@ -102,14 +102,8 @@ def encode_change(pattern: Pattern) -> bytes:
 async def notify(zookeeper: Client, prefix: str, data: bytes, clock: Clock) -> None:
     """Tell Apache's brokers of a change with a sequential znode, and remove those that all of them have seen."""
     await zookeeper.persist(lambda: zookeeper.create(prefix, data, sequential=True))
-    top, oldest_ms = prefix.rpartition("/")[0], clock.wall_ms() - CHANGE_LIFETIME_MS
-    for name in in_sequence(await zookeeper.get_children(top)):
-        stat = await zookeeper.exists(f"{top}/{name}")
-        if stat is not None:
-            if stat.ctime >= oldest_ms:
-                return
-            with suppress(NoNodeError):
-                await zookeeper.delete(f"{top}/{name}")
+    top = prefix.rpartition("/")[0]
+    await delete_old_notifications(zookeeper, top, in_sequence(await zookeeper.get_children(top)), clock)
 
 
 class AclStore:

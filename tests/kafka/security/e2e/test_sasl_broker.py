@@ -6,12 +6,14 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any
 
+from corral.kafka.metadata.znodes import config_path, decode_config, encode_config
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest
 from corral.kafka.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from corral.kafka.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
     SaslAuthenticateRequest,
+    ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
 from corral.kafka.protocol.messages.topics import CreatableTopic
@@ -212,5 +214,31 @@ def test_expired_delegation_tokens_are_removed(tmp_path: Path) -> None:
             await until(lambda: list(tokens) == [kept])
             assert tokens.credential("SCRAM-SHA-256", "gone") is None
             assert "hmac" not in repr(kept)
+
+    run(test())
+
+
+def test_a_change_of_passwords_is_whole_and_keeps_what_another_broker_has_just_stored(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+            zookeeper, path = services.broker.zookeeper, config_path("users/ann")
+
+            async def stored() -> set[str]:
+                return set(decode_config("users/ann", (await zookeeper.get(path)).data))
+
+            async def delete(*mechanisms: int) -> list[int]:
+                deletions = [ScramCredentialDeletion(name="ann", mechanism=number) for number in mechanisms]
+                response = await client.ask(AlterUserScramCredentialsRequest(deletions=deletions), 0)
+                return [result.error_code for result in response.results]
+
+            # The other broker's notification has not arrived yet.
+            await zookeeper.create(path, encode_config({"producer_byte_rate": "1000"}))
+            await set_password(client, 1, "SCRAM-SHA-256", "ann", "s3cret")
+            assert await delete(1, 1) == [ErrorCode.DUPLICATE_RESOURCE]
+            assert await delete(1, 2) == [ErrorCode.RESOURCE_NOT_FOUND]
+            assert await delete(1, 3) == [ErrorCode.UNSUPPORTED_SASL_MECHANISM]
+            assert await stored() == {"producer_byte_rate", "SCRAM-SHA-256"}
+            assert await delete(1) == [ErrorCode.NONE]
+            assert await stored() == {"producer_byte_rate"}
 
     run(test())

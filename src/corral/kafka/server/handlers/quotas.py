@@ -76,16 +76,12 @@ class QuotaHandlers:
     async def _alter(
         self, entry: AlterClientQuotasRequestEntryData, *, validate_only: bool
     ) -> tuple[ErrorCode, str | None]:
-        configs = self.entity_configs
         changes = [QuotaChange(each.key, None if each.remove else each.value) for each in entry.ops]
         try:
             path = entity_path([(each.entity_type, each.entity_name) for each in entry.entity])
-            async with configs.changing:
-                # The znode of a user has its SCRAM credentials too, which another broker may just have changed.
-                await configs.refresh(path)
-                changed = apply_changes(path, configs[path], changes)
-                if not validate_only:
-                    await configs.write(path, changed)
+            await self.entity_configs.update(
+                path, lambda config: apply_changes(path, config, changes), validate_only=validate_only
+            )
         except RequestError as error:
             return error.code, str(error)
         except RequestTooLargeError as error:

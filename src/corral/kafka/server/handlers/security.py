@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.client import KeeperError
 from corral.kafka.metadata.znodes import desanitize, sanitize
-from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -17,6 +18,7 @@ from corral.kafka.protocol.messages.security import (
     DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
+    ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
 from corral.kafka.security.scram import ITERATIONS_MAX, MECHANISMS, decode_credential, encode_credential
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.requests.request import Request
 
 _USER_US: Final = 20
+_Change = ScramCredentialUpsertion | ScramCredentialDeletion
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,51 +68,24 @@ class ScramHandlers:
 
     async def alter_scram(self, request: Request, message: AlterUserScramCredentialsRequest) -> None:
         """Set and delete passwords. A user with one wrong change keeps all passwords as they are."""
-        configs = self.entity_configs
-        changed: dict[str, dict[str, str]] = {}
-        results: dict[str, AlterUserScramCredentialsResult] = {}
-
-        def refuse(user: str, code: ErrorCode, text: str) -> None:
-            results[user] = AlterUserScramCredentialsResult(user=user, error_code=code, error_message=text)
-
-        seen = Counter((each.name, each.mechanism) for each in message.deletions)
-        seen.update((each.name, each.mechanism) for each in message.upsertions)
-        for (user, _), count in seen.items():
-            if count > 1:
-                text = "A user credential cannot be altered twice in the same request"
-                refuse(user, ErrorCode.DUPLICATE_RESOURCE, text)
-        async for upsertion in in_turns(message.upsertions, _USER_US):
-            user = upsertion.name
-            problem = _problem(upsertion)
-            if problem is not None:
-                refuse(user, *problem)
-                continue
-            config = changed.setdefault(user, dict(configs[f"users/{sanitize(user)}"]))
-            name = MECHANISMS[upsertion.mechanism]
-            credential = ScramCredential.of_salted(
-                name, upsertion.salted_password, upsertion.salt, upsertion.iterations
-            )
-            config[name] = encode_credential(credential)
-        for deletion in message.deletions:
-            user = deletion.name
-            config = changed.setdefault(user, dict(configs[f"users/{sanitize(user)}"]))
-            if not user:
-                refuse(user, ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
-            elif deletion.mechanism not in MECHANISMS:
-                refuse(user, ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
-            elif config.pop(MECHANISMS[deletion.mechanism], None) is None and user not in results:
-                text = "Attempt to delete a user credential that does not exist"
-                refuse(user, ErrorCode.RESOURCE_NOT_FOUND, text)
-        for user, config in changed.items():
-            if user in results:
-                continue
+        changes: dict[str, list[_Change]] = {}
+        every: list[_Change] = [*message.upsertions, *message.deletions]
+        for change in every:
+            changes.setdefault(change.name, []).append(change)
+        results = []
+        async for user, of_user in in_turns(changes.items(), _USER_US):
+            result = AlterUserScramCredentialsResult(user=user)
+            results.append(result)
             try:
-                await configs.write(f"users/{sanitize(user)}", config)
+                _check(user, of_user)
+                # The znode of a user has its quotas too.
+                await self.entity_configs.update(f"users/{sanitize(user)}", partial(_apply, of_user))
+            except RequestError as error:
+                result.error_code, result.error_message = error.code, error.message
             except KeeperError as error:
-                refuse(user, ErrorCode.UNKNOWN_SERVER_ERROR, f"ZooKeeper did not store the change: {error}")
-            else:
-                results[user] = AlterUserScramCredentialsResult(user=user)
-        request.reply(AlterUserScramCredentialsResponse(results=list(results.values())))
+                result.error_code = ErrorCode.UNKNOWN_SERVER_ERROR
+                result.error_message = f"ZooKeeper did not store the change: {error}"
+        request.reply(AlterUserScramCredentialsResponse(results=results))
 
 
 def _credentials(config: Mapping[str, str]) -> list[DescribeUserScramCredentialsCredentialInfo]:
@@ -120,13 +96,29 @@ def _credentials(config: Mapping[str, str]) -> list[DescribeUserScramCredentials
     ]
 
 
-def _problem(upsertion: ScramCredentialUpsertion) -> tuple[ErrorCode, str] | None:
-    if not upsertion.name:
-        return ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty"
-    if upsertion.mechanism not in MECHANISMS:
-        return ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism"
-    if upsertion.iterations < ITERATIONS_MIN:
-        return ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations"
-    if upsertion.iterations > ITERATIONS_MAX:
-        return ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations"
-    return None
+def _check(user: str, changes: list[_Change]) -> None:
+    """Raise RequestError if a change is wrong, whatever passwords the user has."""
+    if not user:
+        raise RequestError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
+    for change in changes:
+        if change.mechanism not in MECHANISMS:
+            raise RequestError(ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
+        if isinstance(change, ScramCredentialUpsertion) and not ITERATIONS_MIN <= change.iterations <= ITERATIONS_MAX:
+            text = "Too few iterations" if change.iterations < ITERATIONS_MIN else "Too many iterations"
+            raise RequestError(ErrorCode.UNACCEPTABLE_CREDENTIAL, text)
+    if len({change.mechanism for change in changes}) < len(changes):
+        text = "A user credential cannot be altered twice in the same request"
+        raise RequestError(ErrorCode.DUPLICATE_RESOURCE, text)
+
+
+def _apply(changes: list[_Change], config: Mapping[str, str]) -> dict[str, str]:
+    """The settings of a user after the changes. Raises RequestError."""
+    changed = dict(config)
+    for change in changes:
+        name = MECHANISMS[change.mechanism]
+        if isinstance(change, ScramCredentialUpsertion):
+            credential = ScramCredential.of_salted(name, change.salted_password, change.salt, change.iterations)
+            changed[name] = encode_credential(credential)
+        elif changed.pop(name, None) is None:
+            raise RequestError(ErrorCode.RESOURCE_NOT_FOUND, "Attempt to delete a user credential that does not exist")
+    return changed

@@ -68,9 +68,6 @@ class Administrator(KafkaClient):
         super().__init__(*parts, **options)
         self._broker_ids = broker_ids
 
-    def begin(self) -> None:
-        """See the base class."""
-
     async def work(self) -> None:
         """See the base class."""
         changes = (

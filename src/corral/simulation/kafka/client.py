@@ -134,8 +134,7 @@ class KafkaClient(ABC):
         self._trace.tell(self.host.name, "is done")
         loop.call_soon(self._end, loop)
 
-    @abstractmethod
-    def begin(self) -> None:
+    def begin(self) -> None:  # noqa: B027 - some programs know nothing
         """A new life begins: forget what the last one knew."""
 
     @abstractmethod

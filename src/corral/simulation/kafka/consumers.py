@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
@@ -73,13 +74,13 @@ class Member(KafkaClient):
         self._epoch = 0
         self._is_committing = False
 
-    def _release(self) -> None:
-        """This member reads no partition any more."""
+    def _release(self, keep: Iterable[int] = ()) -> None:
+        """This member reads no other partitions any more."""
         owners = self._ownership.owners
-        for partition in self._positions:
+        for partition in self._positions.keys() - keep:
+            del self._positions[partition]
             if owners.get(partition, ("", 0))[0] == self._member_id:
                 del owners[partition]
-        self._positions.clear()
 
     async def work(self) -> None:
         """See the base class."""
@@ -109,9 +110,7 @@ class Member(KafkaClient):
             topic_partitions=[owned] if self._positions else [],
         )
 
-    async def _heartbeat(
-        self,
-    ) -> bool:
+    async def _heartbeat(self) -> bool:
         """Stay in the group, and take and give partitions. False if the group does not know this member any more."""
         coordinator = await self.routes.coordinator(GROUP)
         sent_at = self.now
@@ -128,10 +127,7 @@ class Member(KafkaClient):
         self._epoch = answer.member_epoch
         if answer.assignment is not None:
             assigned = {each for topic in answer.assignment.topic_partitions for each in topic.partitions}
-            for partition in self._positions.keys() - assigned:
-                del self._positions[partition]
-                if self._ownership.owners.get(partition, ("", 0))[0] == self._member_id:
-                    del self._ownership.owners[partition]
+            self._release(keep=assigned)
             for partition in sorted(assigned - self._positions.keys()):
                 self._take(partition)
                 self._positions[partition] = -1
@@ -222,9 +218,6 @@ class Auditor(KafkaClient):
         """``all_is_written`` says whether all records can be read. See the base class for the rest."""
         super().__init__(*parts, **options)
         self._all_is_written = all_is_written
-
-    def begin(self) -> None:
-        """See the base class."""
 
     async def work(self) -> None:
         """See the base class."""

@@ -6,13 +6,13 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import UnavailableError
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from corral.kafka.protocol.messages.data import ProduceResponse
 from corral.kafka.records.batch import Record, build_batch
 from corral.simulation.kafka.client import KafkaClient
 from corral.simulation.kafka.invariants import Invariant
+from corral.simulation.kafka.producers import note_offsets, produce_request
 from corral.simulation.kafka.routes import RETRY_S
-from corral.simulation.kafka.testimony import PARTITIONS, TOPIC, Sent
+from corral.simulation.kafka.testimony import PARTITIONS, Sent
 
 if TYPE_CHECKING:
     from typing import Any
@@ -64,18 +64,10 @@ class PlainProducer(KafkaClient):
             sent.leader, sent.leader_epoch = leader, leader_epoch
             records.append(self.testimony.send(sent))
         data = build_batch([Record(n, self.wall_ms, None, each.value) for n, each in enumerate(records)])
-        topic = TopicProduceData(
-            name=TOPIC,
-            topic_id=self.routes.topic_id,
-            partition_data=[PartitionProduceData(index=partition, records=data)],
-        )
-        request = ProduceRequest(transactional_id=None, acks=self._acks, timeout_ms=5000, topic_data=[topic])
-        result = (await connection.ask(request, ProduceResponse)).responses[0].partition_responses[0]
-        if result.error_code:
-            if not self.routes.passes(result.error_code):
-                self.broke(Invariant.PROGRAM, f"{self.name} is refused: {ErrorCode(result.error_code).name}")
+        request = produce_request(self.routes, partition, data, acks=self._acks)
+        error = note_offsets(records, await connection.ask(request, ProduceResponse))
+        if error:
+            if not self.routes.passes(error):
+                self.broke(Invariant.PROGRAM, f"{self.name} is refused: {error.name}")
             await asyncio.sleep(RETRY_S)
-            return False
-        for delta, record in enumerate(records):
-            record.offset = result.base_offset + delta
-        return True
+        return not error

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from corral.kafka.client.client import CoordinatorType
@@ -18,9 +20,7 @@ from corral.kafka.protocol.messages.offsets import (
 from corral.kafka.protocol.messages.transactions import (
     AddOffsetsToTxnRequest,
     AddOffsetsToTxnResponse,
-    AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
-    AddPartitionsToTxnTopic,
     EndTxnRequest,
     EndTxnResponse,
     InitProducerIdRequest,
@@ -32,7 +32,7 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.simulation.kafka.connection import NEWEST
 from corral.simulation.kafka.invariants import Invariant
-from corral.simulation.kafka.producers import Producer
+from corral.simulation.kafka.producers import Producer, note_offsets
 from corral.simulation.kafka.reading import fetch
 from corral.simulation.kafka.routes import RETRY_S
 from corral.simulation.kafka.testimony import INPUT, PARTITIONS, TOPIC, Outcome, Processing, Transaction
@@ -52,8 +52,6 @@ _FIRST_PROTOCOL: Final = {ProduceRequest.API_KEY: 11, TxnOffsetCommitRequest.API
 _MOST_RECORDS: Final = 4
 """In one transaction."""
 _OUTPUTS: Final = [each for each in range(PARTITIONS) if each != INPUT]
-_TRANSACTIONS: Final = 1
-_GROUPS: Final = 0
 
 Answer = TypeVar("Answer", bound="Message")
 
@@ -102,7 +100,7 @@ class Processor(Producer):
         broker: Callable[[], Awaitable[ClientConnection]],
         request: Message,
         kind: type[Answer],
-        code_of: Callable[[Answer], int],
+        code_of: Callable[[Answer], int] = attrgetter("error_code"),
     ) -> Answer:
         """Send a request until it succeeds."""
         while True:
@@ -119,16 +117,14 @@ class Processor(Producer):
                     self.broke(Invariant.IN_CHARGE, f"{self.name} gets {ErrorCode(code).name} for {what}")
             await asyncio.sleep(RETRY_S)
 
-    def _coordinator(self, kind: int) -> Callable[[], Awaitable[ClientConnection]]:
+    def _coordinator(self, kind: CoordinatorType) -> Callable[[], Awaitable[ClientConnection]]:
         # The group has the name of the program, too.
-        return lambda: self.routes.coordinator(self.host.name, CoordinatorType(kind))
+        return lambda: self.routes.coordinator(self.host.name, kind)
 
     async def _initialize(self) -> None:
         request = InitProducerIdRequest(transactional_id=self.host.name, transaction_timeout_ms=TIMEOUT_MS)
         self._begin_identity(
-            await self._ask(
-                self._coordinator(_TRANSACTIONS), request, InitProducerIdResponse, lambda answer: answer.error_code
-            )
+            await self._ask(self._coordinator(CoordinatorType.TRANSACTION), request, InitProducerIdResponse)
         )
 
     async def _read(self, position: int) -> tuple[Log, int]:
@@ -159,13 +155,8 @@ class Processor(Producer):
             sources.setdefault(self.chance.choice(_OUTPUTS), []).append(offset)
         partitions = sorted(sources)
         await self._ask(
-            self._coordinator(_TRANSACTIONS),
-            AddPartitionsToTxnRequest(
-                v3_and_below_transactional_id=self.host.name,
-                v3_and_below_producer_id=producer_id,
-                v3_and_below_producer_epoch=epoch,
-                v3_and_below_topics=[AddPartitionsToTxnTopic(name=TOPIC, partitions=partitions)],
-            ),
+            self._coordinator(CoordinatorType.TRANSACTION),
+            self._add_request(partitions),
             AddPartitionsToTxnResponse,
             lambda answer: max(
                 each.partition_error_code for each in answer.results_by_topic_v3_and_below[0].results_by_partition
@@ -178,12 +169,7 @@ class Processor(Producer):
             self._doubtful = position, transaction
             transaction.outcome = Outcome.UNKNOWN
         await self._ask(
-            self._coordinator(_TRANSACTIONS),
-            EndTxnRequest(
-                transactional_id=self.host.name, producer_id=producer_id, producer_epoch=epoch, committed=commits
-            ),
-            EndTxnResponse,
-            lambda answer: answer.error_code,
+            self._coordinator(CoordinatorType.TRANSACTION), self._end_request(commits=commits), EndTxnResponse
         )
         if commits:
             self._settle(is_committed=True)
@@ -191,19 +177,12 @@ class Processor(Producer):
     async def _produce(self, partition: int, sources: Sequence[int], transaction: Transaction) -> None:
         batch = self._next_batch(partition, len(sources), transaction)
         self._processing.results += zip(sources, batch.records, strict=True)
-
-        def code_of(answer: ProduceResponse) -> int:
-            result = answer.responses[0].partition_responses[0]
-            if not result.error_code:
-                for delta, record in enumerate(batch.records):
-                    record.offset = result.base_offset + delta
-            return result.error_code
-
+        code_of = partial(note_offsets, batch.records)
         await self._ask(lambda: self.routes.to_leader(partition), self._make_request(batch), ProduceResponse, code_of)
 
     async def _commit_position(self, producer_id: int, epoch: int, position: int) -> None:
         await self._ask(
-            self._coordinator(_TRANSACTIONS),
+            self._coordinator(CoordinatorType.TRANSACTION),
             AddOffsetsToTxnRequest(
                 transactional_id=self.host.name,
                 producer_id=producer_id,
@@ -211,13 +190,12 @@ class Processor(Producer):
                 group_id=self.host.name,
             ),
             AddOffsetsToTxnResponse,
-            lambda answer: answer.error_code,
         )
         committed = TxnOffsetCommitRequestPartition(
             partition_index=INPUT, committed_offset=position, committed_metadata=None
         )
         await self._ask(
-            self._coordinator(_GROUPS),
+            self._coordinator(CoordinatorType.GROUP),
             TxnOffsetCommitRequest(
                 transactional_id=self.host.name,
                 group_id=self.host.name,
@@ -246,7 +224,7 @@ class Processor(Producer):
             group_id=self.host.name, topics=[OffsetFetchRequestTopics(name=TOPIC, partition_indexes=[INPUT])]
         )
         answer = await self._ask(
-            self._coordinator(_GROUPS),
+            self._coordinator(CoordinatorType.GROUP),
             OffsetFetchRequest(groups=[group], require_stable=True),
             OffsetFetchResponse,
             lambda answer: answer.groups[0].error_code or answer.groups[0].topics[0].partitions[0].error_code,

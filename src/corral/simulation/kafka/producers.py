@@ -23,14 +23,13 @@ from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.simulation.kafka.client import KafkaClient
 from corral.simulation.kafka.connection import NEWEST, answered
 from corral.simulation.kafka.invariants import Invariant
-from corral.simulation.kafka.routes import RETRY_S
+from corral.simulation.kafka.routes import RETRY_S, Routes
 from corral.simulation.kafka.testimony import PARTITIONS, TOPIC, Outcome, Sent, Transaction
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import Any
 
-    from corral.simulation.kafka.connection import ClientConnection
 
 TRANSACTION_TIMEOUT_MS: Final = 10_000
 _FIRST_PROTOCOL: Final = {ProduceRequest.API_KEY: 11, EndTxnRequest.API_KEY: 4}
@@ -45,6 +44,24 @@ class _Batch:
     @property
     def partition(self) -> int:
         return self.records[0].partition
+
+
+def produce_request(
+    routes: Routes, partition: int, batch: bytes, transactional_id: str | None = None, acks: int = -1
+) -> ProduceRequest:
+    """A request with one batch."""
+    data = PartitionProduceData(index=partition, records=batch)
+    topic = TopicProduceData(name=TOPIC, topic_id=routes.topic_id, partition_data=[data])
+    return ProduceRequest(transactional_id=transactional_id, acks=acks, timeout_ms=5000, topic_data=[topic])
+
+
+def note_offsets(records: Sequence[Sent], response: ProduceResponse) -> ErrorCode:
+    """Give the records of a batch their offsets if it is acknowledged. Returns its error."""
+    result = response.responses[0].partition_responses[0]
+    if not result.error_code:
+        for delta, record in enumerate(records):
+            record.offset = result.base_offset + delta
+    return ErrorCode(result.error_code)
 
 
 class Producer(KafkaClient):
@@ -109,24 +126,23 @@ class Producer(KafkaClient):
             producer_epoch=epoch,
             base_sequence=batch.sequence,
         )
-        topic = TopicProduceData(
-            name=TOPIC,
-            topic_id=self.routes.topic_id,
-            partition_data=[PartitionProduceData(index=batch.partition, records=data)],
+        return produce_request(self.routes, batch.partition, data, self.transactional_id)
+
+    def _add_request(self, partitions: Sequence[int]) -> AddPartitionsToTxnRequest:
+        assert self._identity is not None
+        return AddPartitionsToTxnRequest(
+            v3_and_below_transactional_id=self.host.name,
+            v3_and_below_producer_id=self._identity[0],
+            v3_and_below_producer_epoch=self._identity[1],
+            v3_and_below_topics=[AddPartitionsToTxnTopic(name=TOPIC, partitions=list(partitions))],
         )
-        return ProduceRequest(transactional_id=self.transactional_id, acks=-1, timeout_ms=5000, topic_data=[topic])
 
-    def _send(self, leader: ClientConnection, batch: _Batch) -> asyncio.Future[Any]:
-        return leader.post(self._make_request(batch))
-
-    async def _acknowledged(self, batch: _Batch, answer: asyncio.Future[Any]) -> ErrorCode:
-        """Wait for the answer, and note it."""
-        response = await answered(answer, ProduceResponse)
-        result = response.responses[0].partition_responses[0]
-        if not result.error_code:
-            for delta, record in enumerate(batch.records):
-                record.offset = result.base_offset + delta
-        return ErrorCode(result.error_code)
+    def _end_request(self, *, commits: bool) -> EndTxnRequest:
+        assert self._identity is not None
+        producer_id, epoch = self._identity
+        return EndTxnRequest(
+            transactional_id=self.host.name, producer_id=producer_id, producer_epoch=epoch, committed=commits
+        )
 
     async def work(self) -> None:
         """See the base class."""
@@ -148,10 +164,10 @@ class Producer(KafkaClient):
         # As with Apache's, a broker that does not know the producer begins with any sequence number. So if the first
         # batch were refused, the second one could take its place.
         batches = self._unfinished if partition in self._known_in else self._unfinished[:1]
-        sent = [(batch, self._send(leader, batch)) for batch in batches]
+        sent = [(batch, leader.post(self._make_request(batch))) for batch in batches]
         has_failed = False
         for batch, answer in sent:
-            error = await self._acknowledged(batch, answer)
+            error = note_offsets(batch.records, await answered(answer, ProduceResponse))
             if not error:
                 self._known_in.add(partition)
                 if not has_failed:
@@ -185,7 +201,6 @@ class TransactionalProducer(Producer):
 
     async def work(self) -> None:
         """See the base class."""
-        assert self.transactional_id is not None
         # A new epoch ends what an earlier connection has left, and refuses requests that are still on their way.
         self._identity = None
         has_shown = False
@@ -221,7 +236,7 @@ class TransactionalProducer(Producer):
     async def _deliver(self, batch: _Batch) -> bool:
         while True:
             leader = await self.routes.to_leader(batch.partition)
-            error = await self._acknowledged(batch, self._send(leader, batch))
+            error = note_offsets(batch.records, await leader.ask(self._make_request(batch), ProduceResponse))
             if not error:
                 return True
             if not self.routes.passes(error):
@@ -229,16 +244,9 @@ class TransactionalProducer(Producer):
             await asyncio.sleep(RETRY_S)
 
     async def _add(self, partitions: Sequence[int]) -> bool:
-        assert self._identity is not None
-        assert self.transactional_id is not None
-        request = AddPartitionsToTxnRequest(
-            v3_and_below_transactional_id=self.transactional_id,
-            v3_and_below_producer_id=self._identity[0],
-            v3_and_below_producer_epoch=self._identity[1],
-            v3_and_below_topics=[AddPartitionsToTxnTopic(name=TOPIC, partitions=list(partitions))],
-        )
+        request = self._add_request(partitions)
         while True:
-            coordinator = await self.routes.coordinator(self.transactional_id, CoordinatorType.TRANSACTION)
+            coordinator = await self.routes.coordinator(self.host.name, CoordinatorType.TRANSACTION)
             answer = await coordinator.ask(request, AddPartitionsToTxnResponse)
             codes = {each.partition_error_code for each in answer.results_by_topic_v3_and_below[0].results_by_partition}
             if codes == {ErrorCode.NONE}:
@@ -248,18 +256,11 @@ class TransactionalProducer(Producer):
             await asyncio.sleep(RETRY_S)
 
     async def _finish(self, transaction: Transaction, *, commits: bool) -> bool:
-        assert self._identity is not None
-        assert self.transactional_id is not None
-        request = EndTxnRequest(
-            transactional_id=self.transactional_id,
-            producer_id=self._identity[0],
-            producer_epoch=self._identity[1],
-            committed=commits,
-        )
+        request = self._end_request(commits=commits)
         if commits:
             transaction.outcome = Outcome.UNKNOWN
         while True:
-            coordinator = await self.routes.coordinator(self.transactional_id, CoordinatorType.TRANSACTION)
+            coordinator = await self.routes.coordinator(self.host.name, CoordinatorType.TRANSACTION)
             answer = await coordinator.ask(request, EndTxnResponse)
             if self.routes.passes(answer.error_code):
                 await asyncio.sleep(RETRY_S)

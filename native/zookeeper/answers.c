@@ -55,7 +55,8 @@ static int serve_waiting(Answers *answers) {
     return done ? 0 : -1;
 }
 
-int end_answers(Answers *a) {
+/* Queues the replies for the current connection. */
+static int end_answers(Answers *a) {
     PyObject *connection = a->connection;
     if (!connection) return 0;
     int result = hand_over(&a->replies, SLOT(connection, in_connection.out));
@@ -67,9 +68,11 @@ int end_answers(Answers *a) {
     return result;
 }
 
-void drop_answers(Answers *a) {
+PyObject *finish_answers(Answers *a, int result, Py_ssize_t index) {
+    if (result >= 0) return end_answers(a) < 0 ? NULL : PyLong_FromSsize_t(index);
     drop_output(&a->replies);
     Py_CLEAR(a->connection);
+    return NULL;
 }
 
 int answer(Answers *a, PyObject *connection, uint32_t xid, int64_t zxid, PyObject *body, int64_t latency_ms) {
@@ -173,11 +176,7 @@ static PyObject *apply(PyObject *module, PyObject *const *args, Py_ssize_t count
         if (result <= 0) break;
         index++;
     }
-    if (result < 0) {
-        drop_answers(&answers);
-        return NULL;
-    }
-    return end_answers(&answers) < 0 ? NULL : PyLong_FromSsize_t(index);
+    return finish_answers(&answers, result, index);
 }
 
 static PyMethodDef methods[] = {

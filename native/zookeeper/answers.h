@@ -22,10 +22,8 @@ typedef struct {
 /* Adds the reply to the write at the head of `waiting`, and the replies to the reads behind it. */
 int answer(Answers *answers, PyObject *connection, uint32_t xid, int64_t zxid, PyObject *body, int64_t latency_ms);
 
-/* Queues the replies. To be called before Python looks at the connections. */
-int end_answers(Answers *answers);
-
-/* The same after an exception. */
-void drop_answers(Answers *answers);
+/* Queues the replies, before Python looks at the connections, and returns `index`. A negative `result` stands for an
+ * exception: then it drops them and returns NULL. */
+PyObject *finish_answers(Answers *answers, int result, Py_ssize_t index);
 
 #endif

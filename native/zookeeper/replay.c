@@ -225,11 +225,7 @@ static PyObject *apply_run(PyObject *module, PyObject *const *args, Py_ssize_t c
         if (result <= 0) break;
         index++;
     }
-    if (result < 0) {
-        drop_answers(&answers);
-        return NULL;
-    }
-    return end_answers(&answers) < 0 ? NULL : PyLong_FromSsize_t(index);
+    return finish_answers(&answers, result, index);
 }
 
 static PyMethodDef methods[] = {

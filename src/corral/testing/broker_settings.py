@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config import BrokerConfig, ConfigError, read
 from corral.kafka.server.config.known_keys import known_keys
-from corral.kafka.server.config.reading import PLACES
+from corral.kafka.server.config.reading import SETTING_FIELDS
 from corral.system.net.address import Address
 from corral.system.settings.misspellings import suggestion
 from corral.system.settings.sources import Entry, Layer
@@ -120,8 +120,8 @@ def _entries(properties: Mapping[str, str], settings: Mapping[str, Setting]) -> 
     entries = [Entry(key.strip(), str(text).strip(), "properties", Layer.ARGUMENT) for key, text in properties.items()]
     for name, value in settings.items():
         key = name.replace("_", ".")
-        if key not in PLACES and key not in known_keys():
-            hint = suggestion(key, [*PLACES, *known_keys()]).replace(".", "_")
+        if key not in SETTING_FIELDS and key not in known_keys():
+            hint = suggestion(key, [*SETTING_FIELDS, *known_keys()]).replace(".", "_")
             raise ConfigError(f"there is no setting {name}{hint}", name)
         if value is not None:
             entries.append(Entry(key, as_text(value), f"keyword {name}", Layer.ARGUMENT))

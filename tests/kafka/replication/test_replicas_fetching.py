@@ -282,7 +282,7 @@ def test_a_failed_disk_ends_only_the_partitions_on_it(cluster: ReplicaCluster, m
     def fail(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(type(broken._segments), "cut", fail)
+    monkeypatch.setattr(type(broken._segments), "truncate", fail)
     write(cluster, 1, b"a")
     cluster.loop.run(1000)
     cluster.cut = {frozenset((1, 2))}

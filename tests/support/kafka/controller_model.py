@@ -162,10 +162,10 @@ class ClusterModel:
                         assert known is None or known.leader_epoch <= state.leader_epoch
                         model.roles[key] = state
                         self.disks[broker].add(key)
-                self.cluster.answered(broker, message, LeaderAndIsrResponse())
+                self.cluster.apply_response(broker, message, LeaderAndIsrResponse())
             case UpdateMetadataRequest():
                 model.metadata.update(message)
-                self.cluster.answered(broker, message, UpdateMetadataResponse())
+                self.cluster.apply_response(broker, message, UpdateMetadataResponse())
             case StopReplicaRequest():
                 errors = []
                 for topic in message.topic_states:
@@ -175,7 +175,7 @@ class ClusterModel:
                         if stopped.delete_partition:
                             self.disks[broker].discard(key)
                         errors.append(StopReplicaPartitionError(topic_name=key[0], partition_index=key[1]))
-                self.cluster.answered(broker, message, StopReplicaResponse(partition_errors=errors))
+                self.cluster.apply_response(broker, message, StopReplicaResponse(partition_errors=errors))
 
     def ask_for_isr(self, topic: str, index: int, isr: list[int]) -> ErrorCode:
         """The leader of a partition wants another ISR, by what it has been told."""

@@ -380,7 +380,7 @@ class Cluster:
 
     # What brokers answer
 
-    def answered(self, broker: int, request: Message, response: Message) -> None:
+    def apply_response(self, broker: int, request: Message, response: Message) -> None:
         """A broker has answered a message of the controller."""
         if isinstance(response, LeaderAndIsrResponse):
             assert isinstance(request, LeaderAndIsrRequest)

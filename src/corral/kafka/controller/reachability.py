@@ -27,7 +27,7 @@ _SILENCE_RETRY_S: Final = 1.0
 _TIMEOUT_S: Final = 10.0
 
 
-class Place(NamedTuple):
+class Incarnation(NamedTuple):
     """One run of a broker, and where it listens for other brokers."""
 
     epoch: int
@@ -47,17 +47,17 @@ class Reachability:
 
     def watch(self, brokers: Iterable[LiveBroker]) -> None:
         """Watch these brokers and no others. What is known of them stays known."""
-        places = {each.registration.broker_id: self._place(each) for each in brokers}
-        for broker in [each for each, watch in self._watches.items() if places.get(each) != watch.place]:
+        incarnations = {each.registration.broker_id: self._incarnation(each) for each in brokers}
+        for broker in [each for each, watch in self._watches.items() if incarnations.get(each) != watch.incarnation]:
             self._watches.pop(broker).close()
-        for broker, place in places.items():
-            if place is not None and broker not in self._watches:
-                self._watches[broker] = _Watch(broker, place, self._changed)
+        for broker, incarnation in incarnations.items():
+            if incarnation is not None and broker not in self._watches:
+                self._watches[broker] = _Watch(broker, incarnation, self._changed)
 
-    def _place(self, broker: LiveBroker) -> Place | None:
+    def _incarnation(self, broker: LiveBroker) -> Incarnation | None:
         endpoints = broker.registration.endpoints
         endpoint = next((each for each in endpoints if each.listener == self._listener), None)
-        return None if endpoint is None else Place(broker.epoch, endpoint.host, endpoint.port)
+        return None if endpoint is None else Incarnation(broker.epoch, endpoint.host, endpoint.port)
 
     def _changed(self, broker: int) -> None:
         self.on_change(broker)
@@ -86,8 +86,8 @@ class Reachability:
 class _Watch(asyncio.Protocol):
     """The connection to one broker, opened again whenever it is lost."""
 
-    def __init__(self, broker: int, place: Place, changed: Callable[[int], None]) -> None:
-        self.place = place
+    def __init__(self, broker: int, incarnation: Incarnation, changed: Callable[[int], None]) -> None:
+        self.incarnation = incarnation
         self.has_ended = False
         self._broker = broker
         self._changed = changed
@@ -127,7 +127,7 @@ class _Watch(asyncio.Protocol):
 
     async def _connect(self) -> None:
         self._lost.clear()
-        transport, _ = await dial(lambda: self, self.place.host, self.place.port, timeout_s=_TIMEOUT_S)
+        transport, _ = await dial(lambda: self, self.incarnation.host, self.incarnation.port, timeout_s=_TIMEOUT_S)
         own_address = transport.get_extra_info("sockname")
         if own_address is not None and own_address == transport.get_extra_info("peername"):
             # Linux connects a socket to itself if it happens to get the port that it looks for.
@@ -141,8 +141,8 @@ class _Watch(asyncio.Protocol):
                 "broker %d %s at %s:%d",
                 self._broker,
                 "has ended: nothing listens" if has_ended else "listens again",
-                self.place.host,
-                self.place.port,
+                self.incarnation.host,
+                self.incarnation.port,
             )
             self._changed(self._broker)
 

@@ -173,7 +173,7 @@ class Term:
     def _deliver(self, broker: int, message: Message) -> None:
         def done(response: Message | None) -> None:
             if response is not None:
-                self._queue.put_nowait((lambda: self.cluster.answered(broker, message, response), None))
+                self._queue.put_nowait((lambda: self.cluster.apply_response(broker, message, response), None))
 
         self._send(broker, message, done)
 

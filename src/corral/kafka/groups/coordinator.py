@@ -1,7 +1,7 @@
 """The group coordinator: classic, consumer, streams and share groups, and committed offsets.
 
 It owns the groups of those partitions of ``__consumer_offsets`` that this broker leads. It does no I/O: requests and
-time come in, answers leave through ``reply``, and records through the journal. An answer that depends on a record is
+time come in, responses leave through ``reply``, and records through the journal. A response that depends on a record is
 sent after that record is replicated.
 """
 
@@ -53,7 +53,7 @@ _GroupT = TypeVar("_GroupT", bound=Group)
 
 
 class GroupCoordinator:
-    """Answers the requests of groups. ``random`` makes the member ids."""
+    """Handles the requests of groups. ``random`` makes the member ids."""
 
     def __init__(
         self,
@@ -131,9 +131,9 @@ class GroupCoordinator:
         reply: Callable[[groups.JoinGroupResponse], None],
         now_ms: int,
     ) -> None:
-        """Add a member, or take it into the next generation. The answer comes when the rebalance has ended."""
+        """Add a member, or take it into the next generation. The response comes when the rebalance has ended."""
 
-        def answer(response: groups.JoinGroupResponse) -> None:
+        def respond(response: groups.JoinGroupResponse) -> None:
             if response.protocol_name is None and caller.version < _PROTOCOL_NAME_NULLABLE:
                 response.protocol_name = ""
             reply(response)
@@ -149,7 +149,7 @@ class GroupCoordinator:
             error = ErrorCode.UNKNOWN_MEMBER_ID
         if isinstance(group, ConsumerGroup) and group.has_members and conversion.accepts_classic_members(self._context):
             try:
-                consumer_classic.join(group, self._context, message, caller, answer, now_ms)
+                consumer_classic.join(group, self._context, message, caller, respond, now_ms)
             except RequestError as refused:
                 error = refused.code
             else:
@@ -157,9 +157,9 @@ class GroupCoordinator:
         elif isinstance(group, IncrementalGroup) and group.has_members:
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         if error:
-            answer(groups.JoinGroupResponse(error_code=error, member_id=message.member_id, protocol_name=None))
+            respond(groups.JoinGroupResponse(error_code=error, member_id=message.member_id, protocol_name=None))
             return
-        self._with_protocol(ClassicGroup, group, message.group_id).join(message, caller, answer, now_ms)
+        self._with_protocol(ClassicGroup, group, message.group_id).join(message, caller, respond, now_ms)
 
     def _error_for(self, group_id: str) -> ErrorCode:
         return self.registry.error_for(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
@@ -184,7 +184,7 @@ class GroupCoordinator:
         reply: Callable[[groups.SyncGroupResponse], None],
         now_ms: int,
     ) -> None:
-        """Give a member its assignment. The answer comes when the leader's assignments are stored."""
+        """Give a member its assignment. The response comes when the leader's assignments are stored."""
         if caller.version >= _SYNC_WITH_PROTOCOL and None in (message.protocol_type, message.protocol_name):
             reply(groups.SyncGroupResponse(error_code=ErrorCode.INCONSISTENT_GROUP_PROTOCOL))
             return

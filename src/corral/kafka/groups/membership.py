@@ -88,7 +88,7 @@ def find_member(
 
 
 def _check_epoch(member: Member, epoch: int, owned: frozenset[Item] | None) -> None:
-    """A member may be one epoch behind if it has not got its last answer, and owns nothing that it lost meanwhile."""
+    """A member may be one epoch behind if it has not got its last response, and owns nothing that it lost meanwhile."""
     if epoch == member.epoch:
         return
     is_behind = epoch == member.previous_epoch and epoch < member.epoch

@@ -215,7 +215,7 @@ class LogConfig:
 
     @property
     def retention_ms_of_files(self) -> int:
-        """How long segments stay on the broker that are in the store of old segments, too; -1 for ever."""
+        """How long segments stay on the broker that are in the remote log, too; -1 for ever."""
         return self.retention_ms if self.local_retention_ms == -2 else self.local_retention_ms
 
     @property

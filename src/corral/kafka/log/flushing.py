@@ -72,7 +72,7 @@ class SyncState:
         self.recovery_point = max(self.recovery_point, flush.offset)
         self.recovery_start = max(self.recovery_start, flush.indexed)
 
-    def cut(self, end_offset: int, active_start: int) -> None:
+    def truncate(self, end_offset: int, active_start: int) -> None:
         """The log ends earlier than before, in a segment that begins at ``active_start``."""
         self.recovery_point = min(self.recovery_point, end_offset)
         self.recovery_start = min(self.recovery_start, active_start)

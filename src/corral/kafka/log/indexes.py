@@ -130,7 +130,7 @@ class IndexFile:
         self.save()
         self._recent = bytearray()
 
-    def cut(self, count: int) -> None:
+    def truncate(self, count: int) -> None:
         """Keep the first ``count`` entries."""
         if count >= self.count and self.is_whole:
             return

@@ -93,7 +93,7 @@ class PartitionLog:
         self.high_watermark = loaded.start_offset
         """Everything below is replicated. Set with :meth:`advance_high_watermark`."""
         self.copied_end = 0
-        """Records below are in the store of old segments, too, so the settings for local files apply to them."""
+        """Records below are in the remote log, too, so the settings for local files apply to them."""
         self.compacted_end = 0
         """Records below have been compacted."""
         self.future_segment = -1
@@ -495,7 +495,7 @@ class PartitionLog:
             raise self.disk_failed(error, "truncate the log") from error
 
     def _truncate_to(self, offset: int, reason: str) -> None:
-        end = self._segments.cut(offset, self._config.file_delete_delay_ms)
+        end = self._segments.truncate(offset, self._config.file_delete_delay_ms)
         # Consumers may have read records below the high watermark.
         level = logging.WARNING if end < self.high_watermark else logging.INFO
         log.log(
@@ -556,7 +556,7 @@ class PartitionLog:
         self.end_offset = offset
         self.copied_end = min(self.copied_end, offset)
         self.compacted_end = min(self.compacted_end, offset)
-        self.synced.cut(offset, self._segments.active.base_offset)
+        self.synced.truncate(offset, self._segments.active.base_offset)
         self.high_watermark = min(self.high_watermark, offset)
         self.leader_epochs.truncate_to(offset)
         self._save_checked_times()

@@ -45,4 +45,4 @@ class Slice(NamedTuple):
 
 NOTHING: Final = Slice(None, 0, 0)
 AWAITED: Final = Slice(None, 0, 0)
-"""In place of records that are on their way from the store of old segments."""
+"""In place of records that are on their way from the remote log."""

@@ -327,12 +327,12 @@ class Segment:
 
     def clear_indexes(self) -> None:
         """Forget all entries, to build the indexes again with :meth:`index`."""
-        self.offset_index.cut(0)
-        self.time_index.cut(0)
+        self.offset_index.truncate(0)
+        self.time_index.truncate(0)
         self._largest = None
         self._unindexed_bytes = 0
 
-    def cut(self, size: int) -> None:
+    def truncate(self, size: int) -> None:
         """Remove everything from a position on, which is the beginning of a batch."""
         try:
             self.file().last_write = b""
@@ -345,12 +345,12 @@ class Segment:
         self._next_offset = -1
         self._read_ends.clear()
         entries = self.offset_index.count_until(size - 1, column=1)
-        self.offset_index.cut(entries)
+        self.offset_index.truncate(entries)
         last_indexed = self.offset_index.last
         # A time entry may name a batch that is gone, so keep only entries up to the last one of the offset index, and
         # find the largest timestamp of the rest again.
         relative = last_indexed[0] if last_indexed else -1
-        self.time_index.cut(self.time_index.count_until(relative, column=1))
+        self.time_index.truncate(self.time_index.count_until(relative, column=1))
         self._largest = None
         self._unindexed_bytes = 0
         start = last_indexed[1] if last_indexed else 0

@@ -88,7 +88,7 @@ class Segments:
         self._bases.insert(index, new.base_offset)
         self._context.remove(discarded, 0)
 
-    def cut(self, offset: int, delay_ms: int) -> int:
+    def truncate(self, offset: int, delay_ms: int) -> int:
         """Remove all batches that have this offset or a later one. Returns the offset at which the log ends now.
 
         One segment has to begin at the offset or before it.
@@ -100,9 +100,11 @@ class Segments:
             return offset
         position, first_offset, _ = found
         active, end = self.active, min(offset, first_offset)
-        active.cut(position)
+        active.truncate(position)
         if active.has_aborted:
-            active.has_aborted = transaction_index.cut(active.path(TRANSACTION_INDEX), end, self._context.filesystem)
+            active.has_aborted = transaction_index.truncate(
+                active.path(TRANSACTION_INDEX), end, self._context.filesystem
+            )
         return end
 
     def use(self, context: LogContext) -> None:

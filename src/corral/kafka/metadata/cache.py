@@ -1,4 +1,4 @@
-"""What the controller has told this broker about brokers, topics and leaders. Answers to Metadata come from it."""
+"""What the controller has told this broker about brokers, topics and leaders. Metadata responses come from it."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ _DELETED_KEPT: Final = 1000
 class TopicMetadata:
     """A topic and its partitions."""
 
-    __slots__ = ("answers", "name", "partitions", "topic_id")
+    __slots__ = ("encoded", "name", "partitions", "topic_id")
 
     def __init__(self, name: str, topic_id: bytes) -> None:
         self.name = name
         self.topic_id = topic_id
         self.partitions: dict[int, UpdateMetadataPartitionState] = {}
-        self.answers: dict[Hashable, Any] = {}
-        """Answers to clients that describe the topic, kept until the topic or a broker changes."""
+        self.encoded: dict[Hashable, Any] = {}
+        """Its encoded parts of Metadata responses, kept until the topic or a broker changes."""
 
     def __repr__(self) -> str:
         return f"<TopicMetadata {self.name}, {len(self.partitions)} partitions>"
@@ -78,7 +78,7 @@ class MetadataCache:
         if brokers != self.brokers:
             self.brokers = brokers
             for known in self.topics.values():
-                known.answers.clear()
+                known.encoded.clear()
         deleted = self._forget_others(request) if request.type == COMPLETE else []
         for topic in request.topic_states:
             for state in topic.partition_states:
@@ -90,7 +90,7 @@ class MetadataCache:
                     self._count(changed.partitions.get(state.partition_index), -1)
                     self._count(state, 1)
                     changed.partitions[state.partition_index] = state
-                    changed.answers.clear()
+                    changed.encoded.clear()
         for listener in tuple(self._listeners):
             listener()
         return deleted
@@ -134,7 +134,7 @@ class MetadataCache:
         if topic is None:
             return
         self._count(topic.partitions.pop(partition, None), -1)
-        topic.answers.clear()
+        topic.encoded.clear()
         if not topic.partitions:
             del self.topics[name]
             if others := self.colliding_topics(name):
@@ -187,7 +187,7 @@ class MetadataCache:
             changed.leader = leader
             known = self.topics[topic]
             known.partitions[partition] = changed
-            known.answers.clear()
+            known.encoded.clear()
 
     def endpoint(self, broker_id: int, listener: str) -> UpdateMetadataEndpoint | None:
         """The address of a live broker at a listener; None if the broker is down or lacks that listener."""

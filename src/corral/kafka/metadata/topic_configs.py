@@ -107,7 +107,7 @@ class TopicConfigs:
 
     @property
     def has_tiers(self) -> bool:
-        """Whether the broker has a store for old segments."""
+        """Whether the broker has a store for remote segments."""
         return self.static.get("remote.log.storage.system.enable", "").strip().lower() == "true"
 
     def on_change(self, listener: Callable[[str | None], object]) -> None:

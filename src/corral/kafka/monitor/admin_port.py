@@ -41,7 +41,7 @@ class AdminPort:
         self._settings = settings
         self._broker = broker
         self._others = others
-        self._server = HttpServer(self.answer, policy=HostPolicy(settings.admin_server_hosts, "admin.server.hosts"))
+        self._server = HttpServer(self.respond, policy=HostPolicy(settings.admin_server_hosts, "admin.server.hosts"))
         self._loop_watch = LoopWatch()
         self._readiness = Readiness()
         self._has_warned = False
@@ -93,7 +93,7 @@ class AdminPort:
             )
         return [metric._replace(samples=takewhile(_is_nameless, metric.samples)) for metric in metrics]
 
-    async def answer(self, request: HttpRequest) -> HttpResponse:
+    async def respond(self, request: HttpRequest) -> HttpResponse:
         """Answer a request."""
         if request.method not in _READING:
             return HttpResponse(b"", status=HTTPStatus.METHOD_NOT_ALLOWED, headers={"allow": "GET, HEAD"})

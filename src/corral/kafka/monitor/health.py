@@ -42,7 +42,7 @@ def _problems(broker: Broker) -> Iterator[str]:
         yield f"the connection to the coordination service is {state.value}"
     if not broker.metadata.is_alive(broker.node_id):
         yield "the broker is not registered in its cluster"
-    if broker.self_fencing.is_cut_off:
+    if broker.self_fencing.is_fenced:
         yield "the broker is cut off from the others and has stopped leading partitions"
     for directory in broker.logs.directories:
         if directory.failure is not None:

@@ -84,7 +84,7 @@ def decode_entries(path: str, data: bytes) -> tuple[Entry, ...]:
         )
         found = tuple(dict.fromkeys(entries))
     except (ValueError, KeyError, TypeError) as error:
-        raise ZnodeDataError(f"{path} does not contain access rights: {error!r}") from None
+        raise ZnodeDataError(f"{path} does not contain ACLs: {error!r}") from None
     if version != _VERSION:
         raise ZnodeDataError(f"{path} has version {version}, and only version {_VERSION} is known")
     return found

@@ -15,7 +15,7 @@ CLUSTER_NAME: Final = "kafka-cluster"
 
 
 class ResourceType(enum.IntEnum):
-    """What rights can be given for, numbered as in requests."""
+    """What an ACL can be for, numbered as in requests."""
 
     TOPIC = 2
     GROUP = 3
@@ -100,7 +100,7 @@ def title(value: enum.IntEnum) -> str:
 
 
 class Entry(NamedTuple):
-    """One right, or its denial."""
+    """One ACL: it allows or denies an operation."""
 
     principal: str
     host: str

@@ -1,6 +1,6 @@
 """Decides what a client may do, by the ACLs of the cluster.
 
-As in Kafka: a denial is stronger than any right; without a right nothing is allowed; super users may do everything.
+As in Kafka: a DENY is stronger than any ALLOW; without an ALLOW nothing is allowed; super users may do everything.
 Until the ACLs are loaded, only super users may do anything.
 """
 

@@ -364,7 +364,7 @@ class Broker:
         elif any(opened.config.remote_storage_enable for _, opened in self.logs):
             log.error(
                 "topics have tiered storage, but this broker does not (remote.log.storage.system.enable): consumers "
-                "cannot read their old records while it leads"
+                "cannot read their remote segments while it leads"
             )
         self.logs.on_flushed = self.replicas.log_flushed
         self.logs.on_shortened = self.replicas.log_shortened

@@ -62,7 +62,7 @@ class SelfFencing:
             self._check()
 
     @property
-    def is_cut_off(self) -> bool:
+    def is_fenced(self) -> bool:
         """Whether clients have to ask other brokers who leads."""
         return bool(self._resigned)
 

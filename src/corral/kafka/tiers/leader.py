@@ -78,7 +78,7 @@ class TierLeader:
                 await self._describe_topic()
         except (StoreError, StorageError, OSError) as error:
             self._context.copy_failures += 1
-            self.tier.warn(f"old segments stay on this broker for now: {error}")
+            self.tier.warn(f"closed segments stay on this broker for now: {error}")
         finally:
             self._is_working = False
 

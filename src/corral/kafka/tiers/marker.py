@@ -60,7 +60,7 @@ class MarkedStore:
         if self.is_marked or (is_empty and self.expects_segments):
             raise StoreError(
                 f"{self._location} lacks the object {MARKER}, so it is not the store that this cluster has used. Is "
-                "its disk mounted, and remote.log.storage.location right? If the old segments are lost for good, run "
+                "its disk mounted, and remote.log.storage.location right? If the segments are lost for good, run "
                 f"`corral tiers init {self._location}`"
             )
         try:

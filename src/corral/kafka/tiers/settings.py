@@ -64,7 +64,7 @@ class TierSettings:
         if not self.remote_log_storage_location:
             raise ConfigError(
                 f"{LOCATION} is missing: it names the folder (file:///FOLDER) or the bucket (s3://BUCKET/PREFIX) for "
-                "old segments",
+                "remote segments",
                 "remote.log.storage.system.enable",
             )
         try:

@@ -1,7 +1,7 @@
 """The transaction coordinator: which producer may write under a transactional id, and how each transaction ends.
 
 It owns the transactional ids of those partitions of ``__transaction_state`` that this broker leads. It does no I/O:
-requests and time come in, answers leave through ``reply``, records through the journal, and the ends of transactions
+requests and time come in, responses leave through ``reply``, records through the journal, and the ends of transactions
 through the marker sender. The result of a transaction counts from the moment when it is replicated in the journal.
 
 The time ``now_ms`` is of a monotonic clock, so that no transaction ends because somebody sets the clock.
@@ -376,7 +376,7 @@ class TransactionCoordinator:
     ) -> None:
         """Commit or abort a transaction.
 
-        With ``raises_epoch``, as clients of the second protocol want it, the answer has the id and epoch for the next
+        With ``raises_epoch``, as clients of the second protocol want it, the response has the id and epoch for the next
         transaction.
         """
         try:

@@ -44,7 +44,7 @@ def initialize(
         if producer_id != transaction.producer_id and not is_before_rotation:
             raise RequestError(ErrorCode.PRODUCER_FENCED)
         if is_before_rotation or (expected_epoch != epoch and expected_epoch == transaction.previous_epoch):
-            return begun._replace(epoch=epoch)  # the answer to the same request was lost
+            return begun._replace(epoch=epoch)  # the response to the same request was lost
         if expected_epoch != epoch:
             raise RequestError(ErrorCode.PRODUCER_FENCED)
     if transaction.is_exhausted:

@@ -216,7 +216,7 @@ class ClassicGroup(Group):
         self.rebalance(now_ms)
 
     def _join_again(self, message: JoinGroupRequest, member: ClassicMember, reply: JoinReply, now_ms: int) -> None:
-        """A known member joins: after a revocation, with a new subscription, or because its answer was lost."""
+        """A known member joins: after a revocation, with a new subscription, or because its response was lost."""
         has_changed = [(protocol.name, protocol.metadata) for protocol in message.protocols] != member.protocols
         is_leader = member.member_id == self._leader
         if self.state is ClassicState.COMPLETING_REBALANCE and not has_changed:
@@ -255,7 +255,7 @@ class ClassicGroup(Group):
             member.sync_reply = None
 
     def _generation_for(self, member: ClassicMember, *, skip_assignment: bool = False) -> JoinGroupResponse:
-        """The answer with the current generation. Only the leader gets the list of members."""
+        """The response with the current generation. Only the leader gets the list of members."""
         is_leader = member.member_id == self._leader
         return JoinGroupResponse(
             generation_id=self.generation,
@@ -299,7 +299,7 @@ class ClassicGroup(Group):
             self.rebalance(now_ms)
             return
 
-        def answer(error: ErrorCode) -> None:
+        def respond(error: ErrorCode) -> None:
             if error:
                 # After a restart of this coordinator the new id would be unknown, so the member has to try again.
                 reply(JoinGroupResponse(error_code=error, member_id=member_id, protocol_name=None))
@@ -315,7 +315,7 @@ class ClassicGroup(Group):
             reply(response)
 
         self._keep_alive(member, now_ms)
-        self._store(answer)
+        self._store(respond)
 
     # Rebalances
 
@@ -432,7 +432,7 @@ class ClassicGroup(Group):
             self._assign({one.member_id: one.assignment for one in message.assignments}, now_ms)
 
     def _assign(self, assignments: dict[str, bytes], now_ms: int) -> None:
-        """Store the leader's assignments, then answer all members that wait for theirs."""
+        """Store the leader's assignments, then respond to all members that wait for theirs."""
         generation = self.generation
 
         def stored(error: ErrorCode) -> None:
@@ -447,9 +447,9 @@ class ClassicGroup(Group):
             self._change_state(ClassicState.STABLE)
             for member in list(self.members.values()):
                 if member.sync_reply is not None:
-                    answer, member.sync_reply = member.sync_reply, None
+                    respond, member.sync_reply = member.sync_reply, None
                     self._keep_alive(member, now_ms)
-                    answer(self._assignment_for(member))
+                    respond(self._assignment_for(member))
 
         self._store(stored, assignments)
 
@@ -463,9 +463,9 @@ class ClassicGroup(Group):
         for member in self.members.values():
             member.assignment = b""
             if member.sync_reply is not None:
-                answer, member.sync_reply = member.sync_reply, None
+                respond, member.sync_reply = member.sync_reply, None
                 self._keep_alive(member, now_ms)
-                answer(SyncGroupResponse(error_code=error))
+                respond(SyncGroupResponse(error_code=error))
 
     def _end_sync(self, now_ms: int) -> None:
         """Remove members that did not ask for their assignment in time."""
@@ -496,7 +496,7 @@ class ClassicGroup(Group):
         return error
 
     def _keep_alive(self, member: ClassicMember, now_ms: int) -> None:
-        """Restart the session timeout, unless the member waits for an answer of ours."""
+        """Restart the session timeout, unless the member waits for a response of ours."""
         if member.join_reply is None and member.sync_reply is None:
             member_id = member.member_id
             self._context.timers.start(

@@ -54,7 +54,7 @@ _TIME_MAX: Final = 2**63 - 1
 
 
 class OffsetRequests:
-    """Answers the requests about committed offsets."""
+    """Handles the requests about committed offsets."""
 
     def __init__(self, context: GroupContext, registry: GroupRegistry, journal: Journal) -> None:
         self._context = context
@@ -70,13 +70,13 @@ class OffsetRequests:
         reply: Callable[[OffsetCommitResponse], None],
         now_ms: int,
     ) -> None:
-        """Store offsets. The answer comes when they are replicated."""
+        """Store offsets. The response comes when they are replicated."""
         group, error = self._committing_group(message, now_ms, version=caller.version, is_transactional=False)
         retention_ms = message.retention_time_ms
         expire_timestamp = min(self._context.wall_ms() + retention_ms, _TIME_MAX) if retention_ms >= 0 else -1
         accepted, codes = self._check_topics(message, message.topics, group, error, expire_timestamp)
 
-        def answer(error: ErrorCode) -> None:
+        def respond(error: ErrorCode) -> None:
             reply(
                 OffsetCommitResponse(
                     topics=[
@@ -91,10 +91,10 @@ class OffsetRequests:
             )
 
         if group is None or not accepted:
-            answer(ErrorCode.NONE)
+            respond(ErrorCode.NONE)
             return
         self._registry.put(group)
-        stored = group.offsets.begin_write(accepted, answer)
+        stored = group.offsets.begin_write(accepted, respond)
         self._registry.append(message.group_id, encode_offsets(message.group_id, accepted), stored)
 
     def _committing_group(
@@ -187,7 +187,7 @@ class OffsetRequests:
         group, error = self._committing_group(message, now_ms, version=caller.version, is_transactional=True)
         accepted, codes = self._check_topics(message, message.topics, group, error, -1)
 
-        def answer(error: ErrorCode) -> None:
+        def respond(error: ErrorCode) -> None:
             reply(
                 TxnOffsetCommitResponse(
                     topics=[
@@ -205,7 +205,7 @@ class OffsetRequests:
             )
 
         if group is None or not accepted:
-            answer(ErrorCode.NONE)
+            respond(ErrorCode.NONE)
             return
         self._registry.put(group)
         producer_id = message.producer_id
@@ -219,7 +219,7 @@ class OffsetRequests:
             if error:
                 for one, before in zip(accepted, replaced, strict=True):
                     offsets.undo_pending(producer_id, *one, before)
-            answer(error)
+            respond(error)
 
         encoded = encode_offsets(group_id, accepted)
         wall_ms = self._context.wall_ms()
@@ -309,7 +309,7 @@ class OffsetRequests:
         reply: Callable[[OffsetDeleteResponse], None],
         removed: Callable[[Group], None],
     ) -> None:
-        """Delete offsets that no member needs; ``removed`` is called with the group before the answer."""
+        """Delete offsets that no member needs; ``removed`` is called with the group before the response."""
         group_id = message.group_id
         error = self._registry.error_for(group_id)
         group = None if error else self._registry.find(group_id)

@@ -111,7 +111,7 @@ def heartbeat(
         status=_statuses(group, member, now_ms),
         endpoint_information_epoch=group.endpoint_epoch,
     )
-    # A member that has not got the last answer says what it has.
+    # A member that has not got the last response says what it has.
     is_behind = owned is not None and owned != member.assigned.keys()
     if message.member_epoch == JOIN or member.assigned.keys() != had or is_behind:
         response.active_tasks = as_task_ids(member.assigned, Role.ACTIVE)

@@ -93,7 +93,7 @@ def append_encoded(path: Path, entries: bytes, filesystem: FileSystem) -> None:
         raise DiskError("write the transaction index", error, path) from error
 
 
-def cut(path: Path, offset: int, filesystem: FileSystem) -> bool:
+def truncate(path: Path, offset: int, filesystem: FileSystem) -> bool:
     """Remove the transactions whose abort markers are at this offset or later. Returns whether others are left."""
     entries = read(path)
     kept = sum(each.last_offset < offset for each in entries)

@@ -10,7 +10,7 @@ from corral.kafka.server.config.authentication import LISTENER_KEYS, MECHANISM_K
 from corral.kafka.server.config.key_support import GUARDED_PREFIXES, IGNORED, KRAFT, NO_EFFECT, RESTRICTED, is_guarded
 from corral.kafka.server.config.known_keys import known_keys
 from corral.kafka.server.config.listener_keys import LISTENER_PREFIX, prefix_of
-from corral.kafka.server.config.model import LISTENER_LIMITS, PLACES
+from corral.kafka.server.config.model import LISTENER_LIMITS, SETTING_FIELDS
 from corral.kafka.server.config.tls import TLS_KEYS
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import CLEARLY_MEANT, closest_key, printable_key
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.config.model import BrokerConfig, NetworkSettings
 
 TOPIC_DEFAULTS: Final = frozenset(key.name for keys in BROKER_KEYS.values() for key in keys)
-EFFECTIVE: Final = frozenset({*PLACES, *TOPIC_DEFAULTS, *SHARED_KEYS})
+EFFECTIVE: Final = frozenset({*SETTING_FIELDS, *TOPIC_DEFAULTS, *SHARED_KEYS})
 """The keys without a listener prefix that take effect."""
 
 _ALL_KEYS: Final = frozenset({*EFFECTIVE, *NO_EFFECT, *IGNORED, *RESTRICTED, *KRAFT, "config.providers"})

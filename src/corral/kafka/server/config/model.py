@@ -330,7 +330,7 @@ GROUPS: Final[Mapping[str, type]] = {
 """The groups of settings, by their names in :class:`BrokerConfig`."""
 
 
-class Place(NamedTuple):
+class SettingField(NamedTuple):
     """Where the value of a key goes: a group of settings (None is BrokerConfig itself) and a field in it."""
 
     group: str | None
@@ -338,16 +338,16 @@ class Place(NamedTuple):
     declaration: Declaration
 
 
-def _places() -> dict[str, list[Place]]:
-    places: dict[str, list[Place]] = {}
+def _setting_fields() -> dict[str, list[SettingField]]:
+    targets: dict[str, list[SettingField]] = {}
     groups: list[tuple[str | None, type]] = [(None, BrokerConfig), *GROUPS.items()]
     for name, group in groups:
         for each, declaration in declarations(group):
-            places.setdefault(declaration.key, []).append(Place(name, each, declaration))
-    return places
+            targets.setdefault(declaration.key, []).append(SettingField(name, each, declaration))
+    return targets
 
 
-PLACES: Final = _places()
+SETTING_FIELDS: Final = _setting_fields()
 """Every declared setting, by its key. Some are used by several packages."""
 
 __all__ = ["ANY_HOSTS", "GROUPS", "BrokerConfig", "FetchSettings", "NetworkSettings", "StorageSettings"]

@@ -22,7 +22,7 @@ from corral.kafka.server.config.key_checks import check_dependent_key, check_key
 from corral.kafka.server.config.key_support import KRAFT
 from corral.kafka.server.config.kraft_keys import without_kraft
 from corral.kafka.server.config.listener_keys import LISTENER_PREFIX
-from corral.kafka.server.config.model import GROUPS, PLACES, BrokerConfig, NetworkSettings, Place
+from corral.kafka.server.config.model import GROUPS, SETTING_FIELDS, BrokerConfig, NetworkSettings, SettingField
 from corral.kafka.server.config.node import ROLES
 from corral.kafka.server.config.node_reading import NodeFile
 from corral.system.settings.doubts import comment_hint, doubt_about_path
@@ -33,7 +33,7 @@ from corral.system.settings.redaction import redact_text, redact_value
 from corral.system.settings.sources import PROPERTY_MARK, Entry, Layer, entries_of_file, entries_of_flags
 from corral.system.tls.contexts import make_context
 
-__all__ = ["FLAG_VARIABLES", "PLACES", "Reading", "overridden", "read"]
+__all__ = ["FLAG_VARIABLES", "SETTING_FIELDS", "Reading", "overridden", "read"]
 
 log = logging.getLogger(__package__)
 
@@ -176,8 +176,8 @@ class _Assembly:
         self._check_keys(lambda key, text: None if key.startswith(LISTENER_PREFIX) else check_key(key, text))
         values: dict[str | None, dict[str, Any]] = {None: {}}
         for key, text in texts.items():
-            for place in PLACES.get(key, ()):
-                values.setdefault(place.group, {})[place.field.name] = _parse(text, place)
+            for target in SETTING_FIELDS.get(key, ()):
+                values.setdefault(target.group, {})[target.field.name] = _parse(text, target)
         if node is None and not texts.get("zookeeper.connect"):
             raise ConfigError(
                 f"zookeeper.connect is missing; a node of Kafka 4 has {ROLES} instead", "zookeeper.connect"
@@ -248,14 +248,14 @@ class _Assembly:
                 self._warnings.append(f"{entry.place}: {entry.name}={text} is used as it is written: {doubt}")
 
     def _placed(self, error: ConfigError) -> ConfigError:
-        """The same error with the places of its keys in front. A key of topics stands for the broker's."""
+        """The same error with the locations of its keys in front. A key of topics stands for the broker's."""
         keys = [broker_key.name for key in error.keys for broker_key in BROKER_KEYS.get(key, ())] + list(error.keys)
         keys = [key for key in keys if key in self._chosen]
-        places = (
+        locations = (
             entry.place if isinstance(error, _WrongValueError) else f"{entry.place}, {entry.name}"
             for entry in map(self._chosen.__getitem__, keys)
         )
-        where = "; ".join(dict.fromkeys(places)) or self._origin
+        where = "; ".join(dict.fromkeys(locations)) or self._origin
         return ConfigError(f"{where}: {self._concealed(str(error), keys)}", *error.keys)
 
     def _concealed(self, message: str, keys: Iterable[str]) -> str:
@@ -275,16 +275,16 @@ class _WrongValueError(ConfigError):
 def overridden(settings: T, texts: Mapping[str, str]) -> T:
     """A group of settings with those that were changed while the broker runs. Raises ConfigError."""
     changes = {
-        place.field.name: _parse(text, place) if text or key not in _MAY_BE_EMPTY else place.field.default
+        target.field.name: _parse(text, target) if text or key not in _MAY_BE_EMPTY else target.field.default
         for key, text in texts.items()
-        for place in PLACES.get(key, ())
-        if place.group is not None and GROUPS[place.group] is type(settings)
+        for target in SETTING_FIELDS.get(key, ())
+        if target.group is not None and GROUPS[target.group] is type(settings)
     }
     return replace(settings, **changes)  # type: ignore[type-var]
 
 
-def _parse(text: str, place: Place) -> object:
-    key, kind = place.declaration.key, place.declaration.value
+def _parse(text: str, target: SettingField) -> object:
+    key, kind = target.declaration.key, target.declaration.value
     try:
         return kind.admit(kind.parse(text))
     except ValueError:

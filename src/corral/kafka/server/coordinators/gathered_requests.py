@@ -67,7 +67,7 @@ class GatheredRequests(Generic[Item]):
         self._is_closed = False
 
     def send(self, broker_id: int, key: Hashable, item: Item, done: Done, *, kind: Hashable = None) -> None:
-        """Ask a broker. ``done`` gets the answer to the whole request; None if there is none.
+        """Ask a broker. ``done`` gets the response to the whole request; None if there is none.
 
         A request has items of one kind, and at most one for each key.
         """
@@ -77,12 +77,12 @@ class GatheredRequests(Generic[Item]):
         gathering.add(kind, key, item, lambda answer: None if self._is_closed else done(answer))
 
     def keep_only(self, is_alive: Callable[[int], bool]) -> None:
-        """Do not wait any longer for the answers of brokers that are gone."""
+        """Do not wait any longer for the responses of brokers that are gone."""
         for broker_id in tuple(self._gatherings):
             if not is_alive(broker_id):
                 self._gatherings.pop(broker_id).close()
 
     def close(self) -> None:
-        """Give everything up. Nobody gets an answer any more."""
+        """Give everything up. Nobody gets a response any more."""
         self._is_closed = True
         self.keep_only(lambda _: False)

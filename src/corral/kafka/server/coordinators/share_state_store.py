@@ -10,7 +10,7 @@ from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
 from corral.kafka.server.coordinators.gathered_requests import GatheredRequests
-from corral.kafka.server.handlers.groups.share_state import answer_about_states
+from corral.kafka.server.handlers.groups.share_state import handle_state_request
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ _TRANSIENT: Final = (
     ErrorCode.NETWORK_EXCEPTION,
 )
 
-Answered = Callable[[ErrorCode, Any], None]
+OnResult = Callable[[ErrorCode, Any], None]
 """Gets an error, or the result for the partition."""
 
 
@@ -132,7 +132,7 @@ class ShareStateStore:
 
     # Requests
 
-    def _ask(self, key: ShareKey, request: Message, done: Answered) -> None:
+    def _ask(self, key: ShareKey, request: Message, done: OnResult) -> None:
         """Ask the broker that keeps a state, again and again while it is being replaced."""
         loop = self._loop
         give_up_at = loop.time() + _PATIENCE_S
@@ -155,7 +155,7 @@ class ShareStateStore:
     def _ask_once(self, key: ShareKey, request: Message, answered: Callable[[Message | None], None]) -> None:
         coordinator = self._metadata.leader(SHARE_GROUPS, self._states.partition_of(key))
         if coordinator == self._node_id:
-            answer_about_states(self._states, request, answered)
+            handle_state_request(self._states, request, answered)
         elif coordinator < 0:
             answered(None)
         else:

@@ -48,7 +48,7 @@ CLUSTER_OPERATIONS: Final = sum(1 << each for each in (5, 7, 8, 9, 10, 11, 12))
 """Create, alter, describe, cluster actions, describing and altering the configuration, idempotent writes."""
 
 CREATION_WAIT_MS: Final = 1000
-"""How long an answer waits for the leaders of a topic that it has created. After that the client asks again."""
+"""How long a response waits for the leaders of a topic that it has created. After that the client asks again."""
 
 PAGE_PARTITIONS_MAX: Final = 2000
 """Partitions in one DescribeTopicPartitions response: the default of Kafka's ``max.request.partition.size.limit``."""
@@ -198,14 +198,14 @@ class MetadataHandlers:
         """The result for a topic. It is encoded once for all clients with the same request and ACLs."""
         operations = self._topic_operations(request, topic.name)
         key = request.version, request.listener, operations
-        encoded: Encoded | None = topic.answers.get(key)
+        encoded: Encoded | None = topic.encoded.get(key)
         if encoded is None:
             # A change of the topic between two turns removes the key. Then the result must not be cached.
-            topic.answers[key, turn] = None
+            topic.encoded[key, turn] = None
             encoded = await turn.run(_encode(self.metadata, topic, request, operations))
-            if (key, turn) in topic.answers:
-                del topic.answers[key, turn]
-                topic.answers[key] = encoded
+            if (key, turn) in topic.encoded:
+                del topic.encoded[key, turn]
+                topic.encoded[key] = encoded
         return encoded
 
     async def describe_partitions(self, request: Request, message: DescribeTopicPartitionsRequest) -> None:

@@ -64,7 +64,7 @@ class TopicHandlers:
     topics: Topics
 
     async def create_topics(self, request: Request, message: CreateTopicsRequest) -> None:
-        """Create topics, and answer when all partitions have leaders."""
+        """Create topics, and respond when all partitions have leaders."""
         counts = Counter(topic.name for topic in message.topics)
         results: dict[str, CreatableTopicResult] = {}
         created: dict[str, range] = {}
@@ -109,7 +109,7 @@ class TopicHandlers:
         ]
 
     async def create_partitions(self, request: Request, message: CreatePartitionsRequest) -> None:
-        """Give topics more partitions, and answer when the new ones have leaders."""
+        """Give topics more partitions, and respond when the new ones have leaders."""
         counts = Counter(topic.name for topic in message.topics)
         results: dict[str, CreatePartitionsTopicResult] = {}
         grown: dict[str, range] = {}
@@ -136,7 +136,7 @@ class TopicHandlers:
         request.reply(CreatePartitionsResponse(results=list(results.values())))
 
     async def delete_topics(self, request: Request, message: DeleteTopicsRequest) -> None:
-        """Delete topics, and answer when the brokers have forgotten them."""
+        """Delete topics, and respond when the brokers have forgotten them."""
         wanted = message.topics or [
             DeleteTopicState(name=name) async for name in in_turns(message.topic_names, _RESULT_US)
         ]

@@ -89,25 +89,25 @@ class TransactionHandlers:
     def init_producer_id(self, request: Request, message: InitProducerIdRequest) -> None:
         """Give a producer its id and epoch. Any broker does so for a producer without transactions."""
 
-        def answer(code: ErrorCode, identity: tuple[int, int]) -> None:
+        def respond(code: ErrorCode, identity: tuple[int, int]) -> None:
             error = _known(code, knows_fencing=request.version >= _FENCED_SINCE_INIT)
             request.reply(InitProducerIdResponse(error_code=error, producer_id=identity[0], producer_epoch=identity[1]))
 
         if message.transactional_id is None:
             self.producer_ids.take(
                 lambda new_id: (
-                    answer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, (NO_PRODUCER, -1))
+                    respond(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, (NO_PRODUCER, -1))
                     if new_id is None
-                    else answer(ErrorCode.NONE, (new_id, 0))
+                    else respond(ErrorCode.NONE, (new_id, 0))
                 )
             )
             return
         expected = None if message.producer_id == NO_PRODUCER else (message.producer_id, message.producer_epoch)
         if (message.producer_id == NO_PRODUCER) != (message.producer_epoch == -1):
-            answer(ErrorCode.INVALID_REQUEST, (NO_PRODUCER, -1))
+            respond(ErrorCode.INVALID_REQUEST, (NO_PRODUCER, -1))
             return
         self.transactions.initialize(
-            message.transactional_id, message.transaction_timeout_ms, expected, answer, self.clock.monotonic_ms()
+            message.transactional_id, message.transaction_timeout_ms, expected, respond, self.clock.monotonic_ms()
         )
 
     def add_partitions(self, request: Request, message: AddPartitionsToTxnRequest) -> None:
@@ -115,18 +115,18 @@ class TransactionHandlers:
         knows_fencing = request.version >= _FENCED_SINCE
         if request.version < _SEVERAL_TRANSACTIONS:
 
-            def answer(results: list[AddPartitionsToTxnTopicResult]) -> None:
+            def respond(results: list[AddPartitionsToTxnTopicResult]) -> None:
                 request.reply(AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results))
 
             producer = message.v3_and_below_producer_id, message.v3_and_below_producer_epoch
             self._add(
-                message.v3_and_below_transactional_id, producer, message.v3_and_below_topics, answer, knows_fencing
+                message.v3_and_below_transactional_id, producer, message.v3_and_below_topics, respond, knows_fencing
             )
             return
         response = AddPartitionsToTxnResponse()
         missing = len(message.transactions)
 
-        def answer_one(result: AddPartitionsToTxnResult, results: list[AddPartitionsToTxnTopicResult]) -> None:
+        def respond_one(result: AddPartitionsToTxnResult, results: list[AddPartitionsToTxnTopicResult]) -> None:
             nonlocal missing
             result.topic_results = results
             missing -= 1
@@ -142,9 +142,9 @@ class TransactionHandlers:
             producer = each.producer_id, each.producer_epoch
             if each.verify_only and not self.transactions.begins_with_records(each.transactional_id):
                 check = partial(self.transactions.verify_partition, each.transactional_id, producer)
-                answer_one(result, _results(each.topics, check))
+                respond_one(result, _results(each.topics, check))
             else:
-                done = partial(answer_one, result)
+                done = partial(respond_one, result)
                 self._add(each.transactional_id, producer, each.topics, done, knows_fencing, SECOND_PROTOCOL)
 
     def _add(
@@ -152,14 +152,14 @@ class TransactionHandlers:
         transactional_id: str,
         producer: tuple[int, int],
         topics: list[AddPartitionsToTxnTopic],
-        answer: Callable[[list[AddPartitionsToTxnTopicResult]], None],
+        respond: Callable[[list[AddPartitionsToTxnTopicResult]], None],
         knows_fencing: bool,
         client_version: int = 0,
     ) -> None:
         partitions = [(topic.name, index) for topic in topics for index in topic.partitions]
         unknown = {each for each in partitions if self.metadata.partition(*each) is None}
         if unknown:
-            answer(
+            respond(
                 _results(
                     topics,
                     lambda partition: (
@@ -172,7 +172,7 @@ class TransactionHandlers:
             return
 
         def added(code: ErrorCode) -> None:
-            answer(_results(topics, lambda _: _known(code, knows_fencing=knows_fencing)))
+            respond(_results(topics, lambda _: _known(code, knows_fencing=knows_fencing)))
 
         self.transactions.add_partitions(
             transactional_id,

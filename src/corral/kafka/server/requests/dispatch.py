@@ -184,7 +184,7 @@ class Dispatcher:
         if key == _PRODUCE:
             produce(self._produce_context, answer, data, position, version, head)
             return
-        if key == _METADATA and self._self_fencing.is_cut_off:
+        if key == _METADATA and self._self_fencing.is_fenced:
             # Clients then turn to another broker. With any answer, some would ask this one again and again.
             connection.close()
             return

@@ -54,11 +54,11 @@ class GroupHandlers:
     share_store: ShareStateStore
 
     def join_group(self, request: Request, message: JoinGroupRequest) -> None:
-        """Answered when the rebalance has ended."""
+        """Responds when the rebalance has ended."""
         self.groups.join_group(message, caller(request), request.reply, self.clock.monotonic_ms())
 
     def sync_group(self, request: Request, message: SyncGroupRequest) -> None:
-        """Answered when the leader's assignments are stored."""
+        """Responds when the leader's assignments are stored."""
         self.groups.sync_group(message, caller(request), request.reply, self.clock.monotonic_ms())
 
     def heartbeat(self, request: Request, message: HeartbeatRequest) -> None:

@@ -37,7 +37,7 @@ class OffsetHandlers:
     metadata: MetadataCache
 
     def commit(self, request: Request, message: OffsetCommitRequest) -> None:
-        """Answered when the offsets are replicated."""
+        """Responds when the offsets are replicated."""
         self.groups.offsets.commit(message, caller(request), request.reply, self.clock.monotonic_ms())
 
     def fetch(self, request: Request, message: OffsetFetchRequest) -> Awaitable[None] | None:

@@ -246,7 +246,7 @@ class _Waiter:
 
 
 class _Results:
-    """The answer to a ShareFetch, by partition."""
+    """The response to a ShareFetch, by partition."""
 
     def __init__(self, metadata: MetadataCache, request: Request) -> None:
         self._leaders = _NewLeaders(metadata, request)

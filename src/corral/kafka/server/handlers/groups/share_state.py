@@ -20,51 +20,51 @@ if TYPE_CHECKING:
 _NO_OFFSET: Final = -1
 
 Result = PartitionResult | ReadPartitionResult | SummaryPartitionResult
-Answer = Callable[[Result], None]
+Respond = Callable[[Result], None]
 
 
-def _initialize(states: ShareStates, key: ShareKey, asked: share_state.InitializePartition, answer: Answer) -> None:
-    states.initialize(key, asked.state_epoch, asked.start_offset, partial(_changed, asked.partition, answer))
+def _initialize(states: ShareStates, key: ShareKey, asked: share_state.InitializePartition, respond: Respond) -> None:
+    states.initialize(key, asked.state_epoch, asked.start_offset, partial(_changed, asked.partition, respond))
 
 
-def _changed(partition: int, answer: Answer, error: ErrorCode) -> None:
-    answer(PartitionResult(partition=partition, error_code=error))
+def _changed(partition: int, respond: Respond, error: ErrorCode) -> None:
+    respond(PartitionResult(partition=partition, error_code=error))
 
 
-def _read(states: ShareStates, key: ShareKey, asked: share_state.ReadPartition, answer: Answer) -> None:
+def _read(states: ShareStates, key: ShareKey, asked: share_state.ReadPartition, respond: Respond) -> None:
     def found(error: ErrorCode, state: ShareState | None) -> None:
         result = ReadPartitionResult(partition=asked.partition, error_code=error, start_offset=_NO_OFFSET)
         if state is not None:
             result.state_epoch = state.state_epoch
             result.start_offset = state.start_offset
             result.state_batches = encode_batches(state.batches)
-        answer(result)
+        respond(result)
 
     states.read(key, asked.leader_epoch, found)
 
 
-def _write(states: ShareStates, key: ShareKey, asked: share_state.WritePartition, answer: Answer) -> None:
+def _write(states: ShareStates, key: ShareKey, asked: share_state.WritePartition, respond: Respond) -> None:
     try:
         batches = read_batches(asked.state_batches)
     except ValueError:
         batches = None
     if batches is None or any(not 0 <= batch.first <= batch.last for batch in batches):
-        _changed(asked.partition, answer, ErrorCode.INVALID_REQUEST)
+        _changed(asked.partition, respond, ErrorCode.INVALID_REQUEST)
         return
     states.write(
         key,
         (asked.state_epoch, asked.leader_epoch),
         asked.start_offset,
         batches,
-        partial(_changed, asked.partition, answer),
+        partial(_changed, asked.partition, respond),
     )
 
 
-def _delete(states: ShareStates, key: ShareKey, asked: share_state.DeletePartition, answer: Answer) -> None:
-    states.delete(key, partial(_changed, asked.partition, answer))
+def _delete(states: ShareStates, key: ShareKey, asked: share_state.DeletePartition, respond: Respond) -> None:
+    states.delete(key, partial(_changed, asked.partition, respond))
 
 
-def _summarize(states: ShareStates, key: ShareKey, asked: share_state.ReadPartition, answer: Answer) -> None:
+def _summarize(states: ShareStates, key: ShareKey, asked: share_state.ReadPartition, respond: Respond) -> None:
     error = states.error_for(key)
     result = SummaryPartitionResult(partition=asked.partition, error_code=error, start_offset=_NO_OFFSET)
     state = None if error else states.find(key)
@@ -73,7 +73,7 @@ def _summarize(states: ShareStates, key: ShareKey, asked: share_state.ReadPartit
         result.leader_epoch = state.leader_epoch
         result.start_offset = state.start_offset
         result.delivery_complete_count = state.finished_count
-    answer(result)
+    respond(result)
 
 
 _FAMILIES: Final[dict[type[Message], tuple[Any, Any, Any]]] = {
@@ -105,8 +105,8 @@ _FAMILIES: Final[dict[type[Message], tuple[Any, Any, Any]]] = {
 }
 
 
-def answer_about_states(states: ShareStates, message: Message, reply: Callable[[Message], None]) -> None:
-    """Do what a request asks for each of its partitions, and answer when all is stored."""
+def handle_state_request(states: ShareStates, message: Message, reply: Callable[[Message], None]) -> None:
+    """Do what a request asks for each of its partitions, and respond when all is stored."""
     act, response_type, topic_type = _FAMILIES[type(message)]
     response = response_type()
     missing = 1
@@ -137,4 +137,4 @@ class ShareStateHandlers:
 
     def handle(self, request: Request, message: Message) -> None:
         """The leader of a partition on another broker asks."""
-        answer_about_states(self.share_states, message, request.reply)
+        handle_state_request(self.share_states, message, request.reply)

@@ -57,10 +57,10 @@ class StreamsGroupHandlers:
 
     async def _create(self, request: Request, topic: TopicInfo) -> str:
         """Create a topic. Returns why that cannot be done; nothing if it was."""
-        rights = self.authorizer
-        if rights is not None and not (
-            rights.allows(request, Operation.CREATE, ResourceType.CLUSTER)
-            or rights.demand(request, Operation.CREATE, ResourceType.TOPIC, topic.name, api="StreamsGroupHeartbeat")
+        authorizer = self.authorizer
+        if authorizer is not None and not (
+            authorizer.allows(request, Operation.CREATE, ResourceType.CLUSTER)
+            or authorizer.demand(request, Operation.CREATE, ResourceType.TOPIC, topic.name, api="StreamsGroupHeartbeat")
         ):
             return f"The client may not create {topic.name}."
         creatable = CreatableTopic(

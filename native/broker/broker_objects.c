@@ -23,10 +23,10 @@ LeaderEpochsSlots in_epochs = {{"_epochs"}};
 ProducersSlots in_producers = {{"_by_id"}, {"_ended"}, {"_open"}};
 ProducerSlots in_producer = {{"batches"}, {"coordinator_epoch"}, {"epoch"}, {"last_timestamp"}, {"transaction_start"}};
 BudgetSlots in_budget = {{"decompressed_bytes"}, {"left_ns"}};
-PartitionSlots in_partition = {{"_broker_id"}, {"_coming"},     {"_end_watchers"}, {"_unreplicated"},
-                               {"_watchers"},  {"followers"},   {"has_resigned"},  {"index"},
-                               {"is_closed"},  {"isr"},         {"leader"},        {"leader_epoch"},
-                               {"log"},        {"old_records"}, {"replicas"},      {"tells_followers"},
+PartitionSlots in_partition = {{"_broker_id"}, {"_coming"},    {"_end_watchers"}, {"_unreplicated"},
+                               {"_watchers"},  {"followers"},  {"has_resigned"},  {"index"},
+                               {"is_closed"},  {"isr"},        {"leader"},        {"leader_epoch"},
+                               {"log"},        {"remote_log"}, {"replicas"},      {"tells_followers"},
                                {"topic"},      {"topic_id"}};
 FollowersSlots in_followers = {{"_counted"}, {"_followers"}, {"isr"}};
 FollowerSlots in_follower = {{"broker_epoch"}, {"caught_up_ms"}, {"end_offset"},

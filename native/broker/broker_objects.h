@@ -81,7 +81,7 @@ extern BudgetSlots in_budget;
 
 typedef struct {
     Slot broker_id, coming, end_watchers, unreplicated, watchers, followers, has_resigned, index, is_closed, isr,
-        leader, leader_epoch, log, old_records, replicas, tells_followers, topic, topic_id;
+        leader, leader_epoch, log, remote_log, replicas, tells_followers, topic, topic_id;
 } PartitionSlots;
 extern PartitionSlots in_partition;
 

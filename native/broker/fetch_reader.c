@@ -118,7 +118,7 @@ static bool serves_consumer(Reading *reading, PyObject *partition) {
         PyUnicode_GET_LENGTH(FIELD(reading->request, REQUEST_RACK)) && is_set(partition, in_partition.tells_followers);
     return (reading->version >= FOLLOWERS_SERVE_SINCE || is_leader(partition)) && !may_prefer_replica &&
            (reading->version >= ZSTD_SINCE || number_in(rules, in_rules.codec, CODEC_NONE) != CODEC_ZSTD) &&
-           SLOT(partition, in_partition.old_records) == Py_None;
+           SLOT(partition, in_partition.remote_log) == Py_None;
 }
 
 static Outcome read_for_consumer(Reading *reading, PyObject *position, PyObject *partition, PyObject **fetched) {

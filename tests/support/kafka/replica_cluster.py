@@ -30,7 +30,7 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.protocol.schema import Message
 from corral.kafka.quotas.throttling import Throttling
-from corral.kafka.replication.fetch_messages import FetchAnswer
+from corral.kafka.replication.fetch_messages import FetchResult
 from corral.kafka.replication.fetcher import Fetchers
 from corral.kafka.replication.partition import Partition
 from corral.kafka.replication.quotas import ReplicationQuotas, ReplicationQuotaSettings
@@ -272,8 +272,8 @@ class Link:
         request: bytearray,
         api_key: int,
         version: int,
-        read: Callable[[bytes, int, int], FetchAnswer],
-        done: Callable[[FetchAnswer | None], None],
+        read: Callable[[bytes, int, int], FetchResult],
+        done: Callable[[FetchResult | None], None],
     ) -> None:
         cluster = self._cluster
         sender, receiver = self._ends

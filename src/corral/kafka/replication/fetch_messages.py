@@ -65,7 +65,7 @@ class FetchedRecords(NamedTuple):
     """If the follower has other records than the leader: the newest epoch that both may have, and its end."""
 
 
-class FetchAnswer(NamedTuple):
+class FetchResult(NamedTuple):
     error_code: int
     session_id: int
     partitions: list[FetchedRecords]
@@ -127,14 +127,14 @@ def _write_topic(out: bytearray, topic: tuple[str, bytes], version: int) -> None
         write_compact_string(out, topic[0])
 
 
-def read_response(data: bytes | memoryview, position: int, version: int) -> FetchAnswer:
+def read_response(data: bytes | memoryview, position: int, version: int) -> FetchResult:
     """Read the body of a response. The records are slices of ``data``. Raises ProtocolError."""
     reader = Reader(data, position + _HEAD.size)
     partitions: list[FetchedRecords] = []
     try:
         _, error_code, session_id = _HEAD.unpack_from(data, position)
         if _native is not None and (read := _native.read_fetched_topics(data, reader.position, version)) is not None:
-            return FetchAnswer(error_code, session_id, read)
+            return FetchResult(error_code, session_id, read)
         for _ in range(reader.read_compact_count()):
             topic, topic_id = "", NO_UUID
             if version >= TOPIC_IDS:
@@ -146,7 +146,7 @@ def read_response(data: bytes | memoryview, position: int, version: int) -> Fetc
             skip_tags(reader)
     except struct.error:
         raise ProtocolError("a response to Fetch ends too early") from None
-    return FetchAnswer(error_code, session_id, partitions)
+    return FetchResult(error_code, session_id, partitions)
 
 
 def _read_partition(reader: Reader, topic: str, topic_id: bytes) -> FetchedRecords:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.links import Link, Links
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.protocol.partitions import PartitionKey
-    from corral.kafka.replication.fetch_messages import FetchAnswer, FetchedRecords
+    from corral.kafka.replication.fetch_messages import FetchedRecords, FetchResult
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.quotas import ReplicationQuota
     from corral.kafka.replication.settings import ReplicationSettings
@@ -253,7 +253,7 @@ class Fetcher:
 
     # Answers
 
-    def _answered(self, link: Link, answer: FetchAnswer | None) -> None:
+    def _answered(self, link: Link, answer: FetchResult | None) -> None:
         if link is not self._link or self._is_closed:
             return
         self._is_fetching = False
@@ -304,7 +304,7 @@ class Fetcher:
             elif code:
                 self._pause(partition, ErrorCode(code).name)
             elif result.diverging_epoch is not None:
-                cut_off(partition.log, *result.diverging_epoch)
+                truncate_to_leader(partition.log, *result.diverging_epoch)
                 self._changed[key] = None
             else:
                 partition_log = partition.log
@@ -371,10 +371,10 @@ class Fetcher:
             return
         partition_log = partition.log
         producers = None
-        if partition.old_records is not None and earliest > partition_log.end_offset:
+        if partition.remote_log is not None and earliest > partition_log.end_offset:
             # Without its records a replica would not know which batches it has to refuse as a leader.
             try:
-                producers = await partition.old_records.producers_at(earliest)
+                producers = await partition.remote_log.producers_at(earliest)
             except StorageError as error:
                 self._pause(partition, str(error))
                 return
@@ -416,7 +416,7 @@ class Fetcher:
         return None if result.error_code else result.offset
 
 
-def cut_off(partition_log: PartitionLog, epoch: int, end_offset: int) -> None:
+def truncate_to_leader(partition_log: PartitionLog, epoch: int, end_offset: int) -> None:
     """Remove the records that the leader does not have.
 
     It has no epoch between ``epoch``, which ended there at ``end_offset``, and the newest one of this log.

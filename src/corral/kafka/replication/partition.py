@@ -42,7 +42,7 @@ class Watcher(Protocol):
         """A partition has new visible records, another leader, or is gone."""
 
 
-class OldRecords(Protocol):
+class RemoteLog(Protocol):
     """The part of a log that is not on this broker any more, but in a store."""
 
     @property
@@ -81,8 +81,8 @@ class Partition:
         "leader",
         "leader_epoch",
         "log",
-        "old_records",
         "partition_epoch",
+        "remote_log",
         "replicas",
         "tells_followers",
         "topic",
@@ -94,7 +94,7 @@ class Partition:
         self.index = index
         self.topic_id = topic_id
         self.log = log
-        self.old_records: OldRecords | None = None
+        self.remote_log: RemoteLog | None = None
         """Set while the topic has tiered storage."""
         self.leader = -1
         self.leader_epoch = NO_EPOCH
@@ -438,21 +438,21 @@ class Partition:
     @property
     def start_offset(self) -> int:
         """The first offset that consumers can read."""
-        return self.log.start_offset if self.old_records is None else self.old_records.start_offset
+        return self.log.start_offset if self.remote_log is None else self.remote_log.start_offset
 
     def read(self, offset: int, max_bytes: int, upper_offset: int, *, at_least_one: bool) -> Slice:
         """See :meth:`PartitionLog.read`. AWAITED: the records are old, and :meth:`watch` tells when to ask again."""
-        if self.old_records is not None and 0 <= offset < self.log.start_offset:
-            return self.old_records.read(offset, max_bytes, at_least_one=at_least_one)
+        if self.remote_log is not None and 0 <= offset < self.log.start_offset:
+            return self.remote_log.read(offset, max_bytes, at_least_one=at_least_one)
         return self.log.read(offset, max_bytes, upper_offset, at_least_one=at_least_one)
 
     def aborted_transactions(self, first: int, last: int) -> list[tuple[int, int]]:
         """See :meth:`PartitionLog.aborted_transactions`. The records from ``first`` on were read just now."""
-        if self.old_records is not None and first < self.log.first_stored_offset:
-            return self.old_records.aborted_transactions(first)
+        if self.remote_log is not None and first < self.log.first_stored_offset:
+            return self.remote_log.aborted_transactions(first)
         return self.log.aborted_transactions(first, last)
 
-    def old_records_changed(self) -> None:
+    def remote_log_changed(self) -> None:
         """The store has answered."""
         _notify(self._watchers)
 

@@ -130,7 +130,7 @@ class TierLeader:
         self.tier.use(contents)
         copied_end = max((each.end_offset for each in self.tier.segments if not each.is_lost), default=0)
         partition_log.copied_end = min(copied_end, partition_log.end_offset)
-        self.partition.old_records_changed()
+        self.partition.remote_log_changed()
         before_ms = context.clock.wall_ms() - ABANDONED_MS
         names = [
             each.name

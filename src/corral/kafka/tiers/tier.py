@@ -124,7 +124,7 @@ class Tier:
 
     @property
     def start_offset(self) -> int:
-        """See :class:`~corral.kafka.replication.partition.OldRecords`."""
+        """See :class:`~corral.kafka.replication.partition.RemoteLog`."""
         start = self.partition.log.start_offset
         if self._listed_ms is None:
             return min(self.deleted_before, start)
@@ -159,7 +159,7 @@ class Tier:
             self.use(read_names(self.folder, listing.result()))
         else:
             self._error = error if isinstance(error, StoreError) else StoreError(str(error)), now_ms
-        self.partition.old_records_changed()
+        self.partition.remote_log_changed()
 
     def use(self, contents: Contents) -> None:
         """Take over a list that was read just now."""
@@ -188,7 +188,7 @@ class Tier:
     # Reading
 
     def read(self, offset: int, max_bytes: int, *, at_least_one: bool) -> Slice:
-        """See :class:`~corral.kafka.replication.partition.OldRecords`.
+        """See :class:`~corral.kafka.replication.partition.RemoteLog`.
 
         Raises OffsetOutOfRangeError before the start of the log, and StorageError if the store does not give the
         records.
@@ -213,7 +213,7 @@ class Tier:
             raise StoreError("the store does not have it. To go on, delete the records before the next ones")
         self._is_doubted = False
         name = self.folder + segment.name
-        changed, downloads = self.partition.old_records_changed, self.context.downloads
+        changed, downloads = self.partition.remote_log_changed, self.context.downloads
         description = downloads.description(name, changed)
         if description is None:
             return AWAITED
@@ -269,7 +269,7 @@ class Tier:
                 return
 
     async def producers_at(self, offset: int) -> Producers | None:
-        """See :class:`~corral.kafka.replication.partition.OldRecords`."""
+        """See :class:`~corral.kafka.replication.partition.RemoteLog`."""
         context, name = self.context, ""
         try:
             objects = await context.readers.run(partial(context.store.objects, self.folder))
@@ -307,7 +307,7 @@ class Tier:
             )
 
     def aborted_transactions(self, offset: int) -> list[tuple[int, int]]:
-        """See :class:`~corral.kafka.replication.partition.OldRecords`."""
+        """See :class:`~corral.kafka.replication.partition.RemoteLog`."""
         segment = self._find(offset)
         if segment is None:
             return []

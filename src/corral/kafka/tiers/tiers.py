@@ -197,7 +197,7 @@ class Tiers:
             return
         if leader is None or leader.partition is not partition or leader.tier.is_closed:
             leader = self._leaders[key] = TierLeader(Tier(partition, self.context))
-            partition.old_records = leader.tier
+            partition.remote_log = leader.tier
         leader.leader_changed()
         if partition.is_leader:
             self._begin(leader.work())
@@ -243,7 +243,7 @@ class Tiers:
             elif tier is not None and not config.remote_storage_enable:
                 tier.is_closed = True
                 tier.is_deleted = config.remote_log_delete_on_disable
-                partition.old_records = None
+                partition.remote_log = None
                 partition.log.copied_end = 0
                 log.info("%r has no tiered storage any more", partition)
                 if config.remote_log_delete_on_disable and partition.is_leader:

@@ -126,7 +126,7 @@ def test_a_restored_topic_knows_neither_old_producers_nor_open_transactions(tmp_
             )
             await corral("tiers", "restore", str(properties))
             await until(lambda: services.broker.replicas.find("t", 0) and partition_of(services).is_leader)
-            await until(lambda: partition_of(services).old_records)
+            await until(lambda: partition_of(services).remote_log)
             for producer_id in range(3):
                 appended = partition_of(services).append(batch_of(producer_id, b"new"), 0)
                 assert (appended.first_offset, appended.is_duplicate) == (3 + producer_id, False)
@@ -182,7 +182,7 @@ def test_timestamps_that_an_older_version_stored_are_not_believed(tmp_path: Path
     async def test() -> None:
         async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
             await fill(client, services)
-            assert all(each.newest_ms < 40_000 for each in partition_of(services).old_records.segments)
+            assert all(each.newest_ms < 40_000 for each in partition_of(services).remote_log.segments)
         for path in list((tmp_path / "store").rglob("*-t*-e*")):
             first, end, _, epoch, broker, _ = path.stem.split("-")
             path.rename(path.with_stem(f"{first}-{end}-t-1-{epoch}-{broker}-12345678"))

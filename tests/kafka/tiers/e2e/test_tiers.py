@@ -84,7 +84,7 @@ def test_old_records_are_read_from_the_store_also_after_a_restart(tmp_path: Path
         async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
             assert await look_up(client, -2) == (0, 12)
             assert await read_all(client, 12) == RECORDS[12:]
-            await until(lambda: min(each.end_offset for each in partition_of(services).old_records.segments) > 12)
+            await until(lambda: min(each.end_offset for each in partition_of(services).remote_log.segments) > 12)
             # Total retention counts what is in the store, too.
             assert await configure(client, retention_ms="1") == (0, None)
             await until(lambda: partition_of(services).start_offset == 40)

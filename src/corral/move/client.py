@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from corral.kafka.admin.offsets import list_offsets
+from corral.kafka.admin.single_records import produce_batch
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import TIMEOUT_S, KafkaClient
 from corral.kafka.client.errors import UnavailableError
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.messages.data import PartitionProduceResponse
 
 T = TypeVar("T")
 
@@ -35,6 +37,10 @@ class MoveClient(KafkaClient):
         if not isinstance(leader, int):
             raise UnavailableError(f"{partition} has no leader at {self.address}")
         return leader
+
+    async def produce(self, partition: TopicPartition, batch: bytes | bytearray) -> PartitionProduceResponse:
+        """Write one batch without a transaction, in one attempt. The caller checks the error code."""
+        return await produce_batch(await self.broker(await self.leader_id(partition)), partition, batch)
 
     async def current_leaders(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """The leaders in new metadata. A partition without one is left out."""

@@ -10,7 +10,8 @@ from corral.kafka.controller.topics import TopicError
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.protocol.partitions import TopicPartition
-from corral.kafka.records.batch import BatchHeader, read_records
+from corral.kafka.records.batch import read_records
+from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.testing.broker_program import FailingBroker, Failure
 from corral.testing.errors import ServerError
 
@@ -95,34 +96,15 @@ async def records(program: BrokerProgram, topic: str, partitions: Collection[int
 
 def _committed_records(partition: Partition, number: int) -> Iterator[StoredRecord]:
     """Leave out the records of aborted transactions, as consumers with ``read_committed`` do."""
-    end = partition.visible_end(_READ_COMMITTED)
-    offset = partition.log.start_offset
-    aborted = deque(sorted(partition.log.aborted_transactions(offset, end), key=lambda each: each[1]))
-    aborting: set[int] = set()
-    for batch in _batches(partition, offset, end):
-        header = BatchHeader.at(batch)
-        while aborted and aborted[0][1] <= header.last_offset:
-            aborting.add(aborted.popleft()[0])
-        if header.is_control:
-            aborting.discard(header.producer_id)
-        elif not (header.is_transactional and header.producer_id in aborting):
-            for each in read_records(batch, header):
+    offset, end = partition.log.start_offset, partition.visible_end(_READ_COMMITTED)
+    transactions = AbortedTransactions(partition.log.aborted_transactions(offset, end))
+    while offset < end and (part := partition.read(offset, _READ_BYTES, end, at_least_one=True)).file is not None:
+        data = part.file.read(part.position, part.size)
+        for start, header in whole_batches(data):
+            batch, offset = data[start : start + header.size], header.last_offset + 1
+            for each in () if transactions.hides(batch, header) else read_records(batch, header):
                 if each.offset >= partition.log.start_offset:
                     yield StoredRecord(number, each.offset, each.timestamp, each.key, each.value, tuple(each.headers))
-
-
-def _batches(partition: Partition, offset: int, end: int) -> Iterator[bytes]:
-    while offset < end:
-        part = partition.read(offset, _READ_BYTES, end, at_least_one=True)
-        if part.file is None:
-            return
-        data = part.file.read(part.position, part.size)
-        position = 0
-        while position < len(data):
-            header = BatchHeader.at(data, position)
-            yield data[position : position + header.size]
-            position += header.size
-            offset = header.last_offset + 1
 
 
 async def groups(program: BrokerProgram) -> dict[str, GroupInfo]:

@@ -6,9 +6,18 @@ import pytest
 from kafka.record.legacy_records import LegacyRecordBatchBuilder
 
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.legacy import read_message_set
+from corral.kafka.records.batch import read_records
+from corral.kafka.records.fetched import whole_batches
+from corral.kafka.records.legacy import upgrade
 
 PAIRS = [(b"k", b"first"), (None, b""), (b"gone", None)]
+
+
+def read_message_set(data):
+    data = upgrade(data)
+    return [
+        record for start, header in whole_batches(data) for record in read_records(data[start : start + header.size])
+    ]
 
 
 def message_set(magic, codec):

@@ -12,6 +12,7 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
+from corral.kafka.admin import single_records
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol import partitions
 from corral.kafka.records.batch import Record, build_batch
@@ -19,7 +20,6 @@ from corral.move import client, group_offsets, status
 from corral.move.checkpoints.topic import write_notes
 from corral.move.client import with_client
 from corral.move.copy import fetching, reading
-from corral.move.copy.writing import produce
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
 from corral.move.inventory import change_settings
@@ -129,7 +129,7 @@ def test_a_following_run_suspends_time_rules_and_refuses_records_of_a_new_topic(
 
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, policy):
-    name, decode = f"silent-{policy}", fetching.decode_fetch
+    name, decode = f"silent-{policy}", single_records.decode_fetch
     brokers[0].create_topic(name, cleanup_policy=policy)
     write(brokers[0], name, range(10))
 
@@ -140,8 +140,7 @@ def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, polic
                 topic.partitions[0].records = b""
         return response
 
-    for module in (fetching, reading):
-        monkeypatch.setattr(module, "decode_fetch", withhold)
+    monkeypatch.setattr(single_records, "decode_fetch", withhold)
     monkeypatch.setattr(fetching, "_SUSPECT_S", 0)
     monkeypatch.setattr(fetching, "STALL_S", 0.1)
     assert "has not sent offsets 0 to 9" in move(brokers, name, "run", "--once", status=1)
@@ -150,7 +149,7 @@ def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, polic
 @pytest.mark.parametrize("policy", ["compact", "delete"])
 def test_only_a_compacted_log_may_end_with_offsets_without_batches(brokers, monkeypatch, policy):
     """The broker's responses are changed to claim two more offsets, as after compaction of the last batches."""
-    source, decode = endpoint(brokers[0]), fetching.decode_fetch
+    source, decode = endpoint(brokers[0]), single_records.decode_fetch
     place = partitions.TopicPartition(f"tail-{policy}", 0)
     brokers[0].create_topic(place[0], cleanup_policy=policy)
     write(brokers[0], place[0], range(3))
@@ -161,8 +160,7 @@ def test_only_a_compacted_log_may_end_with_offsets_without_batches(brokers, monk
         data.high_watermark = data.last_stable_offset = 5
         return response
 
-    for module in (fetching, reading):
-        monkeypatch.setattr(module, "decode_fetch", lengthen)
+    monkeypatch.setattr(single_records, "decode_fetch", lengthen)
     for module in (fetching, consuming):
         monkeypatch.setattr(module, "STALL_S", LIMIT_S if policy == "compact" else 0)
     monkeypatch.setattr(fetching, "_SUSPECT_S", 0)
@@ -189,7 +187,7 @@ def test_header_names_that_are_not_utf8_pass_unchanged(brokers):
 
     async def send(client):
         batch = build_batch([Record(0, MONTH_AGO_MS, b"k", b"v", (("\udcff", b"1"),))])
-        return await produce(client, partitions.TopicPartition("odd", 0), batch)
+        return await client.produce(partitions.TopicPartition("odd", 0), batch)
 
     async def names(client):
         return [record.headers[0][0] async for _, record in fetching.walk(client, "odd", 0)]

@@ -16,10 +16,11 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
+from corral.kafka.admin import single_records
 from corral.kafka.tiers.stores import Folder
 from corral.move import group_offsets, inventory, worker
 from corral.move import plan as move_plan
-from corral.move.copy import fetching, reading, time_rules, writing
+from corral.move.copy import reading, time_rules, writing
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
 from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import KINDS, RandomCluster, command, delete_records
@@ -59,7 +60,7 @@ def build(brokers, store, monkeypatch):
         cluster.write()
         cluster.write_at_limits()
         wait_until(lambda: any(f"{cluster.name}-tiered" in str(path) for path in store.rglob("*.log")))
-        faults, decode, get = random.Random(seed), fetching.decode_fetch, Folder.get
+        faults, decode, get = random.Random(seed), single_records.decode_fetch, Folder.get
         served = set()
 
         def decode_emptied(*arguments):
@@ -76,8 +77,7 @@ def build(brokers, store, monkeypatch):
             time.sleep(0.005)
             return get(*arguments)
 
-        for module in (fetching, reading):
-            monkeypatch.setattr(module, "decode_fetch", decode_emptied)
+        monkeypatch.setattr(single_records, "decode_fetch", decode_emptied)
         monkeypatch.setattr(Folder, "get", get_slowly)
         monkeypatch.setattr(records, "_OBJECT_BYTES", 4000)
         return cluster

@@ -1,30 +1,33 @@
-"""Records as they come from a broker, with what their batches say about them."""
+"""Reads records with what their batches say about them, and writes one."""
 
 from __future__ import annotations
 
 import asyncio
+import random
+import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.console.errors import ConsoleError, UnavailableError
-from corral.kafka.client.errors import BrokerError
+from corral.kafka.admin.single_records import aborted_of, fetch_batches, produce_record, stable_end
+from corral.kafka.client.errors import BrokerError, DisconnectedError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.data import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import HEADER_BYTES, LENGTH_END, MAGIC, BatchHeader, Record, read_records
+from corral.kafka.records.batch import Record, read_records
 from corral.kafka.records.compression import Codec
-from corral.kafka.records.legacy import read_message_set
+from corral.kafka.records.fetched import AbortedTransactions, whole_batches
+from corral.kafka.records.legacy import upgrade
+from corral.kafka.records.partitioner import partition_for_key
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from corral.console.messaging.brokers import Brokers
     from corral.kafka.admin.cluster import TopicState
     from corral.kafka.client.connection import BrokerConnection
-    from corral.kafka.protocol.messages.data import AbortedTransaction, FetchPartitionData
+    from corral.kafka.protocol.messages.data import FetchPartitionData
 
-_PARTITION_BYTES: Final = 1 << 20
 _ANSWER_BYTES: Final = 8 << 20
-_ABORT_MARKER: Final = b"\0\0"
-_MAGIC_POSITION: Final = 16
 
 
 class FoundRecord(NamedTuple):
@@ -68,18 +71,14 @@ async def fetch(
 
     With ``only_committed`` records of transactions that were aborted or have not ended are left out, and markers.
     """
-    partitions = [
-        FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=_PARTITION_BYTES)
-        for partition, offset in offsets.items()
-    ]
-    request = FetchRequest(
+    answer = await fetch_batches(
+        connection,
+        {TopicPartition(topic.name, number): offset for number, offset in offsets.items()},
         max_wait_ms=wait_ms,
         min_bytes=1,
         max_bytes=_ANSWER_BYTES,
         isolation_level=int(only_committed),
-        topics=[FetchTopic(topic=topic.name, partitions=partitions)],
     )
-    answer = await connection.request_decoded(request, _decode_copy)
     if answer.error_code:
         raise BrokerError(answer.error_code).about(f"topic {topic.name}")
     found = {}
@@ -96,69 +95,26 @@ async def fetch(
     return found
 
 
-def _decode_copy(frame: memoryview, version: int, position: int) -> FetchResponse:
-    """The next response overwrites the frame."""
-    return FetchResponse.decode(bytes(frame), version, position)
-
-
-def _unpack(answer: FetchPartitionData, wanted: int, *, only_committed: bool) -> Chunk:
-    data = bytes(answer.records or b"")
-    end = answer.last_stable_offset if only_committed and answer.last_stable_offset >= 0 else answer.high_watermark
+def _unpack(fetched: FetchPartitionData, wanted: int, *, only_committed: bool) -> Chunk:
     records: list[FoundRecord] = []
-    next_offset = wanted
-    aborted = sorted(answer.aborted_transactions or (), key=lambda each: each.first_offset)
-    open_aborted: set[int] = set()
-    position = 0
+    next_offset, partition = wanted, fetched.partition_index
+    transactions = AbortedTransactions(aborted_of(fetched))
     try:
-        while len(data) - position > _MAGIC_POSITION:
-            if data[position + _MAGIC_POSITION] < MAGIC:
-                size = LENGTH_END + int.from_bytes(data[position + 8 : position + LENGTH_END])
-                if len(data) - position < size:
-                    break
-                for record in read_message_set(data[position : position + size]):
-                    records.append(FoundRecord(answer.partition_index, record))
-                    next_offset = record.offset + 1
-                position += size
+        data = upgrade(bytes(fetched.records or b""))
+        for start, header in whole_batches(data):
+            batch = data[start : start + header.size]
+            next_offset = max(next_offset, header.last_offset + 1)
+            if only_committed and transactions.hides(batch, header):
                 continue
-            if len(data) - position < HEADER_BYTES:
-                break
-            header = BatchHeader.at(data, position)
-            if len(data) - position < header.size:
-                break  # the last one is cut off
-            batch = data[position : position + header.size]
-            position += LENGTH_END + header.length
-            next_offset = header.last_offset + 1
-            found = _read_batch(batch, header, answer.partition_index)
-            if only_committed and _is_hidden(header, found, aborted, open_aborted):
-                continue
-            records += found
+            codec = Codec(header.codec).name.lower() if header.codec <= max(Codec) else "unknown"
+            records += [
+                FoundRecord(partition, record, codec, header.producer_id, header.is_transactional, header.is_control)
+                for record in read_records(batch, header, errors="surrogateescape")
+                if record.offset >= wanted
+            ]
     except ProtocolError as error:
-        raise ConsoleError(f"partition {answer.partition_index} has a damaged batch of records: {error}") from None
-    return Chunk([each for each in records if each.record.offset >= wanted], max(next_offset, wanted), end)
-
-
-def _is_hidden(
-    header: BatchHeader, records: list[FoundRecord], aborted: list[AbortedTransaction], open_aborted: set[int]
-) -> bool:
-    """Whether consumers of committed records do not see a batch.
-
-    ``aborted`` are transactions that begin later, and ``open_aborted`` the producers of those that have begun.
-    """
-    while aborted and aborted[0].first_offset <= header.last_offset:
-        open_aborted.add(aborted.pop(0).producer_id)
-    if header.is_control:
-        if any((each.record.key or b"")[2:4] == _ABORT_MARKER for each in records):
-            open_aborted.discard(header.producer_id)
-        return True
-    return header.is_transactional and header.producer_id in open_aborted
-
-
-def _read_batch(batch: bytes, header: BatchHeader, partition: int) -> list[FoundRecord]:
-    codec = Codec(header.codec).name.lower() if header.codec <= max(Codec) else "unknown"
-    return [
-        FoundRecord(partition, record, codec, header.producer_id, header.is_transactional, header.is_control)
-        for record in read_records(batch, header, errors="surrogateescape")
-    ]
+        raise ConsoleError(f"partition {partition} has a damaged batch of records: {error}") from None
+    return Chunk(records, next_offset, stable_end(fetched) if only_committed else fetched.high_watermark)
 
 
 def leaders_of(topic: TopicState, partitions: Sequence[int] | None) -> dict[int, int]:
@@ -172,3 +128,34 @@ def leaders_of(topic: TopicState, partitions: Sequence[int] | None) -> dict[int,
     if not running and leaders:
         raise UnavailableError(f"no partition of {topic.name} has a leader now, so nothing can be read")
     return running
+
+
+async def produce(
+    brokers: Brokers,
+    name: str,
+    partition: int | None,
+    key: bytes | None,
+    value: bytes | None,
+    headers: Sequence[tuple[str, bytes | None]],
+) -> tuple[int, int]:
+    """Write a message, and return its partition and offset. Raises ClientError, ConsoleError.
+
+    Without a partition the key decides.
+    """
+    topic = await brokers.topic(name)
+    leaders = {each.partition: each.leader for each in topic.partitions}
+    if partition is None:
+        partition = random.choice(sorted(leaders)) if key is None else partition_for_key(key, len(leaders))
+    if partition not in leaders:
+        raise ConsoleError(f"{name} has no partition {partition}; it has {len(leaders)}")
+    if leaders[partition] is None:
+        raise UnavailableError(f"partition {partition} of {name} has no leader now: nothing was written")
+    record = Record(0, time.time_ns() // 1_000_000, key, value, tuple(headers))
+    try:
+        return partition, await produce_record(brokers, TopicPartition(name, partition), record)
+    except DisconnectedError as error:
+        raise UnavailableError(
+            f"{error}. The message may have been written, or not: look before you send it again"
+        ) from None
+    except BrokerError as error:
+        raise error.about(f"partition {partition} of {name}") from None

@@ -10,11 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.console.api import Download, Events, api
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError, UnavailableError
-from corral.console.messaging import producing
 from corral.console.messaging.contents import FORMATS
 from corral.console.messaging.editing import encode_part, plain_bytes
 from corral.console.messaging.messages import Message, Reading, make_filter
-from corral.console.messaging.records import fetch, leaders_of
+from corral.console.messaging.records import fetch, leaders_of, produce
 from corral.console.messaging.search import Search, follow
 from corral.kafka.protocol.partitions import EARLIEST
 from corral.schemas.kinds import SchemaError
@@ -182,7 +181,7 @@ async def _produce(call: Call) -> object:
     value = await asyncio.to_thread(encode_part, given, "value", schemas, topic, named)
     named += [header for header in (*key.headers, *value.headers) if header not in named]
     audit(call, "writes a message to the topic", topic)
-    where, offset = await producing.produce(call.cluster.brokers, topic, partition, key.data, value.data, named)
+    where, offset = await produce(call.cluster.brokers, topic, partition, key.data, value.data, named)
     return {"partition": where, "offset": offset, "schema": value.schema_kind}
 
 

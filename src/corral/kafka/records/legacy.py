@@ -40,11 +40,6 @@ def upgrade(data: bytes) -> bytes:
     return b"".join(batches)
 
 
-def read_message_set(data: bytes) -> Iterator[Record]:
-    """The records of whole messages. Magic 0 has no timestamps: they are -1. Raises ProtocolError."""
-    return (record for entry in _entries(data) for record in _unwrap(entry)[0])
-
-
 def _entries(data: bytes) -> Iterator[memoryview]:
     """The whole messages and batches. The last one of a response may be truncated."""
     view, start = memoryview(data), 0

@@ -19,11 +19,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.partitions import TopicPartition
-from corral.kafka.records.batch import Record, build_batch
+from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.ranges import CopiedRange, OffsetMap
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
-from corral.move.copy.writing import produce
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, create_topics, read_cluster
 
@@ -151,11 +150,8 @@ async def write_notes(client: MoveClient, entries: Mapping[tuple[str, ...], Any]
         return
     # The client may be older than the partition's leader.
     client.invalidate()
-    now_ms = time.time_ns() // 1_000_000
-    batch = build_batch(
-        Record(index, now_ms, json.dumps(key).encode(), json.dumps(value).encode())
-        for index, (key, value) in enumerate(entries.items())
-    )
-    code = (await produce(client, TopicPartition(PROGRESS_TOPIC, NOTES), batch)).error_code
+    records = [(json.dumps(key).encode(), json.dumps(value).encode()) for key, value in entries.items()]
+    batch = keyed_batch(records, time.time_ns() // 1_000_000)
+    code = (await client.produce(TopicPartition(PROGRESS_TOPIC, NOTES), batch)).error_code
     if code:
         raise UnavailableError(f"cannot write to {PROGRESS_TOPIC}: {BrokerError(code)}")

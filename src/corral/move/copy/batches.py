@@ -13,22 +13,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import (
-    CONTROL,
     HAS_DELETE_HORIZON,
-    HEADER,
-    HEADER_BYTES,
     LOG_APPEND_TIME,
-    MAGIC,
     TRANSACTIONAL,
     BatchHeader,
     Record,
     as_copy,
     build_batch,
     checksum,
-    make_header,
     read_records,
 )
 from corral.kafka.records.compression import Codec
+from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.move.checkpoints.ranges import CopiedRange
 
 if TYPE_CHECKING:
@@ -42,7 +38,6 @@ _FEW_RECORDS: Final = 100
 _JOINED_BYTES: Final = 256 << 10
 _JOINED_RECORDS: Final = 5000
 _REBUILT: Final = LOG_APPEND_TIME | HAS_DELETE_HORIZON
-_ABORT_MARKER: Final = 0
 
 _ATTRIBUTES: Final = struct.Struct(">h")
 _PRODUCER: Final = struct.Struct(">qhi")
@@ -80,19 +75,6 @@ class Selection(NamedTuple):
     """The next offset to read."""
 
 
-def whole_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
-    """Where each whole batch begins, and its header. The last batch of a response may be incomplete."""
-    start, size = 0, len(data)
-    while size - start >= HEADER_BYTES:
-        header = make_header(HEADER.unpack_from(data, start))
-        if header.magic != MAGIC:
-            raise ProtocolError(f"a record batch has the unknown format {header.magic}")
-        if header.size > size - start or header.length < HEADER_BYTES - 12:
-            return
-        yield start, header
-        start += header.size
-
-
 def transactional_producers(data: bytes) -> set[int]:
     """The ids of producers that have written in transactions."""
     return {header.producer_id for _, header in whole_batches(data) if header.attributes & TRANSACTIONAL}
@@ -126,8 +108,7 @@ def select(
     """Each becomes one batch."""
     joined_bytes = joined_records = 0
     """Of the last group, if small batches can be added to it."""
-    waiting = sorted(aborted, key=lambda each: each[1], reverse=True)
-    aborting: set[int] = set()
+    transactions = AbortedTransactions(aborted)
     view = memoryview(data)
     joined_max = min(_JOINED_BYTES, max_bytes)
     for start, header in whole_batches(data):
@@ -138,19 +119,12 @@ def select(
             position = max(position, stop)
             break
         position = last + 1
-        while waiting and waiting[-1][1] <= last:
-            aborting.add(waiting.pop()[0])
         producer, count, size = header.producer_id, header.record_count, header.size
         batch = view[start : start + size]
         if checksum(batch) != header.crc:
             # The copy gets a new checksum, which would hide the damage.
             raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
-        if header.attributes & CONTROL:
-            # Compaction leaves a marker's batch without its record.
-            if count and producer in aborting and _marker(batch, header) == _ABORT_MARKER:
-                aborting.discard(producer)
-            continue
-        if not count or (header.attributes & TRANSACTIONAL and (producer in aborting or producer in returning)):
+        if transactions.hides(batch, header) or not count or (producer in returning and header.is_transactional):
             continue
         is_small = size < _SMALL_BYTES and count < _FEW_RECORDS
         if (
@@ -228,12 +202,6 @@ def _fit(
         length = max(1, len(records) // (len(data) // max(max_bytes, 1) + 1))
         for start in range(0, len(records), length):
             yield from _fit(records[start : start + length], codec, max_bytes, renumber=renumber)
-
-
-def _marker(batch: memoryview, header: BatchHeader) -> int:
-    """The kind of a control batch: 0 for an aborted transaction, 1 for a committed one."""
-    key = next(read_records(batch, header)).key or b""
-    return int.from_bytes(key[2:4])
 
 
 def stamp(batch: bytearray, producer_id: int, epoch: int, sequence: int, *, transactional: bool = True) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
-from corral.kafka.records.batch import Record, build_batch
+from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.reports import Loss, write_losses
 from corral.move.checkpoints.topic import fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
@@ -242,10 +242,9 @@ class Copier:
                 break
             chunks = await reader.next(_QUIET_S)
         copied = await writer.flush()
-        now_ms = time.time_ns() // 1_000_000
         notes = checkpoints.add(copied, positions)
-        progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))
-        await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): [Copied(bytearray(progress), len(notes), ())]})
+        progress = keyed_batch(notes, time.time_ns() // 1_000_000)
+        await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): [Copied(progress, len(notes), ())]})
         await writer.flush()
         await writer.commit()
         self._positions |= positions

@@ -12,14 +12,11 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.configs import describe_topic_configs
+from corral.kafka.admin.single_records import aborted_of, fetch_batches, stable_end
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
-    FetchPartition,
     FetchPartitionData,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
     ListOffsetsRequest,
 )
 from corral.kafka.protocol.partitions import TopicPartition
@@ -82,37 +79,18 @@ class Silence:
             )
 
 
-def decode_fetch(data: memoryview, version: int, position: int) -> FetchResponse:
-    """Decode a response, and copy its records: the buffer is used again."""
-    response = FetchResponse.decode(data, version, position)
-    for topic in response.responses:
-        for partition in topic.partitions:
-            partition.records = bytes(partition.records or b"")
-    return response
-
-
-def aborted_of(data: FetchPartitionData) -> list[tuple[int, int]]:
-    """Producer id and first offset of each aborted transaction in a response."""
-    return [(aborted.producer_id, aborted.first_offset) for aborted in data.aborted_transactions or ()]
-
-
-def stable_end(data: FetchPartitionData) -> int:
-    """The offset up to which a consumer of committed records can read."""
-    return data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
-
-
 async def _fetch(
     client: MoveClient, leader: int, place: TopicPartition, offset: int, max_bytes: int = FETCH_BYTES
 ) -> FetchPartitionData | None:
     """The response for one partition, without waiting for new records. None: a quota holds this client back."""
-    partition = FetchPartition(partition=place.partition, fetch_offset=offset, partition_max_bytes=max_bytes)
-    request = FetchRequest(
+    response = await fetch_batches(
+        await client.broker(leader),
+        {place: offset},
+        max_bytes,
         min_bytes=1,
         max_bytes=max_bytes,
         isolation_level=COMMITTED,
-        topics=[FetchTopic(topic=place.topic, partitions=[partition])],
     )
-    response = await (await client.broker(leader)).request_decoded(request, decode_fetch)
     if response.error_code:
         raise UnavailableError(f"{client.address}: {BrokerError(response.error_code)}")
     data = response.responses[0].partitions[0] if response.responses else None

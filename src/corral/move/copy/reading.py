@@ -13,24 +13,16 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.identity import fetch_identities
+from corral.kafka.admin.single_records import aborted_of, fetch_batches, stable_end
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.data import FetchPartition, FetchPartitionData, FetchRequest, FetchTopic
+from corral.kafka.protocol.messages.data import FetchPartitionData
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.legacy import upgrade
 from corral.move.client import MoveClient
 from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
-from corral.move.copy.fetching import (
-    COMMITTED,
-    FETCH_BYTES,
-    PAUSE_S,
-    Silence,
-    aborted_of,
-    decode_fetch,
-    is_compacted_away,
-    stable_end,
-)
+from corral.move.copy.fetching import COMMITTED, FETCH_BYTES, PAUSE_S, Silence, is_compacted_away
 from corral.move.copy.pace import Pace
 from corral.move.errors import PartitionError
 
@@ -39,6 +31,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.messages.data import FetchResponse
     from corral.move.copy.batches import Copied
     from corral.move.copy.loop_prevention import LoopPrevention
 
@@ -146,7 +139,7 @@ class Reader:
     async def _follow(self, leader: int, places: list[TopicPartition]) -> None:
         until = self._options.until
         while places:
-            answer = await (await self._client.broker(leader)).request_decoded(self._request(places), decode_fetch)
+            answer = await self._fetch(leader, places)
             if answer.error_code:
                 raise UnavailableError(f"{self._address}: {BrokerError(answer.error_code)}")
             results = {
@@ -172,28 +165,17 @@ class Reader:
             await self._options.pace.spend(size)
             await self._chunks.put(chunks)
 
-    def _request(self, places: Sequence[TopicPartition]) -> FetchRequest:
+    async def _fetch(self, leader: int, places: Sequence[TopicPartition]) -> FetchResponse:
         # The first response tells the ends, so it must not wait for new records.
         is_first = any(place not in self._ends for place in places)
-        return FetchRequest(
+        return await fetch_batches(
+            await self._client.broker(leader),
+            {place: self._positions[place] for place in places},
+            _PARTITION_BYTES,
             max_wait_ms=_WAIT_MS,
             min_bytes=0 if is_first else 1,
             max_bytes=FETCH_BYTES,
             isolation_level=COMMITTED,
-            topics=[
-                # One entry for each partition keeps their order.
-                FetchTopic(
-                    topic=place.topic,
-                    partitions=[
-                        FetchPartition(
-                            partition=place.partition,
-                            fetch_offset=self._positions[place],
-                            partition_max_bytes=_PARTITION_BYTES,
-                        )
-                    ],
-                )
-                for place in places
-            ],
         )
 
     async def _check_identities(self, broker: int | None, places: Sequence[TopicPartition]) -> None:

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
-from corral.kafka.records.batch import Record, build_batch
+from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.ranges import CopiedRange
 from corral.move.checkpoints.topic import entry, fetch_progress
 from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier
 from corral.move.copy.loop_prevention import note_copies
 from corral.move.copy.reading import reading
-from corral.move.copy.writing import REFUSED, produce
+from corral.move.copy.writing import REFUSED
 from corral.move.errors import PartitionError
 from corral.move.inventory import PROGRESS_TOPIC
 
@@ -66,19 +66,12 @@ class SameOffsetsCopier(Copier):
         finally:
             for task in writing:
                 task.cancel()
-        now_ms = time.time_ns() // 1_000_000
         notes = []
         for chunk in chunks:
             first = min(self.starts[chunk.place], chunk.position)
-            notes.append(
-                entry(
-                    self._context.name,
-                    *chunk.place,
-                    [[CopiedRange(first, first, chunk.position - first)]],
-                    chunk.position,
-                )
-            )
-        progress = build_batch(Record(index, now_ms, *each) for index, each in enumerate(notes))
+            ranges = [CopiedRange(first, first, chunk.position - first)]
+            notes.append(entry(self._context.name, *chunk.place, [ranges], chunk.position))
+        progress = keyed_batch(notes, time.time_ns() // 1_000_000)
         await _produce(client, TopicPartition(PROGRESS_TOPIC, self._slot), progress)
         for chunk in chunks:
             self._positions[chunk.place] = chunk.position
@@ -97,7 +90,7 @@ class SameOffsetsCopier(Copier):
 
 async def _produce(client: MoveClient, place: TopicPartition, batch: bytes | bytearray) -> int:
     """Write one batch. Returns its first offset. Raises ClientError, MoveError."""
-    result = await produce(client, place, batch)
+    result = await client.produce(place, batch)
     reason = BrokerError(result.error_code, result.error_message)
     if result.error_code in REFUSED:
         raise PartitionError(place, f"{client.address} refuses records: {reason}")

@@ -11,7 +11,6 @@ from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     PartitionProduceData,
-    PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
     TopicProduceData,
@@ -81,18 +80,6 @@ class TakenOverError(Exception):
 
 class TimeRuleError(PartitionError):
     """A topic replaces or refuses timestamps although its rules are suspended. A broker may not know that yet."""
-
-
-async def produce(client: MoveClient, place: TopicPartition, batch: bytes | bytearray) -> PartitionProduceResponse:
-    """Write one batch without a transaction. The caller checks the result. Raises ClientError, MoveError."""
-    partition = PartitionProduceData(index=place.partition, records=memoryview(batch))
-    request = ProduceRequest(
-        acks=_ALL_REPLICAS,
-        timeout_ms=int(TIMEOUT_S * 1000),
-        topic_data=[TopicProduceData(name=place.topic, partition_data=[partition])],
-    )
-    connection = await client.broker(await client.leader_id(place))
-    return (await connection.request(request, ProduceResponse)).responses[0].partition_responses[0]
 
 
 class Writer:

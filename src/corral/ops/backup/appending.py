@@ -15,7 +15,7 @@ from corral.kafka.records.batch import read_records
 from corral.move.client import MoveClient
 from corral.move.copy.batches import stamp
 from corral.move.copy.fetching import walk
-from corral.move.copy.writing import REFUSED, produce
+from corral.move.copy.writing import REFUSED
 from corral.ops.backup.archive import BackupError
 from corral.ops.backup.records import load_batches, prepare_batches
 
@@ -113,7 +113,7 @@ class Appender:
         """Send batches at once. After a retriable error all are sent again, and the broker drops those that it has."""
         # With a connection, the requests go out in the order of the batches.
         await self._client.broker(await self._client.leader_id(self._place))
-        sending = [produce(self._client, self._place, batch.data) for batch in window]
+        sending = [self._client.produce(self._place, batch.data) for batch in window]
         offset = self._end
         for batch, result in zip(window, await asyncio.gather(*sending, return_exceptions=True), strict=True):
             if isinstance(result, BaseException):

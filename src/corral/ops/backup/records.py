@@ -13,8 +13,9 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
+from corral.kafka.records.fetched import whole_batches
 from corral.move.client import MoveClient
-from corral.move.copy.batches import select, whole_batches
+from corral.move.copy.batches import select
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.inventory import describe_open
 from corral.move.topic_settings import batch_limit

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from corral.testing.cluster import Cluster as Cluster
     from corral.testing.control import ConnectionInfo as ConnectionInfo
     from corral.testing.control import SessionInfo as SessionInfo
+    from corral.testing.control import Standing as Standing
     from corral.testing.ensemble import Ensemble as Ensemble
-    from corral.testing.ensemble_control import Standing as Standing
     from corral.testing.errors import ServerError as ServerError
     from corral.testing.errors import SessionNotFoundError as SessionNotFoundError
     from corral.testing.errors import StartError as StartError
@@ -57,7 +57,7 @@ _HOMES: Final = {
     "ServerError": "errors",
     "SessionInfo": "control",
     "SessionNotFoundError": "errors",
-    "Standing": "ensemble_control",
+    "Standing": "control",
     "StartError": "errors",
     "State": "server",
     "StoredRecord": "broker_control",

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
-from corral.kafka.protocol.apis import APIS
-from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.primitives import Reader, skip_tags
 from corral.kafka.server.broker import Broker
 from corral.services import Services
 from corral.system.disk.filesystem import FileSystem
 from corral.system.host import Machine
-from corral.testing.error_responses import error_response
+from corral.testing.request_failures import HEADER_BYTES, Failure, refusal
 from corral.zookeeper.server.server import Server
 
 if TYPE_CHECKING:
@@ -25,18 +22,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.config import ServerConfig
 
 _PRODUCE: Final = 0
-_API_VERSIONS: Final = 18
-_HEADER_BYTES: Final = 10
-"""API key, version, correlation id, and the length of the client id."""
-
-
-class Failure(NamedTuple):
-    """What happens to a request instead of what it asks for."""
-
-    error: ErrorCode | None = None
-    """The answer; None: there is no answer."""
-    is_ignored: bool = False
-    """Without an answer: whether the connection stays open."""
 
 
 class UnsyncedFiles(FileSystem):
@@ -68,40 +53,18 @@ class FailingBroker(Broker):
         self.socket_server.intercept(self._dispatch, lambda: bool(self.failures.get(_PRODUCE)))
 
     def _dispatch(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
-        failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= _HEADER_BYTES else None
+        failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= HEADER_BYTES else None
         if not failures or answer.connection.listener == self._spared:
             self.dispatcher.handle(answer, data, start, end)
             return
         failure = failures.popleft()
         if failure.error is not None:
-            response = _refusal(data[start:end], failure.error)
+            response = refusal(data[start:end], failure.error)
             if response is not None:
                 answer.send((response,))
                 return
         if not failure.is_ignored:
             answer.connection.abort()
-
-
-def _refusal(data: memoryview, error: ErrorCode) -> bytearray | None:
-    """The response that refuses a request; None if the client expects no response, or it has no place for an error."""
-    key, version = int.from_bytes(data[:2]), int.from_bytes(data[2:4])
-    api = APIS[key]
-    position = _HEADER_BYTES + max(int.from_bytes(data[8:10], signed=True), 0)
-    is_flexible = version in api.request.FLEXIBLE
-    if is_flexible:
-        reader = Reader(data, position)
-        skip_tags(reader)
-        position = reader.position
-    request = api.request.decode(data, version, position)
-    response = error_response(api, request, version, error)
-    if response is None or getattr(request, "acks", None) == 0:
-        return None
-    out = bytearray(4) + data[4:8]
-    if is_flexible and key != _API_VERSIONS:
-        out += b"\0"
-    response.write(out, version)
-    out[:4] = (len(out) - 4).to_bytes(4)
-    return out
 
 
 class BrokerProgram(Services):

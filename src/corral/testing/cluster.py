@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Self
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.config import BrokerConfig
-from corral.testing import broker_control, cluster_control, node_program
+from corral.testing import broker_control, node_program
 from corral.testing.broker_program import BrokerProgram
 from corral.testing.broker_settings import build_member_config
 from corral.testing.controlled import State
@@ -24,8 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from corral.kafka.protocol.errors import ErrorCode
-    from corral.testing.broker_control import GroupInfo, StoredRecord
-    from corral.testing.cluster_control import ClusterView
+    from corral.testing.broker_control import ClusterView, GroupInfo, StoredRecord
     from corral.testing.members import Member
     from corral.testing.settings import Setting
 
@@ -88,11 +87,8 @@ class Cluster(Members[BrokerConfig]):
             raise ValueError(f"a cluster needs at least one broker, not {brokers}")
         super().__init__()
         self._voters = range(1, (4 if brokers >= 3 else 2) if kraft else 1)
-        try:
+        with self._closed_on_error():
             self._prepare(range(1, brokers + 1), in_process, properties or {}, settings)
-        except BaseException:
-            self.close()
-            raise
 
     def _prepare(
         self, ids: range, in_process: bool, properties: Mapping[str, str], settings: Mapping[str, Setting]
@@ -254,19 +250,15 @@ class Cluster(Members[BrokerConfig]):
         The arguments are those of :meth:`corral.testing.Broker.fail_next`.
         """
         failure = planned_failure(request, times, error, ignore=ignore)
-        self._expect(sid, State.RUNNING, to="let requests fail at").backend.call(broker_control.fail_next, *failure)
+        self._call(sid, "let requests fail at", broker_control.fail_next, *failure)
 
     def failures_left(self, sid: int) -> dict[str, int]:
         """The number of requests that will still fail at a broker because of :meth:`fail_next`, by name."""
-        return by_name(
-            self._expect(sid, State.RUNNING, to="ask for the failures of").backend.call(broker_control.failures_left)
-        )
+        return by_name(self._call(sid, "ask for the failures of", broker_control.failures_left))
 
     def drop_connections(self, sid: int) -> int:
         """Reset the connections of all Kafka clients of a broker, and return their number."""
-        return self._expect(sid, State.RUNNING, to="drop the connections of").backend.call(
-            broker_control.drop_connections
-        )
+        return self._call(sid, "drop the connections of", broker_control.drop_connections)
 
     # Roles
 
@@ -327,9 +319,7 @@ class Cluster(Members[BrokerConfig]):
         return self._coordinator(TRANSACTIONS, transactional_id)
 
     def _coordinator(self, topic: str, key: str) -> int:
-        return self.leader(
-            *self._members[self.controller()].backend.call(cluster_control.coordinator_place, topic, key)
-        )
+        return self.leader(*self._members[self.controller()].backend.call(broker_control.coordinator_place, topic, key))
 
     def wait_until_in_sync(self) -> None:
         """Wait until all running brokers know each other, and the replicas on them are in sync with their leaders.
@@ -349,15 +339,14 @@ class Cluster(Members[BrokerConfig]):
     def _registered(self) -> set[int]:
         """The brokers that the coordination service knows and is connected to; all of them while it does not run."""
         if self._voters and self._has_majority():
-            running = {sid: each for sid, each in self._members.items() if each.state is State.RUNNING}
-            return {sid for sid, each in running.items() if each.backend.call(node_program.is_registered)}
+            return {sid for sid, member in self._running().items() if member.backend.call(node_program.is_registered)}
         if self._voters or self.zookeeper.state is not State.RUNNING:
             return set(self._members)
         owned = {path for session in self.zookeeper.sessions() if session.connected for path in session.ephemerals}
         return {sid for sid in self._members if f"{_REGISTRATIONS}/{sid}" in owned}
 
     def _view(self, sid: int) -> ClusterView:
-        return self._members[sid].backend.call(cluster_control.view)
+        return self._members[sid].backend.call(broker_control.view)
 
     # Topics and groups
 
@@ -370,9 +359,8 @@ class Cluster(Members[BrokerConfig]):
         texts = {key.replace("_", "."): str(value) for key, value in configs.items()}
         first = self._members[self.controller()].backend
         first.call(broker_control.create_topic, name, partitions, texts, replication_factor)
-        for member in self._members.values():
-            if member.state is State.RUNNING:
-                member.backend.call(broker_control.wait_for_leaders, name, partitions)
+        for member in self._running().values():
+            member.backend.call(broker_control.wait_for_leaders, name, partitions)
 
     def topics(self) -> dict[str, int]:
         """The number of partitions of each topic, sorted by name, without the brokers' own topics."""
@@ -386,7 +374,7 @@ class Cluster(Members[BrokerConfig]):
         Raises ServerError if there is no such topic, or a partition has no leader.
         """
         if on is not None:
-            return self._expect(on, State.RUNNING, to="read the records of").backend.call(broker_control.records, topic)
+            return self._call(on, "read the records of", broker_control.records, topic)
         known = self.topics()
         if topic not in known:
             raise ServerError(f"there is no topic {topic}; there are: {', '.join(known) or 'none'}")
@@ -399,8 +387,7 @@ class Cluster(Members[BrokerConfig]):
     def groups(self) -> dict[str, GroupInfo]:
         """All groups with their state and committed offsets, by group id, as their coordinators know them."""
         found: dict[str, GroupInfo] = {}
-        for sid, member in self._members.items():
-            if member.state is State.RUNNING:
-                known = member.backend.call(broker_control.groups)
-                found |= {group: info for group, info in known.items() if self.coordinator(group) == sid}
+        for sid, member in self._running().items():
+            known = member.backend.call(broker_control.groups)
+            found |= {group: info for group, info in known.items() if self.coordinator(group) == sid}
         return dict(sorted(found.items()))

@@ -1,4 +1,4 @@
-"""Functions with which a test controls and inspects a running server.
+"""Functions with which a test controls and inspects a running server, or a member of an ensemble.
 
 Each is a coroutine that runs on the event loop of the server, its first argument. Its arguments and results can be
 pickled, because the server may be in another process.
@@ -13,11 +13,13 @@ from typing import TYPE_CHECKING, Final
 from corral.jute.ops import OpCode
 from corral.jute.paths import RESERVED
 from corral.testing.errors import ServerError, SessionNotFoundError
+from corral.zookeeper.server.server import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from corral.zookeeper.server.server import Server
+    from corral.zookeeper.quorum.peer import Peer
+
 
 _POLL_INTERVAL_S: Final = 0.001
 _MASK_64: Final = (1 << 64) - 1
@@ -51,8 +53,28 @@ class ConnectionInfo:
     """None until there is a session."""
 
 
-async def sessions(server: Server) -> list[SessionInfo]:
-    """All live sessions, sorted by id."""
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """The status of a member."""
+
+    mode: str | None
+    """leader, follower or observer; None while it has no leader."""
+    epoch: int
+    """The epoch of its leader."""
+    zxid: int
+    """The last transaction that it has applied."""
+
+
+async def standing(peer: Peer) -> Standing:
+    """The status of a member."""
+    server, term = peer.server, peer.term
+    mode = server.mode if server is not None and server.serving else None
+    return Standing(mode, term.epoch if term is not None else 0, peer.history.last_zxid)
+
+
+async def sessions(program: Server | Peer) -> list[SessionInfo]:
+    """All live sessions, sorted by id. ``connected`` are those whose clients are connected to this server."""
+    server = _serving(program)
     found = []
     local = {each.id: each.timeout_ms for each in server.tracker.sessions.values() if each.local is not None}
     for session_id, timeout_ms in sorted((server.tree.sessions | local).items()):
@@ -72,14 +94,18 @@ async def connections(server: Server) -> list[ConnectionInfo]:
     ]
 
 
-async def tree(server: Server) -> dict[str, bytes | None]:
+async def tree(program: Server | Peer) -> dict[str, bytes | None]:
     """The data of all znodes, sorted by path, without ``/`` and the znodes of every server in ``/zookeeper``."""
-    nodes = server.tree.nodes
+    nodes = (program.tree if isinstance(program, Server) else program.history.tree).nodes
     return {path.decode(): nodes[path].data for path in sorted(nodes) if path not in RESERVED}
 
 
-async def expire_session(server: Server, session_id: int) -> None:
-    """End a session as if its client had been silent too long. Its ephemerals are gone when this returns."""
+async def expire_session(program: Server | Peer, session_id: int) -> None:
+    """End a session as if its client had been silent too long. Its ephemerals are gone when this returns.
+
+    A member of an ensemble must lead, unless the session is local.
+    """
+    server = _serving(program)
     if session_id not in server.tracker.sessions:
         known = ", ".join(str(each) for each in await sessions(server)) or "none"
         raise SessionNotFoundError(f"there is no session {session_id & _MASK_64:#x}; there are: {known}")
@@ -107,6 +133,13 @@ async def clear(server: Server) -> None:
             # The server deletes containers with this operation, which needs neither a session nor permissions.
             server.pipeline.submit(None, 0, 0, OpCode.DELETE_CONTAINER, path, ())
     await _until(server, lambda: not server.pipeline.busy)
+
+
+def _serving(program: Server | Peer) -> Server:
+    server = program if isinstance(program, Server) else program.server
+    if server is None:
+        raise ServerError(f"{program!r} serves no clients")
+    return server
 
 
 async def _until(server: Server, condition: Callable[[], bool]) -> None:

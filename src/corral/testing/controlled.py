@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 import abc
-import asyncio
-import contextlib
 import enum
 import os
-import shutil
-import tempfile
-import weakref
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
 
 from corral.system.net.address import bracketed
 from corral.testing.errors import ServerError
-from corral.testing.handling import aside, close_unless_forked
 from corral.testing.in_child import ChildBackend
 from corral.testing.in_thread import ThreadBackend
+from corral.testing.lifecycle import Lifecycle
 from corral.testing.ports import hold_free_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from types import TracebackType
 
 Config = TypeVar("Config")
 T = TypeVar("T")
@@ -46,7 +40,7 @@ class State(enum.Enum):
 _DOWN: Final = (State.NEW, State.STOPPED, State.KILLED)
 
 
-class ControlledProgram(abc.ABC, Generic[Config]):
+class ControlledProgram(Lifecycle, Generic[Config]):
     """A program on one port, with one directory for its data. Subclasses say which program, and add what is special."""
 
     def __init__(
@@ -59,27 +53,17 @@ class ControlledProgram(abc.ABC, Generic[Config]):
         port: int,
     ) -> None:
         """``configure`` makes the configuration for a directory and a port."""
+        super().__init__()
         self._state = State.NEW
         self._in_process = in_process
         self._is_temporary = data_dir is None
         self._host = host
-        self._resources = contextlib.ExitStack()
-        with contextlib.ExitStack() as resources:
-            if data_dir is None:
-                self._data_dir = Path(tempfile.mkdtemp(prefix="corral-"))
-                resources.callback(shutil.rmtree, self._data_dir, ignore_errors=True)
-            else:
-                self._data_dir = Path(data_dir).absolute()
-            if port == 0:
-                port = resources.enter_context(hold_free_port(host))
-            self._port = port
-            self._config = configure(self._data_dir, port)
+        with self._closed_on_error():
+            self._data_dir = self._temporary_directory() if data_dir is None else Path(data_dir).absolute()
+            self._port = port or self._resources.enter_context(hold_free_port(host))
+            self._config = configure(self._data_dir, self._port)
             self._backend = ThreadBackend() if in_process else ChildBackend()
-            resources.callback(self._backend.kill)
-            self._resources = resources.pop_all()
-        self._owner_pid = os.getpid()
-        # Closes a forgotten program when Python collects it or exits.
-        self._finalizer = weakref.finalize(self, close_unless_forked, self._owner_pid, self._resources)
+            self._resources.callback(self._backend.kill)
 
     def __repr__(self) -> str:
         where = (
@@ -169,40 +153,11 @@ class ControlledProgram(abc.ABC, Generic[Config]):
         self.stop()
         self.start()
 
-    def close(self) -> None:
-        """Stop the server and remove its temporary directory. It cannot start again.
-
-        Has no effect on a closed server, or in a forked copy of the process that made it.
-        """
-        if self._state is State.CLOSED or os.getpid() != self._owner_pid:
-            return
+    def _stop_all(self) -> None:
         try:
             self.stop()
         finally:
             self._state = State.CLOSED
-            self._finalizer.detach()
-            self._resources.close()
-
-    def __enter__(self) -> Self:
-        return self.start()
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
-    async def __aenter__(self) -> Self:
-        try:
-            await aside(self.start)
-        except asyncio.CancelledError:
-            self.close()
-            raise
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await aside(self.close)
 
     # Faults
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
-from corral.testing import ensemble_control
+from corral.testing import control
 from corral.testing.controlled import State
-from corral.testing.handling import start_server
 from corral.testing.members import HOST, Members
 from corral.testing.ports import hold_free_port
 from corral.testing.relay_ports import Port, election_caller, quorum_caller
+from corral.testing.server import start_server
 from corral.testing.settings import build_config
 from corral.zookeeper.server.config import ServerConfig
 from corral.zookeeper.server.config.membership import PeerAddress
@@ -18,8 +18,7 @@ from corral.zookeeper.server.config.membership import PeerAddress
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
-    from corral.testing.control import SessionInfo
-    from corral.testing.ensemble_control import Standing
+    from corral.testing.control import SessionInfo, Standing
     from corral.testing.members import Member
     from corral.testing.settings import Setting
 
@@ -76,11 +75,8 @@ class Ensemble(Members[ServerConfig]):
         if servers < 1 or observers < 0:
             raise ValueError(f"an ensemble needs at least one server, not {servers} servers and {observers} observers")
         super().__init__()
-        try:
+        with self._closed_on_error():
             self._prepare(servers, observers, in_process, properties or {}, settings)
-        except BaseException:
-            self.close()
-            raise
 
     def _prepare(
         self,
@@ -170,7 +166,7 @@ class Ensemble(Members[ServerConfig]):
         at = leader = self.leader()
         if not self._knows(leader, session_id):
             at = next((sid for sid in self._members if self._knows(sid, session_id)), leader)
-        self._members[at].backend.call(ensemble_control.expire_session, session_id)
+        self._members[at].backend.call(control.expire_session, session_id)
 
     def _knows(self, sid: int, session_id: int) -> bool:
         is_asked = self._members[sid].state is State.RUNNING and self.standing(sid).mode is not None
@@ -180,15 +176,15 @@ class Ensemble(Members[ServerConfig]):
 
     def standing(self, sid: int) -> Standing:
         """The mode of a running member, its epoch, and the last transaction that it has applied."""
-        return self._expect(sid, State.RUNNING, to="ask").backend.call(ensemble_control.standing)
+        return self._call(sid, "ask", control.standing)
 
     def sessions(self, sid: int) -> list[SessionInfo]:
         """All live sessions that a running member knows."""
-        return self._expect(sid, State.RUNNING, to="list the sessions of").backend.call(ensemble_control.sessions)
+        return self._call(sid, "list the sessions of", control.sessions)
 
     def tree(self, sid: int) -> dict[str, bytes | None]:
         """The data of all znodes of a running member, sorted by path, without those that every server has."""
-        return self._expect(sid, State.RUNNING, to="read the tree of").backend.call(ensemble_control.tree)
+        return self._call(sid, "read the tree of", control.tree)
 
     def leader(self, *among: int) -> int:
         """Wait for a leader that serves clients, and return its number. ``among`` limits the members to choose from.

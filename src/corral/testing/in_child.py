@@ -52,7 +52,7 @@ class ChildBackend:
         self._socket, theirs = socket.socketpair()
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "corral.testing.child", str(theirs.fileno())],
+                [sys.executable, "-P", "-m", "corral.testing.in_child", str(theirs.fileno())],
                 pass_fds=[theirs.fileno()],
                 stdin=subprocess.DEVNULL,
                 env=_environment(),
@@ -101,7 +101,7 @@ class ChildBackend:
         self._process.send_signal(signal.SIGCONT)
 
     def call(self, control: Callable[[Any, *Ts], Coroutine[None, None, T]], *args: *Ts) -> T:
-        """Run a function of :mod:`corral.testing.control` (members: ``ensemble_control``) in the child."""
+        """Run a function of :mod:`corral.testing.control` in the child."""
         answer: T = self._ask("call", control, *args)
         return answer
 
@@ -151,7 +151,7 @@ def _environment() -> dict[str, str]:
 
 
 def serve_parent(descriptor: int) -> None:
-    """Run in the child: answer the parent's requests until it closes its end."""
+    """Run in the child: answer the parent's requests until it closes its end of the socket ``descriptor``."""
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     backend = ThreadBackend()
     with socket.socket(fileno=descriptor) as ours, ours.makefile("rb") as requests:
@@ -170,3 +170,7 @@ def serve_parent(descriptor: int) -> None:
                 # The parent was killed while it waited.
                 break
     backend.stop()
+
+
+if __name__ == "__main__":
+    serve_parent(int(sys.argv[1]))

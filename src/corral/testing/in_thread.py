@@ -122,7 +122,7 @@ class ThreadBackend:
         self._release(lambda: None)
 
     def call(self, control: Callable[[Any, *Ts], Coroutine[None, None, T]], *args: *Ts) -> T:
-        """Run a function of :mod:`corral.testing.control` (members: ``ensemble_control``) on the event loop."""
+        """Run a function of :mod:`corral.testing.control` on the event loop."""
         if self._program.failed is not None:
             raise ServerError(f"the server stopped by itself: {self._program.failed}")
         answer = asyncio.run_coroutine_threadsafe(control(self._program, *args), self._loop)

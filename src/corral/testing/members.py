@@ -3,26 +3,19 @@
 from __future__ import annotations
 
 import abc
-import contextlib
-import os
-import shutil
-import tempfile
 import time
-import weakref
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Final, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeVar
 
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
-from corral.testing.handling import aside, close_unless_forked
 from corral.testing.in_child import ChildBackend
 from corral.testing.in_thread import ANSWER_LIMIT_S, ThreadBackend
+from corral.testing.lifecycle import Lifecycle
 from corral.testing.network import Network
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
-    from types import TracebackType
+    from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 
     from corral.testing.relay_ports import Port
 
@@ -43,24 +36,19 @@ class Member(Generic[Config]):
         self.state = State.NEW
 
 
-class Members(abc.ABC, Generic[Config]):
+class Members(Lifecycle, Generic[Config]):
     """The life and the faults that all members have in common."""
 
     _KIND: ClassVar[str]
     """What messages call a member."""
 
     def __init__(self) -> None:
-        """Subclasses fill ``_members``, and give up what they have taken with ``_resources``."""
+        """Subclasses fill ``_members``."""
+        super().__init__()
         self._members: dict[int, Member[Config]] = {}
-        self._is_closed = False
         self._has_started = False
-        self._resources = contextlib.ExitStack()
-        self._directory = Path(tempfile.mkdtemp(prefix="corral-"))
-        self._resources.callback(shutil.rmtree, self._directory, ignore_errors=True)
+        self._directory = self._temporary_directory()
         self._network = Network(HOST)
-        self._owner_pid = os.getpid()
-        # Closes forgotten members when Python collects this object or exits.
-        self._finalizer = weakref.finalize(self, close_unless_forked, self._owner_pid, self._resources)
 
     def __repr__(self) -> str:
         states = ", ".join(f"{number} {member.state.value}" for number, member in self._members.items())
@@ -101,61 +89,17 @@ class Members(abc.ABC, Generic[Config]):
         self._start(member)
         member.state = State.RUNNING
 
-    @abc.abstractmethod
-    def start(self) -> Self:
-        """Start all members."""
-
-    def close(self) -> None:
-        """Stop all members and remove their temporary directory. They cannot start again."""
-        if self._is_closed or os.getpid() != self._owner_pid:
-            return
-        self._is_closed = True
-        try:
-            self._stop_all()
-        finally:
-            self._finalizer.detach()
-            self._resources.close()
-
     def _stop_all(self) -> None:
         for member in self._members.values():
-            if member.state is State.PAUSED:
-                member.backend.resume()
             if member.state in _UP:
                 member.state = State.CLOSED
                 member.backend.stop()
-
-    def __enter__(self) -> Self:
-        try:
-            return self.start()
-        except BaseException:
-            self.close()
-            raise
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
-    async def __aenter__(self) -> Self:
-        try:
-            await aside(self.start)
-        except BaseException:
-            self.close()
-            raise
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await aside(self.close)
 
     # Faults
 
     def stop(self, sid: int) -> None:
         """Stop a member cleanly, as SIGTERM does."""
         member = self._expect(sid, *_UP, to="stop")
-        if member.state is State.PAUSED:
-            member.backend.resume()
         member.state = State.STOPPED
         member.backend.stop()
 
@@ -205,7 +149,7 @@ class Members(abc.ABC, Generic[Config]):
         """Wait until ``choose`` finds members by what the running ones answer. Returns the answers of those."""
         give_up_at = time.monotonic() + ANSWER_LIMIT_S
         while True:
-            answers = {sid: ask(sid) for sid, each in self._members.items() if each.state is State.RUNNING}
+            answers = {sid: ask(sid) for sid in self._running()}
             found = {sid: answers[sid] for sid in choose(answers)}
             if found:
                 return found
@@ -218,6 +162,13 @@ class Members(abc.ABC, Generic[Config]):
             known = ", ".join(map(str, self._members))
             raise ValueError(f"there is no {self._KIND} {sid}; the {self._KIND}s are {known}")
         return self._members[sid]
+
+    def _call(self, sid: int, to: str, function: Callable[..., Coroutine[Any, Any, Found]], *arguments: Any) -> Found:
+        """Run a function on the event loop of a member, which must be running. ``to`` is for the message."""
+        return self._expect(sid, State.RUNNING, to=to).backend.call(function, *arguments)
+
+    def _running(self) -> dict[int, Member[Config]]:
+        return {sid: member for sid, member in self._members.items() if member.state is State.RUNNING}
 
     def _expect(self, sid: int, *states: State, to: str) -> Member[Config]:
         member = self._member(sid)

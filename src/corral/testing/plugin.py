@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from corral import testing
 from corral.testing.plain_imports import prefer_plain_imports
 
 if TYPE_CHECKING:
@@ -65,16 +66,14 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture
 def zookeeper_server(request: pytest.FixtureRequest) -> Iterator[Server]:
     """A new, empty server for this test."""
-    with _make_server(request.config, _marked(request, MARKER)) as server:
+    with testing.Server(**_settings(request.config, MARKER, _marked(request, MARKER))) as server:
         yield server
 
 
 @pytest.fixture
 def zookeeper_ensemble(request: pytest.FixtureRequest) -> Iterator[Ensemble]:
     """A new, empty ensemble for this test, with a leader."""
-    from corral.testing import Ensemble
-
-    with Ensemble(**_settings(request.config, MARKER, _marked(request, ENSEMBLE_MARKER))) as ensemble:
+    with testing.Ensemble(**_settings(request.config, MARKER, _marked(request, ENSEMBLE_MARKER))) as ensemble:
         yield ensemble
 
 
@@ -87,7 +86,7 @@ def zookeeper(zookeeper_server: Server) -> Address:
 @pytest.fixture(scope="session")
 def zookeeper_session(request: pytest.FixtureRequest) -> Iterator[Address]:
     """The address, host:port, of one server for the whole run."""
-    with _make_server(request.config, {}) as server:
+    with testing.Server(**_settings(request.config, MARKER, {})) as server:
         yield server.address
 
 
@@ -101,7 +100,7 @@ def zookeeper_shared(zookeeper_session: Address) -> Address:
 @pytest.fixture
 def kafka_broker(request: pytest.FixtureRequest) -> Iterator[Broker]:
     """A new, empty broker for this test."""
-    with _make_broker(request.config, _marked(request, BROKER_MARKER)) as broker:
+    with testing.Broker(**_settings(request.config, BROKER_MARKER, _marked(request, BROKER_MARKER))) as broker:
         yield broker
 
 
@@ -114,16 +113,14 @@ def kafka(kafka_broker: Broker) -> BrokerAddress:
 @pytest.fixture
 def kafka_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """A new, empty cluster for this test, whose brokers know each other."""
-    from corral.testing import Cluster
-
-    with Cluster(**_settings(request.config, BROKER_MARKER, _marked(request, CLUSTER_MARKER))) as cluster:
+    with testing.Cluster(**_settings(request.config, BROKER_MARKER, _marked(request, CLUSTER_MARKER))) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="session")
 def kafka_session(request: pytest.FixtureRequest) -> Iterator[BrokerAddress]:
     """The address, host:port, of one broker for the whole run."""
-    with _make_broker(request.config, {}) as broker:
+    with testing.Broker(**_settings(request.config, BROKER_MARKER, {})) as broker:
         yield broker.address
 
 
@@ -136,11 +133,9 @@ def kafka_shared(kafka_session: BrokerAddress) -> BrokerAddress:
 
 def _empty(program: ControlledProgram[Any]) -> None:
     """Make a server or broker of the whole run ready for the next test."""
-    from corral.testing import State
-
-    if program.state is State.PAUSED:
+    if program.state is testing.State.PAUSED:
         program.resume()
-    elif program.state is not State.RUNNING:
+    elif program.state is not testing.State.RUNNING:
         program.start()
     program.clear()
 
@@ -153,20 +148,6 @@ def _marked(request: pytest.FixtureRequest, marker_name: str) -> dict[str, Any]:
             raise pytest.UsageError(f"{request.node.nodeid}: the marker {marker_name} takes keyword arguments only")
         arguments |= marker.kwargs
     return arguments
-
-
-def _make_server(config: pytest.Config, arguments: dict[str, Any]) -> Server:
-    """Make a server from the ini options and ``arguments``. It is not started."""
-    from corral.testing import Server
-
-    return Server(**_settings(config, MARKER, arguments))
-
-
-def _make_broker(config: pytest.Config, arguments: dict[str, Any]) -> Broker:
-    """Make a broker from the ini options and ``arguments``. It is not started."""
-    from corral.testing import Broker
-
-    return Broker(**_settings(config, BROKER_MARKER, arguments))
 
 
 def _settings(config: pytest.Config, kind: str, arguments: dict[str, Any]) -> dict[str, Any]:

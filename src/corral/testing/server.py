@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 from typing import TYPE_CHECKING, Self
 
 from corral.testing import control
 from corral.testing.controlled import ControlledProgram, State
 from corral.testing.errors import ServerError
-from corral.testing.handling import start_server
 from corral.testing.settings import build_config
+from corral.zookeeper.program import make_program
 from corral.zookeeper.server.config import ServerConfig
 
 if TYPE_CHECKING:
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.testing.control import ConnectionInfo, SessionInfo
+    from corral.testing.in_child import ChildBackend
+    from corral.testing.in_thread import ThreadBackend
     from corral.testing.settings import Setting
 
 __all__ = ["Address", "Server", "State"]
@@ -130,3 +133,8 @@ class Server(ControlledProgram[ServerConfig]):
     def tree(self) -> dict[str, bytes | None]:
         """The data of all znodes, sorted by path, without ``/`` and the znodes of every server in ``/zookeeper``."""
         return self._call("read the tree of", control.tree)
+
+
+def start_server(backend: ThreadBackend | ChildBackend, config: ServerConfig) -> None:
+    """Start the coordination server, or member of an ensemble, that a configuration describes. Raises StartError."""
+    backend.start(functools.partial(make_program, config), f"port {config.client_port} of {config.client_port_address}")

@@ -309,6 +309,14 @@ def test_port_in_use_is_told(in_process: bool, server: Server) -> None:
         Server(in_process=in_process, port=server.port).start()
 
 
+def test_a_context_that_cannot_start_leaves_nothing_behind(server: Server) -> None:
+    other = Server(port=server.port)
+    with pytest.raises(StartError), other:
+        pass
+    assert other.state is State.CLOSED
+    assert not other.data_dir.exists()
+
+
 def test_unknown_address_is_told() -> None:
     with pytest.raises(StartError, match=r"cannot listen on '192\.0\.2\.1'"):
         Server(host="192.0.2.1")

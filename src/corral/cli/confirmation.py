@@ -25,3 +25,11 @@ def confirm(question: str, preview: Callable[[], Iterable[str]], *, yes: bool) -
     for line in preview():
         click.echo(line, err=True)
     click.confirm(question, abort=True, err=True)
+
+
+def confirm_deletion(preview: Callable[[], Iterable[str]], *, dry_run: bool, yes: bool) -> None:
+    """As :func:`confirm`. A dry run prints ``preview`` as its result, and ends the command."""
+    if dry_run:
+        click.echo("\n".join(preview()))
+        raise click.exceptions.Exit
+    confirm("Delete?", preview, yes=yes)

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from corral.cli.servers.foreground import LEVELS, log_to_stderr
+from corral.cli.options import any_file, log_level_option
+from corral.cli.output import report_errors
+from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.vocabulary import ClusterName
 from corral.system import program
 from corral.system.http.users import Role, make_user
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
 @click.option("--address", default="127.0.0.1", show_default=True, help="Where to listen; 0.0.0.0 for all addresses.")
 @click.option("--admin-port", type=click.IntRange(1, 65535), help="The admin port of the coordination servers.")
 @click.option("--admin-https", is_flag=True, help="Ask the admin port over TLS, as --client-configuration sets it up.")
-@click.option("--users", type=click.Path(path_type=Path, dir_okay=False), help="The file of those who may log in.")
+@click.option("--users", type=any_file, help="The file of those who may log in.")
 @click.option("--host", "hosts", multiple=True, help="A further name under which browsers reach the console.")
 @click.option("--hide-contents", is_flag=True, help="Viewers see no data of znodes and no messages.")
 @click.option(
@@ -65,9 +67,9 @@ if TYPE_CHECKING:
     help="The data sets of corral timeline: their folder, or the address of their server.  "
     f"[default: ./{DEFAULT_FOLDER}]",
 )
-@click.option("--certificate", type=click.Path(path_type=Path, dir_okay=False), help="PEM file; serves https.")
-@click.option("--key", type=click.Path(path_type=Path, dir_okay=False), help="The key of the certificate, in PEM.")
-@click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="warning", show_default=True)
+@click.option("--certificate", type=any_file, help="PEM file; serves https.")
+@click.option("--key", type=any_file, help="The key of the certificate, in PEM.")
+@log_level_option("warning")
 @click.option("--new-user", metavar="NAME", help="Ask for a password, print the line for the file of users, and end.")
 @click.option("--role", type=click.Choice([role.name.lower() for role in Role]), default="viewer", show_default=True)
 def console(
@@ -197,10 +199,8 @@ def _urls(texts: Iterable[str], clusters: Container[str], option: str) -> dict[s
 
 def _print_user(name: str, role: Role) -> None:
     password = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)
-    try:
+    with report_errors(ValueError):
         click.echo(make_user(name, role, password).line)
-    except ValueError as error:
-        raise click.ClickException(str(error)) from error
 
 
 def _checked(address: str) -> str:

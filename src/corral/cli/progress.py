@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -51,3 +51,10 @@ def counting_bar(doing: str, total: int | None, *, is_hidden: bool) -> Iterator[
     with make_bar(has_count=True) as bar:
         task = bar.add_task(doing, total=total)
         yield lambda done: bar.advance(task, done)
+
+
+def progress(
+    doing: str, total: int | None = None, *, is_alone: bool = False, is_hidden: bool = False
+) -> AbstractContextManager[Callable[[int], None]]:
+    """A bar of records, unless they go to the same terminal. ``is_alone`` means that the block prints nothing."""
+    return counting_bar(doing, total, is_hidden=is_hidden or (sys.stdout.isatty() and not is_alone))

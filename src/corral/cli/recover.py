@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
-from corral.cli.reporter import TERMINAL
+from corral.cli.output import TERMINAL, report_errors
 from corral.cli.servers.broker_options import broker_options
 from corral.cli.servers.foreground import log_to_stderr
 from corral.kafka.controller.topics import TopicError
@@ -51,8 +51,6 @@ def recover(
     if (new_name or partitions) and len(topics) != 1:
         raise click.UsageError("--as and --partitions need exactly one --topic")
     log_to_stderr("error")
-    try:
+    with report_errors(*_ERRORS):
         broker_id = asyncio.run(recover_topics(TERMINAL, args, topics, new_name, partitions, new_cluster=new_cluster))
-    except _ERRORS as error:
-        raise click.ClickException(str(error)) from None
     click.echo(f"Broker {broker_id} is done. Start the brokers when this has run for all of them.")

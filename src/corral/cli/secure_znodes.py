@@ -9,7 +9,8 @@ from pathlib import Path
 import click
 
 from corral import client
-from corral.cli.reporter import TERMINAL
+from corral.cli.options import existing_file
+from corral.cli.output import TERMINAL
 from corral.client import Acl
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.secure_znodes import migrate_acls
@@ -24,10 +25,10 @@ def _parse_identities(_: click.Context, __: click.Parameter, texts: tuple[str, .
 
 
 @click.command("secure-znodes")
-@click.argument("properties", metavar="SERVER_PROPERTIES", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("properties", metavar="SERVER_PROPERTIES", type=existing_file)
 @click.option(
     "--client-configuration",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=existing_file,
     help="Settings of ZooKeeper's super user, who then makes the changes.  [default: those of the broker]",
 )
 @click.option("--path", "paths", multiple=True, metavar="PATH", help="Also close this subtree of another application.")

@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from corral import client
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
-from corral.cli.reporter import TERMINAL
+from corral.cli.options import dry_run_option, existing_file, json_option
+from corral.cli.output import TERMINAL, print_rows, report_errors
 from corral.kafka.controller.placement import PlacementError
 from corral.kafka.server.config import ConfigError, read
 from corral.kafka.tiers.marker import write_marker
@@ -29,7 +29,7 @@ def tiers() -> None:
 @json_option
 def list_(location: str, as_json: bool) -> None:
     """Print what a store has: LOCATION is file:///FOLDER or s3://BUCKET/PREFIX. No broker is needed."""
-    try:
+    with report_errors(ValueError, StoreError):
         check_location(location)
         rows = [
             (
@@ -43,8 +43,6 @@ def list_(location: str, as_json: bool) -> None:
             )
             for topic, topic_id, partition, segments in stored_partitions(open_store(location).objects(""))
         ]
-    except (ValueError, StoreError) as error:
-        raise click.ClickException(str(error)) from None
     print_rows(_COLUMNS, rows, as_json=as_json)
 
 
@@ -56,16 +54,14 @@ def init(location: str) -> None:
     Brokers mark a new store by themselves. Run this only if the old segments are lost for good, or to change to an
     empty store: consumers then skip the records that are missing.
     """
-    try:
+    with report_errors(ValueError, StoreError):
         check_location(location)
         write_marker(open_store(location))
-    except (ValueError, StoreError) as error:
-        raise click.ClickException(str(error)) from None
     click.echo(f"{location} is marked as a store.")
 
 
 @tiers.command()
-@click.argument("properties", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("properties", type=existing_file)
 @click.argument("topics", nargs=-1, metavar="[TOPIC]…")
 @dry_run_option
 def restore(properties: Path, topics: tuple[str, ...], dry_run: bool) -> None:
@@ -74,13 +70,9 @@ def restore(properties: Path, topics: tuple[str, ...], dry_run: bool) -> None:
     PROPERTIES is the server.properties of a broker of the cluster, which must be running. The topics get their old ids,
     settings and records, with the same offsets. Records that were not in the store are lost.
     """
-    try:
+    with report_errors(ConfigError):
         config = read(properties).config
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from None
     if not config.tiers.remote_log_storage_system_enable:
         raise click.ClickException(f"{properties}: the broker has no tiered storage")
-    try:
+    with report_errors(StoreError, PlacementError, client.KeeperError, OSError):
         asyncio.run(restore_topics(TERMINAL, config, topics, dry_run=dry_run))
-    except (StoreError, PlacementError, client.KeeperError, OSError) as error:
-        raise click.ClickException(str(error)) from None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -10,10 +9,11 @@ import click
 from click.core import ParameterSource
 
 from corral.cli.messaging.cluster import cluster_options, explain_errors
-from corral.cli.messaging.output import printable, progress
 from corral.cli.move.clusters import wait_option
+from corral.cli.options import client_configuration_option, parse_settings
+from corral.cli.output import printable, report_errors
+from corral.cli.progress import progress
 from corral.client import Acl
-from corral.kafka.client.errors import ClientError
 from corral.kafka.tiers.stores import StoreError
 from corral.move.errors import MoveError
 from corral.ops.backup.archive import PLAN, ZNODES, Archive, BackupError
@@ -23,7 +23,7 @@ from corral.ops.backup.saving import Backup
 from corral.ops.backup.znodes import SavedZnodes, Service
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
     from corral.cli.messaging.cluster import Cluster
     from corral.kafka.client.properties import ClientProperties
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 _INCOMPLETE: Final = 3
 """The exit status when everything possible was done, and something is missing."""
 
+_ERRORS: Final = (BackupError, MoveError, StoreError)
 _COORDINATION: Final = click.option(
     "--coordination",
     "--zookeeper",
@@ -38,23 +39,6 @@ _COORDINATION: Final = click.option(
     metavar="HOST:PORT,…[/PATH]",
     help="The coordination service, or the part of it below a znode.",
 )
-_CLIENT: Final = click.option(
-    "--client-configuration",
-    "client_properties",
-    metavar="FILE",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="TLS and login for the coordination service, as zkCli takes them.",
-)
-
-
-@contextmanager
-def _explained(cluster: Cluster) -> Iterator[None]:
-    """Turn errors into a message and exit status 1."""
-    try:
-        with explain_errors(cluster):
-            yield
-    except (BackupError, ClientError, MoveError, StoreError) as error:
-        raise click.ClickException(str(error)) from None
 
 
 def _wants_topics() -> bool:
@@ -75,12 +59,6 @@ def _print_missing(messages: Sequence[str]) -> None:
         click.echo(f"Missing: {printable(message)}", err=True)
 
 
-def _parse_settings(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
-    if not all("=" in text for text in texts):
-        raise click.BadParameter("write it as NAME=VALUE")
-    return dict(text.split("=", 1) for text in texts)
-
-
 def _parse_acl(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> list[Acl]:
     try:
         return [Acl.parse(text) for text in texts]
@@ -91,7 +69,7 @@ def _parse_acl(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> l
 @click.command()
 @click.argument("destination", metavar="FOLDER | s3://BUCKET/PREFIX")
 @_COORDINATION
-@_CLIENT
+@client_configuration_option
 @cluster_options
 @click.option("--topic", "topics", multiple=True, metavar="NAME", help="Only this topic; may be given several times.")
 @wait_option
@@ -99,7 +77,7 @@ def backup(
     cluster: Cluster,
     destination: str,
     coordination: str | None,
-    client_properties: Path | None,
+    client_configuration: Path | None,
     topics: tuple[str, ...],
     wait: float,
 ) -> None:
@@ -112,8 +90,8 @@ def backup(
     has_topics = _wants_topics()
     if not has_topics and coordination is None:
         raise click.UsageError("name what to save: --zookeeper HOST:PORT, --bootstrap-server HOST:PORT, or both")
-    service = None if coordination is None else Service(coordination, client_properties)
-    with _explained(cluster):
+    service = None if coordination is None else Service(coordination, client_configuration)
+    with report_errors(*_ERRORS), explain_errors(cluster):
         job = Backup(destination, _endpoint(cluster) if has_topics else None, service, topics, wait)
         plan = job.plan
         if job.znode_count is not None:
@@ -138,7 +116,7 @@ def backup(
 @click.command()
 @click.argument("source", metavar="FOLDER | s3://BUCKET/PREFIX")
 @_COORDINATION
-@_CLIENT
+@client_configuration_option
 @cluster_options
 @click.option("--topic", "topics", multiple=True, metavar="NAME", help="Only this topic; may be given several times.")
 @click.option(
@@ -149,7 +127,7 @@ def backup(
     "settings",
     multiple=True,
     metavar="NAME=VALUE",
-    callback=_parse_settings,
+    callback=lambda _context, _option, texts: parse_settings(texts),
     help="A setting for all restored topics, in place of the saved one; may be given several times.",
 )
 @click.option(
@@ -166,7 +144,7 @@ def restore(
     cluster: Cluster,
     source: str,
     coordination: str | None,
-    client_properties: Path | None,
+    client_configuration: Path | None,
     topics: tuple[str, ...],
     overwrite: bool,
     settings: dict[str, str],
@@ -181,7 +159,7 @@ def restore(
     new offsets if the first ones were deleted; the committed offsets of groups are changed accordingly. The exit
     status is 3 if the backup is incomplete or a group is refused.
     """
-    with _explained(cluster):
+    with report_errors(*_ERRORS), explain_errors(cluster):
         archive = Archive(source)
         archive.open_finished()
         plan = Plan.decode(archive.get(PLAN))
@@ -203,7 +181,7 @@ def restore(
 
         def write_znodes(title: str, *, dry_run: bool) -> None:
             if znodes is not None and coordination is not None:
-                service, is_joint = Service(coordination, client_properties), bool(plan.topics)
+                service, is_joint = Service(coordination, client_configuration), bool(plan.topics)
                 tally = znodes.restore(service, acl, overwrite=overwrite, without_brokers=is_joint, dry_run=dry_run)
                 click.echo(f"{title}: {tally}")
 

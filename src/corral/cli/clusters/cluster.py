@@ -13,10 +13,8 @@ import click
 from corral.cli.clusters.member_table import print_members
 from corral.cli.clusters.options import listen_options, remote_options, target_argument
 from corral.cli.combinations import given_options
-from corral.cli.files.options import print_json
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
-from corral.cli.messaging.output import print_rows
-from corral.cli.reporter import TERMINAL
+from corral.cli.output import TERMINAL, print_json, print_rows
 from corral.ops.cluster.broker_access import own_access
 from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
 from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster, write_nodes

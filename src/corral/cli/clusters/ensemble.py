@@ -11,7 +11,7 @@ import click
 
 from corral.cli.clusters.member_table import print_members
 from corral.cli.clusters.options import listen_options, remote_options, target_argument
-from corral.cli.reporter import TERMINAL
+from corral.cli.output import TERMINAL
 from corral.ops.cluster.control import ask_all, member_as_json, restart_in_turn, start_all, stop_all
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members, write_files
 from corral.ops.cluster.members import Remote, members_of

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from corral.cli.options import option_group
 from corral.ops.cluster.members import Remote
 
 target_argument = click.argument("target", type=click.Path(exists=True, path_type=Path))
@@ -44,10 +45,7 @@ def remote_options(command: Callable[..., None]) -> Callable[..., None]:
     return with_remote
 
 
-def listen_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options for the address and the ports."""
-    host = click.option("--host", default="127.0.0.1", show_default=True, help="The address to listen on.")
-    base_port = click.option(
-        "--base-port", type=click.IntRange(1, 65000), help="The first port.  [default: free ports]"
-    )
-    return host(base_port(command))
+listen_options = option_group(
+    click.option("--host", default="127.0.0.1", show_default=True, help="The address to listen on."),
+    click.option("--base-port", type=click.IntRange(1, 65000), help="The first port.  [default: free ports]"),
+)

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral.cli.messaging.cluster import Cluster, cluster_options, load_properties
+from corral.cli.options import existing_file
+from corral.cli.output import report_errors
 from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.client import errors
 from corral.kafka.client.client import KafkaClient
@@ -90,10 +92,8 @@ def quorum(cluster: Cluster, controller: str | None, words: tuple[str, ...]) -> 
     if controller is None:
         state = _quorum_state(cluster.run(KafkaClient.request_controller, _QUORUM, DescribeQuorumResponse))
     else:
-        try:
+        with report_errors(ValueError, errors.ClientError):
             state = asyncio.run(_ask_controllers(cluster.properties, parse_address(controller.partition(",")[0])))
-        except (ValueError, errors.ClientError) as error:
-            raise click.ClickException(str(error)) from None
     click.echo(f"LeaderId: {state.leader_id}\nLeaderEpoch: {state.leader_epoch}\nHighWatermark: {state.high_watermark}")
     click.echo(f"CurrentVoters: {[voter.replica_id for voter in state.current_voters]}")
 
@@ -127,7 +127,7 @@ def cub() -> None:
 @click.argument("expected_brokers", type=int)
 @click.argument("timeout", type=float)
 @click.option("-b", "--bootstrap_broker_list", "servers", required=True)
-@click.option("-c", "--config", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option("-c", "--config", type=existing_file)
 def kafka_ready(expected_brokers: int, timeout: float, servers: str, config: Path | None) -> None:
     """Wait at most TIMEOUT seconds until the cluster has EXPECTED_BROKERS."""
     properties = load_properties(config, {"bootstrap.servers": servers})

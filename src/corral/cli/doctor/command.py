@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.cli.options import existing_file
 from corral.ops.cluster_names import configurations_in, find_addresses, is_host_list
 from corral.ops.doctor.coordination import worst_first
 from corral.ops.doctor.findings import Finding, Level
@@ -29,12 +30,12 @@ _COLORS: Final = {Level.ERROR: "red", Level.WARNING: "yellow", Level.ADVICE: "cy
 @click.option(
     "--command-config",
     "properties",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=existing_file,
     help="For the HOST:PORT of a broker: client properties, as Kafka's tools take them.",
 )
 @click.option(
     "--client-configuration",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=existing_file,
     help="For the HOST:PORT of a coordination server: TLS and authentication, as zkCli takes them.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
@@ -58,11 +59,9 @@ def doctor(
     if properties is not None and client_configuration is not None:
         raise click.UsageError("an address is a broker or a coordination server: give only one client file")
     name = target or brokers or zookeeper or os.environ.get("CORRAL_BOOTSTRAP") or _DEFAULT
-    # The members of a cluster report the same about each other.
+    # The members of a cluster report the same about each other, which this shows once.
     found = worst_first(
-        dict.fromkeys(
-            finding for member in _members(name) for finding in examine(member, properties, client_configuration)
-        )
+        finding for member in _members(name) for finding in examine(member, properties, client_configuration)
     )
     worst = max((each.level for each in found), default=Level.ADVICE)
     if as_json:

@@ -6,7 +6,8 @@ from pathlib import Path
 import click
 
 from corral.cli.confirmation import confirm, yes_option
-from corral.cli.reporter import TERMINAL
+from corral.cli.options import existing_file
+from corral.cli.output import TERMINAL
 from corral.ops.datadir.initialize import initialize_directories
 from corral.ops.processes.server_arguments import ServerArguments, data_directories
 
@@ -16,7 +17,7 @@ from corral.ops.processes.server_arguments import ServerArguments, data_director
 @click.option("--myid", type=click.IntRange(0), help="The number of the server in its ensemble.")
 @click.option(
     "--snapshot",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=existing_file,
     help="Begin with the data of this snapshot. All servers of an ensemble need the same file.",
 )
 @click.option("--force", is_flag=True, help="Delete existing data. It is lost for good.")

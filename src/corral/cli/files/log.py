@@ -8,14 +8,8 @@ from typing import Any
 
 import click
 
-from corral.cli.files.options import (
-    existing_files,
-    parse_zxid,
-    print_error,
-    print_json,
-    report_storage_errors,
-    write_line,
-)
+from corral.cli.options import existing_file
+from corral.cli.output import print_error, print_json, report_storage_errors, write_line
 from corral.jute.primitives import JuteError
 from corral.ops.datadir.log_check import check_log, logs_in, read_header
 from corral.ops.datadir.log_repair import LogRepair, truncate_log
@@ -24,6 +18,14 @@ from corral.ops.reporter import Reporter
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs, list_lookalikes
 from corral.zookeeper.storage.txnlog import EndKind, GoodRecord, decode_entry, read_from, scan_log
+
+
+def _parse_zxid(context: click.Context, parameter: click.Parameter, value: str) -> int:
+    """The callback of an option that takes a zxid: a decimal number, or a hexadecimal one after ``0x``."""
+    try:
+        return int(value, 0)
+    except ValueError:
+        raise click.BadParameter(f"{value!r} is not a zxid: write 0x… or a decimal number") from None
 
 
 @click.group()
@@ -71,7 +73,7 @@ def verify(paths: tuple[Path, ...], as_json: bool) -> None:
 
 
 @log.command()
-@click.argument("file", type=existing_files)
+@click.argument("file", type=existing_file)
 @click.option("--output", "-o", required=True, type=click.Path(path_type=Path), help="The new file. It must not exist.")
 @click.option(
     "--damaged",
@@ -101,9 +103,13 @@ def repair(file: Path, output: Path, damaged: str, verbose: bool) -> None:
 
 
 @log.command()
-@click.argument("file", type=existing_files)
+@click.argument("file", type=existing_file)
 @click.option(
-    "-z", "--zxid", required=True, callback=parse_zxid, help="The last transaction to keep, as 0x… or a decimal number."
+    "-z",
+    "--zxid",
+    required=True,
+    callback=_parse_zxid,
+    help="The last transaction to keep, as 0x… or a decimal number.",
 )
 @click.option("--output", "-o", type=click.Path(path_type=Path), help="The new file  [default: FILE.chopped<zxid>]")
 def chop(file: Path, zxid: int, output: Path | None) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from corral.cli.confirmation import confirm, yes_option
-from corral.cli.files.options import print_error, report_storage_errors
+from corral.cli.output import print_error, report_storage_errors
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, SnapshotFile
 from corral.zookeeper.storage.purge import FEWEST_KEPT, plan_purge

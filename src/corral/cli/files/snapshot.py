@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from corral.cli.files.options import existing_files, print_error, print_json, report_storage_errors, write_line
+from corral.cli.options import existing_file
+from corral.cli.output import print_error, print_json, report_storage_errors, write_line
 from corral.ops.datadir.snapshot_diff import compare_nodes, compare_sessions, node_object
 from corral.ops.datadir.snapshot_text import (
     MASK_64,
@@ -36,7 +37,7 @@ def snapshot() -> None:
 
 
 @snapshot.command()
-@click.argument("file", type=existing_files)
+@click.argument("file", type=existing_file)
 @click.option("-d", "--data", "with_data", is_flag=True, help="Print the data of each znode in base64.")
 @click.option(
     "--json", "as_json", is_flag=True, help="Print one JSON object on each line: znodes, sessions, then a summary."
@@ -59,7 +60,7 @@ def dump(file: Path, with_data: bool, as_json: bool, ncdu: bool) -> None:
 
 
 @snapshot.command()
-@click.argument("files", nargs=-1, required=True, type=existing_files)
+@click.argument("files", nargs=-1, required=True, type=existing_file)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object on each line.")
 def verify(files: tuple[Path, ...], as_json: bool) -> None:
     """Check that FILES are complete: all checksums, and that every znode has a parent. Exit status 1 if one is not."""
@@ -87,7 +88,7 @@ def verify(files: tuple[Path, ...], as_json: bool) -> None:
 
 
 @snapshot.command()
-@click.argument("file", type=existing_files)
+@click.argument("file", type=existing_file)
 @click.argument("path", default="/")
 @click.argument("max_depth", default=0, type=click.IntRange(min=0))
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object on each line.")
@@ -117,8 +118,8 @@ def summary(file: Path, path: str, max_depth: int, as_json: bool) -> None:
 
 
 @snapshot.command()
-@click.argument("left", type=existing_files)
-@click.argument("right", type=existing_files)
+@click.argument("left", type=existing_file)
+@click.argument("right", type=existing_file)
 @click.option(
     "-b",
     "--bytes",

@@ -13,7 +13,8 @@ import click
 
 from corral.cli.confirmation import is_interactive
 from corral.cli.messaging.cluster import Cluster, cluster_options
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
+from corral.cli.options import dry_run_option, json_option, option_group
+from corral.cli.output import print_rows
 from corral.kafka.admin.acls import AclBinding, create_acls, delete_acls, describe_acls
 from corral.kafka.client.errors import ClientError
 from corral.kafka.security.acl_matching import entry_problem
@@ -42,6 +43,7 @@ _RESOURCE_OPTIONS: Final = {
     "user-principal": ResourceType.USER,
 }
 _PATTERN_TYPES: Final[dict[str, int]] = {"any": ANY} | {kind.name.lower(): kind for kind in PatternType}
+_OPERATIONS: Final = {title(operation): operation for operation in Operation}
 _PRODUCER: Final = {
     ResourceType.TOPIC: (Operation.WRITE, Operation.DESCRIBE, Operation.CREATE),
     ResourceType.TRANSACTIONAL_ID: (Operation.WRITE, Operation.DESCRIBE),
@@ -82,33 +84,24 @@ def _pattern_option(*choices: str, default: str) -> Callable[[Callable[..., None
     )
 
 
-def _entry_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The options that say who may do what: the arguments of :func:`_entries`."""
-    operations = {title(operation): operation for operation in Operation}
-    options = (
-        click.option("--allow-principal", multiple=True, metavar="User:NAME", help="Allow this user; User:* is all."),
-        click.option("--deny-principal", multiple=True, metavar="User:NAME", help="Deny this user."),
-        click.option(
-            "--allow-host", multiple=True, metavar="ADDRESS", help="An IP address or a CIDR range.  [default: *]"
-        ),
-        click.option(
-            "--deny-host", multiple=True, metavar="ADDRESS", help="An IP address or a CIDR range.  [default: *]"
-        ),
-        click.option(
-            "--operation",
-            "operations",
-            multiple=True,
-            type=click.Choice(list(operations), case_sensitive=False),
-            metavar="NAME",
-            callback=lambda _, __, names: [operations[name] for name in names],
-            help=f"{', '.join(operations)}.  [default: All]",
-        ),
-        click.option("--producer", is_flag=True, help="What a producer needs for --topic and --transactional-id."),
-        click.option("--consumer", is_flag=True, help="What a consumer needs for --topic and --group."),
-    )
-    for option in reversed(options):
-        command = option(command)
-    return command
+_entry_options = option_group(
+    click.option("--allow-principal", multiple=True, metavar="User:NAME", help="Allow this user; User:* is all."),
+    click.option("--deny-principal", multiple=True, metavar="User:NAME", help="Deny this user."),
+    click.option("--allow-host", multiple=True, metavar="ADDRESS", help="An IP address or a CIDR range.  [default: *]"),
+    click.option("--deny-host", multiple=True, metavar="ADDRESS", help="An IP address or a CIDR range.  [default: *]"),
+    click.option(
+        "--operation",
+        "operations",
+        multiple=True,
+        type=click.Choice(list(_OPERATIONS), case_sensitive=False),
+        metavar="NAME",
+        callback=lambda _, __, names: [_OPERATIONS[name] for name in names],
+        help=f"{', '.join(_OPERATIONS)}.  [default: All]",
+    ),
+    click.option("--producer", is_flag=True, help="What a producer needs for --topic and --transactional-id."),
+    click.option("--consumer", is_flag=True, help="What a consumer needs for --topic and --group."),
+)
+"""The options that say who may do what: the arguments of :func:`_entries`."""
 
 
 def _entries(

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, Type
 import click
 from click.core import ParameterSource
 
+from corral.cli.options import existing_file
+from corral.cli.output import report_errors
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.client import librdkafka
 from corral.kafka.client.client import KafkaClient
@@ -204,10 +206,8 @@ def tolerate(results: Results[K, T], verb: str) -> dict[K, T]:
 
 def load_properties(path: Path | None, overrides: Mapping[str, str] | None = None) -> ClientProperties:
     """Read client properties, and print their warnings. Raises click.ClickException."""
-    try:
+    with report_errors(ConfigError):
         properties = read_client_properties(path, overrides)
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from error
     for warning in properties.warnings:
         click.echo(f"Warning: {warning}", err=True)
     return properties
@@ -237,7 +237,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--command-config",
         "properties",
-        type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        type=existing_file,
         help="Client properties, as Kafka's tools take them.",
     )
     @click.option("-X", "overrides", multiple=True, metavar="NAME=VALUE", help="A setting of librdkafka.")

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
+from corral.cli.options import dry_run_option, json_option, option_group, parse_settings
+from corral.cli.output import print_rows
 from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.admin.configs import ConfigResource, ConfigSource, ConfigType, alter_configs, describe_configs
 
@@ -19,22 +20,11 @@ _SOURCES: Final = {source.value: source.name.lower().replace("_", " ") for sourc
 _DYNAMIC_BROKER: Final = (ConfigSource.DYNAMIC_BROKER, ConfigSource.DYNAMIC_DEFAULT_BROKER)
 
 
-def set_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options for :func:`parse_changes`."""
-    given = click.option("--set", "given", multiple=True, metavar="NAME=VALUE", help="Set a value.")
-    removed = click.option("--unset", "removed", multiple=True, metavar="NAME", help="Go back to the default.")
-    return given(removed(command))
-
-
-def parse_settings(given: tuple[str, ...]) -> dict[str, str]:
-    """Settings, each written as NAME=VALUE."""
-    settings = {}
-    for text in given:
-        name, separator, value = text.partition("=")
-        if not separator:
-            raise click.BadParameter(f"{text!r} is not NAME=VALUE")
-        settings[name.strip()] = value.strip()
-    return settings
+set_options = option_group(
+    click.option("--set", "given", multiple=True, metavar="NAME=VALUE", help="Set a value."),
+    click.option("--unset", "removed", multiple=True, metavar="NAME", help="Go back to the default."),
+)
+"""The options for :func:`parse_changes`."""
 
 
 def parse_changes(given: tuple[str, ...], removed: tuple[str, ...]) -> dict[str, str | None]:

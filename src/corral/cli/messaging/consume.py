@@ -12,7 +12,6 @@ from corral.cli.combinations import Rule, enforce
 from corral.cli.csv_output import spreadsheet_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
 from corral.cli.messaging.habits import TopicCommand
-from corral.cli.messaging.output import printable, progress, split_names
 from corral.cli.messaging.output_formats import (
     BinaryFormatter,
     CsvFormatter,
@@ -24,6 +23,9 @@ from corral.cli.messaging.output_formats import (
 from corral.cli.messaging.positions import Position, PositionType, find_offsets
 from corral.cli.messaging.schema_options import Decoders, SchemaOptions, schema_options
 from corral.cli.messaging.templates import PLACEHOLDERS
+from corral.cli.options import split_names
+from corral.cli.output import printable
+from corral.cli.progress import progress
 from corral.cli.vocabulary import TermOption
 from corral.ops.errors import OpsError
 from corral.ops.records.reading import WAIT_S, Reading

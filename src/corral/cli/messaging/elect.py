@@ -8,7 +8,8 @@ import click
 
 from corral.cli.confirmation import confirm, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
+from corral.cli.options import dry_run_option, json_option
+from corral.cli.output import print_rows
 from corral.kafka.admin.replicas import elect_leaders, new_leaders
 
 if TYPE_CHECKING:

@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.confirmation import confirm, yes_option
+from corral.cli.confirmation import confirm_deletion, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require, tolerate
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
 from corral.cli.messaging.positions import Position, PositionType, find_offsets
+from corral.cli.options import dry_run_option, json_option
+from corral.cli.output import print_rows
 from corral.kafka.admin import groups as admin
 from corral.kafka.admin.group_offsets import HAS_MEMBERS, GroupOffset, alter_group_offsets, fetch_group_offsets
 from corral.kafka.admin.offsets import list_offsets
@@ -156,10 +157,7 @@ def delete(cluster: Cluster, groups: tuple[str, ...], dry_run: bool, yes: bool) 
         counts = {name: len(_offsets(cluster, _describe(cluster, name).group)) for name in groups}
         return [f"{name}: would be deleted with {count} committed offsets" for name, count in counts.items()]
 
-    if dry_run:
-        click.echo("\n".join(preview()))
-        return
-    confirm("Delete?", preview, yes=yes)
+    confirm_deletion(preview, dry_run=dry_run, yes=yes)
     require(cluster.run(admin.delete_groups, groups), "delete", "deleted")
     for name in groups:
         click.echo(f"{name}: deleted")

@@ -14,10 +14,11 @@ from corral.cli.messaging.cluster import Cluster, cluster_options, explain_error
 from corral.cli.messaging.habits import TopicCommand
 from corral.cli.messaging.input_file import InputError, InputFile
 from corral.cli.messaging.input_formats import FORMATS, Layout, RecordReader
-from corral.cli.messaging.output import progress, split_names
 from corral.cli.messaging.positions import Position, PositionType
 from corral.cli.messaging.schema_options import Encoders, SchemaOptions, schema_options
 from corral.cli.messaging.templates import unescape
+from corral.cli.options import split_names
+from corral.cli.progress import progress
 from corral.cli.vocabulary import TermOption
 from corral.kafka.records.json_lines import NewRecord
 from corral.ops.records.delivery import PARTITIONERS, Delivery, DeliveryError

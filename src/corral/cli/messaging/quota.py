@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corral.cli.confirmation import confirm, yes_option
+from corral.cli.confirmation import confirm_deletion, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
 from corral.cli.messaging.config import parse_changes, set_options
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
+from corral.cli.options import dry_run_option, json_option
+from corral.cli.output import print_rows
 from corral.kafka.admin.quotas import QuotaEntity, alter_quotas, describe_quotas
 from corral.kafka.admin.results import Results
 
@@ -94,10 +95,7 @@ def delete(cluster: Cluster, entity: QuotaEntity, dry_run: bool, yes: bool) -> N
     if not limits:
         raise click.ClickException(f"{_title(entity)} has no quota; see `corral quota list`")
     preview = [f"{_title(entity)}: {name}={_number(value)} would be deleted" for name, value in sorted(limits.items())]
-    if dry_run:
-        click.echo("\n".join(preview))
-        return
-    confirm("Delete?", lambda: preview, yes=yes)
+    confirm_deletion(lambda: preview, dry_run=dry_run, yes=yes)
     _change(cluster, entity, dict.fromkeys(limits), dry_run=False)
     click.echo(f"{_title(entity)}: quotas deleted")
 

@@ -10,8 +10,9 @@ import click
 
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
 from corral.cli.messaging.copying import Sizes, copying_progress
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
 from corral.cli.messaging.throttle import throttled
+from corral.cli.options import dry_run_option, json_option
+from corral.cli.output import print_rows
 from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.admin.replicas import Reassignment, alter_reassignments, list_reassignments
 from corral.kafka.controller.redistribution import plan_replicas

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from corral.cli.output import report_errors
 from corral.cli.vocabulary import TermOption
 from corral.schemas.collection import Decoded, Schemas
 from corral.schemas.encoding import Encoder
@@ -91,11 +92,9 @@ def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError(
                 "--key-message needs --key-schema" if "key" in unused else "--message needs --schema"
             )
-        try:
+        with report_errors(SchemaError):
             known = Schemas(None if registry is None else check_registry(registry), folder)
             command(schemas=SchemaOptions(known, names, messages), **others)
-        except SchemaError as error:
-            raise click.ClickException(str(error)) from None
 
     return with_schemas
 

@@ -7,15 +7,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from corral.cli.confirmation import confirm, yes_option
+from corral.cli.confirmation import confirm, confirm_deletion, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require, tolerate
-from corral.cli.messaging.config import parse_changes, parse_settings, set_options
+from corral.cli.messaging.config import parse_changes, set_options
 from corral.cli.messaging.consume import consume
 from corral.cli.messaging.elect import elect
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
 from corral.cli.messaging.positions import Position, PositionType, find_offsets
 from corral.cli.messaging.produce import produce
 from corral.cli.messaging.reassign import reassign
+from corral.cli.options import dry_run_option, json_option, parse_settings
+from corral.cli.output import print_rows
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs, describe_topic_configs
 from corral.kafka.admin.offsets import delete_records, offset_ranges
@@ -191,10 +192,7 @@ def delete(cluster: Cluster, names: tuple[str, ...], dry_run: bool, yes: bool) -
     def preview() -> list[str]:
         return [f"{name}: would be deleted with {_count(cluster, name)} records" for name in names]
 
-    if dry_run:
-        click.echo("\n".join(preview()))
-        return
-    confirm("Delete?", preview, yes=yes)
+    confirm_deletion(preview, dry_run=dry_run, yes=yes)
     require(cluster.run(delete_topics, names), "delete", "deleted")
     for name in names:
         click.echo(f"{name}: deleted")

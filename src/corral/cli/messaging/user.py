@@ -6,9 +6,10 @@ import os
 
 import click
 
-from corral.cli.confirmation import confirm, yes_option
+from corral.cli.confirmation import confirm_deletion, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require
-from corral.cli.messaging.output import dry_run_option, json_option, print_rows
+from corral.cli.options import dry_run_option, json_option
+from corral.cli.output import print_rows
 from corral.cli.shell.client_configuration import PASSWORD_VARIABLE
 from corral.kafka.admin.users import delete_password, describe_users, set_password
 from corral.kafka.security.scram import ITERATIONS_MAX, MECHANISMS
@@ -60,10 +61,7 @@ def delete(cluster: Cluster, name: str, dry_run: bool, yes: bool) -> None:
     if not mechanisms:
         raise click.ClickException(f"there is no SCRAM user {name}; see `corral user list`")
     preview = f"{name}: would be deleted with its passwords for {', '.join(mechanisms)}"
-    if dry_run:
-        click.echo(preview)
-        return
-    confirm("Delete?", lambda: [preview], yes=yes)
+    confirm_deletion(lambda: [preview], dry_run=dry_run, yes=yes)
     for mechanism in mechanisms:
         cluster.run(delete_password, name, mechanism)
     click.echo(f"{name}: deleted")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from corral.cli.messaging.cluster import load_properties
+from corral.cli.options import existing_file
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
@@ -57,18 +58,18 @@ def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:
     )
     @click.option(
         "--command-config",
-        type=click.Path(path_type=Path, dir_okay=False, exists=True),
+        type=existing_file,
         help="Client properties for both clusters, as Kafka's tools take them.",
     )
     @click.option(
         "--from-config",
-        type=click.Path(path_type=Path, dir_okay=False, exists=True),
+        type=existing_file,
         envvar="CORRAL_MOVE_FROM_CONFIG",
         help="Client properties for --from only.",
     )
     @click.option(
         "--to-config",
-        type=click.Path(path_type=Path, dir_okay=False, exists=True),
+        type=existing_file,
         envvar="CORRAL_MOVE_TO_CONFIG",
         help="Client properties for --to only.",
     )

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.files.options import print_json
-from corral.cli.messaging.output import json_option, print_rows
 from corral.cli.move.clusters import ALL_TOPICS, MOVE, two_clusters, wait_option
 from corral.cli.move.cutover import cutover
 from corral.cli.move.progress import copying_bar
 from corral.cli.move.promote import promote
-from corral.cli.servers.foreground import LEVELS, log_to_stderr
+from corral.cli.options import client_configuration_option, json_option, log_level_option
+from corral.cli.output import print_json, print_rows
+from corral.cli.servers.foreground import log_to_stderr
 from corral.move.acls import read_acls
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_notes, read_progress
@@ -178,15 +178,9 @@ def _report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
     metavar="HOST:PORT,…",
     help="Share the work with all runs of this move that use the same coordination service.",
 )
-@click.option(
-    "--client-configuration",
-    "client_properties",
-    metavar="FILE",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="TLS and authentication for --zookeeper, as zkCli takes them.",
-)
+@client_configuration_option
 @wait_option
-@click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
+@log_level_option()
 @two_clusters
 def run(
     source: ClientProperties,
@@ -200,7 +194,7 @@ def run(
     refresh: float,
     keep_offsets: bool,
     zookeeper: str | None,
-    client_properties: Path | None,
+    client_configuration: Path | None,
     wait: float,
     log_level: str,
 ) -> None:
@@ -208,7 +202,7 @@ def run(
 
     The exit status is 1 if records are missing that it should have copied.
     """
-    if client_properties is not None and zookeeper is None:
+    if client_configuration is not None and zookeeper is None:
         raise click.UsageError("--client-configuration needs --zookeeper")
     worker = Worker(
         source,
@@ -225,7 +219,7 @@ def run(
     )
     with copying_bar() as show:
         log_to_stderr(log_level)
-        asyncio.run(_run(worker, zookeeper, client_properties, show))
+        asyncio.run(_run(worker, zookeeper, client_configuration, show))
     copied = sum(worker.counts.records.values())
     click.echo(f"{copied:,} record{'' if copied == 1 else 's'} copied")
     _report((), worker.missing())

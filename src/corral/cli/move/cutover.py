@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.messaging.output import dry_run_option
 from corral.cli.move.clusters import two_clusters
+from corral.cli.options import dry_run_option
 from corral.kafka.client.errors import ClientError
 from corral.move.cutover import Cutover, NotYetError
 from corral.move.errors import MoveError

@@ -7,13 +7,14 @@ from pathlib import Path
 
 import click
 
+from corral.cli.options import any_file
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.checks.task import check_task
 from corral.mysql.settings import read_task
 
 
 @click.command()
-@click.argument("tasks", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("tasks", type=any_file)
 def check(tasks: Path) -> None:
     """Test connections, privileges, settings and tables of all tasks of a file, and say how to solve each problem.
 

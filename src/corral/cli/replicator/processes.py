@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from corral.cli.options import any_file, log_level_option, option_group
+from corral.cli.output import report_errors
 from corral.cli.replicator.service import explained, zookeeper_options
-from corral.cli.servers.foreground import LEVELS, log_to_stderr
+from corral.cli.servers.foreground import log_to_stderr
 from corral.mysql.tasks.secrets import Vault
 from corral.ops.replicator import ReplicatorProcess, Service
 from corral.system import program
@@ -28,38 +30,24 @@ _SESSION_S: Final = 10.0
 
 _key_option = click.option(
     "--key-file",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=any_file,
     default=Path("replicator.key"),
     show_default=True,
     help="Encrypts the passwords of databases. All processes of the replicator need the same file.",
 )
-_level_option = click.option(
-    "--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True
-)
 
 
-def service_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Where the tasks are, and the key for their passwords."""
-    return zookeeper_options(_key_option(function))
+service_options = option_group(zookeeper_options, _key_option)
+"""Where the tasks are, and the key for their passwords."""
 
 
 def _run(service: Service, work: Callable[[client.Client], Coroutine[Any, Any, None]], ready: str) -> None:
     """Run a process until it gets SIGTERM or SIGINT."""
-    try:
-        with explained():
-            status = program.run(
-                lambda: ReplicatorProcess(service, work, session_timeout=_SESSION_S), lambda _: click.echo(ready)
-            )
-    except (ValueError, OSError) as error:
-        raise click.ClickException(str(error)) from error
+    with report_errors(ValueError, OSError), explained():
+        status = program.run(
+            lambda: ReplicatorProcess(service, work, session_timeout=_SESSION_S), lambda _: click.echo(ready)
+        )
     sys.exit(status)
-
-
-def _open_vault(path: Path) -> Vault:
-    try:
-        return Vault.open(path)
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from error
 
 
 @click.command()
@@ -67,7 +55,7 @@ def _open_vault(path: Path) -> Vault:
 @click.option("--group", "groups", multiple=True, help="Look for tasks of this group that have no worker.")
 @click.option("--capacity", type=click.IntRange(1), help="Run at most this many tasks of each group.")
 @click.option("--name", help="How others see this process.  [default: HOST:PID]")
-@_level_option
+@log_level_option()
 @service_options
 def core(
     tasks: tuple[str, ...],
@@ -86,7 +74,8 @@ def core(
     from corral.mysql.tasks.core import Core
 
     log_to_stderr(log_level)
-    vault = _open_vault(key_file)
+    with report_errors(ConfigError):
+        vault = Vault.open(key_file)
     worker = name or f"{socket.gethostname()}:{os.getpid()}"
     names = tasks if tasks or groups else None
 
@@ -106,7 +95,7 @@ def core(
 @click.option("--command", help="A program that gets the alarm in CORRAL_TEXT, CORRAL_TASK and CORRAL_OCCASION.")
 @click.option("--metrics-port", type=click.IntRange(0, 65535), help="Serve the figures of all tasks for Prometheus.")
 @click.option("--metrics-address", default="127.0.0.1", show_default=True, help="Where to listen for Prometheus.")
-@_level_option
+@log_level_option()
 @service_options
 def monitor(
     lag: float,
@@ -129,12 +118,10 @@ def monitor(
     from corral.mysql.tasks.registry import Registry
 
     log_to_stderr(log_level)
-    try:
+    with report_errors(ConfigError):
         channels: list[Channel] = [Log(), *map(Webhook, webhooks)]
         if mail_server is not None or mail_to:
             channels.append(Mail(mail_server or "smtp://localhost", mail_from, mail_to))
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from error
     if command is not None:
         channels.append(Command((command,)))
 
@@ -159,8 +146,8 @@ def monitor(
 @click.command()
 @click.option("--port", type=click.IntRange(0, 65535), default=8090, show_default=True)
 @click.option("--address", default="127.0.0.1", show_default=True, help="Where to listen; 0.0.0.0 for all addresses.")
-@click.option("--users", type=click.Path(path_type=Path, dir_okay=False), help="The file of those who may log in.")
-@_level_option
+@click.option("--users", type=any_file, help="The file of those who may log in.")
+@log_level_option()
 @zookeeper_options
 def server(port: int, address: str, users: Path | None, log_level: str, zookeeper: Service) -> None:
     """Serve the page and the HTTP addresses with which people control tasks."""
@@ -169,13 +156,11 @@ def server(port: int, address: str, users: Path | None, log_level: str, zookeepe
     from corral.system.settings.console import ConsoleSettings
 
     log_to_stderr(log_level)
-    try:
+    with report_errors(ConfigError, OSError):
         place = Place("replicator", zookeeper.address, client_settings=zookeeper.client_configuration)
         settings = ConsoleSettings(port, address, users)
         status = program.run(
             lambda: Console(settings, Clusters([place])),
             lambda started: click.echo(f"Tasks are shown and controlled at {started.url}#/replicator/replication"),
         )
-    except (ConfigError, OSError) as error:
-        raise click.ClickException(str(error)) from error
     sys.exit(status)

@@ -11,9 +11,10 @@ from pathlib import Path
 import click
 
 from corral import client
-from corral.cli.replicator.service import client_configuration_option, explained
+from corral.cli.options import any_file, client_configuration_option, log_level_option
+from corral.cli.replicator.service import explained
 from corral.cli.replicator.tasks_file import read_tasks
-from corral.cli.servers.foreground import LEVELS, log_to_stderr, own_command
+from corral.cli.servers.foreground import log_to_stderr, own_command
 from corral.mysql.pipeline.from_task import make_run
 from corral.mysql.tasks.core import Core
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
@@ -25,7 +26,7 @@ from corral.zookeeper.server.server import Server
 
 
 @click.command()
-@click.argument("tasks", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("tasks", type=any_file)
 @click.option(
     "--data-dir",
     type=click.Path(path_type=Path, file_okay=False),
@@ -36,7 +37,7 @@ from corral.zookeeper.server.server import Server
 @click.option("--zookeeper", metavar="HOST:PORT", help="Use this coordination service instead of an own one.")
 @click.option("--zookeeper-port", type=click.IntRange(0, 65535), default=2181, show_default=True)
 @client_configuration_option
-@click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
+@log_level_option()
 def run(
     tasks: Path,
     data_dir: Path,

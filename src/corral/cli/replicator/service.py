@@ -10,20 +10,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from corral import client
+from corral.cli.options import client_configuration_option
 from corral.mysql.tasks.paths import ROOT
 from corral.ops.replicator import Service
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-
-
-client_configuration_option = click.option(
-    "--client-configuration",
-    metavar="FILE",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="TLS and login for the coordination service, as zkCli takes them.",
-)
 
 
 def zookeeper_options(function: Callable[..., None]) -> Callable[..., None]:

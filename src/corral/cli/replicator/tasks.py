@@ -7,16 +7,15 @@ import getpass
 import json
 import sys
 import time
-from contextlib import asynccontextmanager
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from corral import client
-from corral.cli.files.options import print_json
-from corral.cli.messaging.output import json_option, print_rows
+from corral.cli.options import existing_file, json_option
+from corral.cli.output import print_json, print_rows, report_errors
 from corral.cli.replicator.processes import service_options
 from corral.cli.replicator.service import explained
 from corral.cli.replicator.tasks_file import read_tasks
@@ -27,11 +26,14 @@ from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.secrets import Vault
 from corral.mysql.tasks.states import State, Wanted
 from corral.ops.replicator import Service
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+    from collections.abc import Awaitable, Callable, Iterator
 
     from corral.mysql.tasks.registry import Task
+
+T = TypeVar("T")
 
 _PATIENCE_S = 10.0
 _LOOK_S = 0.2
@@ -43,29 +45,27 @@ def task() -> None:
     """Show and control the tasks of the replicator. It needs only the coordination service."""
 
 
-@asynccontextmanager
-async def _session(zookeeper: Service) -> AsyncIterator[client.Client]:
-    zk, acl = zookeeper.connect(connect_timeout=_PATIENCE_S)
-    async with zk:
-        await acl.read(zk)
-        yield zk
+def _run(zookeeper: Service, work: Callable[[client.Client], Awaitable[T]]) -> T:
+    """Do something in a session of its own. Raises click.ClickException."""
 
+    async def in_session() -> T:
+        zk, acl = zookeeper.connect(connect_timeout=_PATIENCE_S)
+        async with zk:
+            await acl.read(zk)
+            return await work(zk)
 
-@asynccontextmanager
-async def _registry(zookeeper: Service, key_file: Path | None) -> AsyncIterator[Registry]:
-    vault = None if key_file is None else Vault.open(key_file)
-    async with _session(zookeeper) as zk:
-        yield Registry(zk, vault, getpass.getuser())
-
-
-def _run(work: Coroutine[Any, Any, None]) -> None:
     try:
-        with explained():
-            asyncio.run(work)
-    except UnknownTaskError as error:
-        raise click.ClickException(str(error)) from error
+        with explained(), report_errors(UnknownTaskError):
+            return asyncio.run(in_session())
     except OSError as error:
         raise click.ClickException(f"no connection to the coordination service: {error}") from error
+
+
+def _with_registry(zookeeper: Service, work: Callable[[Registry], Awaitable[T]], key_file: Path | None = None) -> T:
+    """``key_file`` is needed for work with passwords."""
+    with report_errors(ConfigError, OSError):
+        vault = None if key_file is None else Vault.open(key_file)
+    return _run(zookeeper, lambda zk: work(Registry(zk, vault, getpass.getuser())))
 
 
 def _row(found: Task, now_ms: int) -> tuple[Any, ...]:
@@ -88,14 +88,9 @@ def _row(found: Task, now_ms: int) -> tuple[Any, ...]:
 @service_options
 def list_tasks(as_json: bool, zookeeper: Service, key_file: Path) -> None:
     """List all tasks with their state and lag."""
-
-    async def work() -> None:
-        async with _registry(zookeeper, None) as registry:
-            rows = [_row(found, time.time_ns() // 1_000_000) for found in await registry.all()]
-        titles = ("TASK", "GROUP", "STATE", "LAG S", "ROWS PER S", "WORKER", "REPORT AGE S", "REASON")
-        print_rows(titles, rows, as_json=as_json)
-
-    _run(work())
+    rows = [_row(found, time.time_ns() // 1_000_000) for found in _with_registry(zookeeper, Registry.all)]
+    titles = ("TASK", "GROUP", "STATE", "LAG S", "ROWS PER S", "WORKER", "REPORT AGE S", "REASON")
+    print_rows(titles, rows, as_json=as_json)
 
 
 def _describe(found: Task) -> Iterator[tuple[str, object]]:
@@ -134,68 +129,61 @@ def _time(at_ms: int) -> str:
 @service_options
 def status(name: str, as_json: bool, zookeeper: Service, key_file: Path) -> None:
     """Show how a task is; with --json everything about it, without passwords."""
-
-    async def work() -> None:
-        async with _registry(zookeeper, None) as registry:
-            found = await registry.get(name)
-        if not as_json:
-            for word, text in _describe(found):
-                click.echo(f"{word + ':':<12}{text}")
-            return
-        report = json.loads(found.report.to_json()) | {"state": found.state.value}
-        control = json.loads(found.control.to_json())
-        comparison = json.loads(found.comparison.to_json()) if found.comparison.at_ms else None
-        print_json(
-            {"name": name, "group": found.group, "workers": found.workers, "report": report, "request": control}
-            | {"comparison": comparison, "settings": found.settings}
-        )
-
-    _run(work())
+    found = _with_registry(zookeeper, lambda registry: registry.get(name))
+    if not as_json:
+        for word, text in _describe(found):
+            click.echo(f"{word + ':':<12}{text}")
+        return
+    report = json.loads(found.report.to_json()) | {"state": found.state.value}
+    control = json.loads(found.control.to_json())
+    comparison = json.loads(found.comparison.to_json()) if found.comparison.at_ms else None
+    print_json(
+        {"name": name, "group": found.group, "workers": found.workers, "report": report, "request": control}
+        | {"comparison": comparison, "settings": found.settings}
+    )
 
 
 @task.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
+@click.argument("file", type=existing_file)
 @click.option("--group", help="Give the tasks to the workers of a group.")
 @service_options
 def create(file: Path, group: str | None, zookeeper: Service, key_file: Path) -> None:
     """Add the tasks of a file such as `corral replicator run` takes; those that exist get its settings."""
 
-    async def work() -> None:
-        tables = read_tasks(file)
-        async with _registry(zookeeper, key_file) as registry:
-            known = {each.name for each in await registry.all()}
-            for name, settings in tables.items():
-                if name in known:
-                    await registry.change(name, settings)
-                else:
-                    await registry.create(name, settings, group)
-                click.echo(f"{name}: {'changed' if name in known else 'created'}")
+    tables = read_tasks(file)
 
-    _run(work())
+    async def work(registry: Registry) -> None:
+        known = {each.name for each in await registry.all()}
+        for name, settings in tables.items():
+            if name in known:
+                await registry.change(name, settings)
+            else:
+                await registry.create(name, settings, group)
+            click.echo(f"{name}: {'changed' if name in known else 'created'}")
+
+    _with_registry(zookeeper, work, key_file)
 
 
-def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Coroutine[Any, Any, object]], *wanted: State) -> None:
+def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Awaitable[object]], *wanted: State) -> None:
     """Ask for something, and wait a while until the worker has done it."""
 
-    async def work() -> None:
-        async with _registry(zookeeper, None) as registry:
-            await ask(registry)
-            deadline_s = time.monotonic() + _PATIENCE_S
-            while True:
-                found = await registry.get(name)
-                is_followed = found.report.request >= found.control.number or not found.workers
-                if is_followed and (found.state in wanted or not found.workers):
-                    break
-                if time.monotonic() > deadline_s:
-                    click.echo(f"{name}: asked for; its worker has not done it yet", err=True)
-                    break
-                await asyncio.sleep(_LOOK_S)
-        reason = f": {found.report.reason}" if found.state is State.FAILED else ""
-        click.echo(f"{name}: {found.state.value}{reason}")
-        if found.control.wanted is Wanted.RUNNING and not found.workers:
-            click.echo("No process runs it: start one with `corral replicator core`.", err=True)
+    async def work(registry: Registry) -> Task:
+        await ask(registry)
+        deadline_s = time.monotonic() + _PATIENCE_S
+        while True:
+            found = await registry.get(name)
+            if not found.workers or (found.report.request >= found.control.number and found.state in wanted):
+                return found
+            if time.monotonic() > deadline_s:
+                click.echo(f"{name}: asked for; its worker has not done it yet", err=True)
+                return found
+            await asyncio.sleep(_LOOK_S)
 
-    _run(work())
+    found = _with_registry(zookeeper, work)
+    reason = f": {found.report.reason}" if found.state is State.FAILED else ""
+    click.echo(f"{name}: {found.state.value}{reason}")
+    if found.control.wanted is Wanted.RUNNING and not found.workers:
+        click.echo("No process runs it: start one with `corral replicator core`.", err=True)
 
 
 _WORKING = (State.STARTING, State.COPYING, State.RUNNING, State.FAILED, State.RETRYING)
@@ -277,20 +265,10 @@ def verify(name: str, zookeeper: Service, key_file: Path, **options: Any) -> Non
 
     The Monitor then sends an alarm, until another comparison finds no difference.
     """
-    found: list[dict[str, Any]] = []
-
-    async def read() -> None:
-        async with _registry(zookeeper, key_file) as registry:
-            found.append(await registry.readable_settings(name))
-
-    async def note() -> None:
-        async with _registry(zookeeper, None) as registry:
-            await registry.note_comparison(name, different)
-
-    _run(read())
+    settings = _with_registry(zookeeper, lambda registry: registry.readable_settings(name), key_file)
     # It may take hours, so there is no connection to the coordination service meanwhile.
-    different = verify_task(read_task(name, found[0]), **options)
-    _run(note())
+    different = verify_task(read_task(name, settings), **options)
+    _with_registry(zookeeper, lambda registry: registry.note_comparison(name, different))
     sys.exit(1 if different else 0)
 
 
@@ -307,14 +285,10 @@ def set_acl_command(entries: tuple[str, ...], zookeeper: Service, key_file: Path
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
 
-    async def work() -> None:
-        async with _session(zookeeper) as zk:
-            try:
-                click.echo(f"The ACL of {await set_acl(zk, acl)} znodes is set.")
-            except client.InvalidAclError as error:
-                raise click.ClickException(f"the coordination service does not accept this ACL: {error}") from error
-
-    _run(work())
+    try:
+        click.echo(f"The ACL of {_run(zookeeper, lambda zk: set_acl(zk, acl))} znodes is set.")
+    except client.InvalidAclError as error:
+        raise click.ClickException(f"the coordination service does not accept this ACL: {error}") from error
 
 
 @task.command()
@@ -325,10 +299,5 @@ def delete(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
     """Stop a task and forget it. The copied data stays."""
     if not yes:
         click.confirm(f"Delete the task {name}?", abort=True)
-
-    async def work() -> None:
-        async with _registry(zookeeper, None) as registry:
-            await registry.delete(name)
-        click.echo(f"{name}: deleted")
-
-    _run(work())
+    _with_registry(zookeeper, lambda registry: registry.delete(name))
+    click.echo(f"{name}: deleted")

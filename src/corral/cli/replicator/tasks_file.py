@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.output import report_errors
 from corral.mysql.errors import HopelessError
 from corral.mysql.settings import read_task
 from corral.mysql.sinks.topic_clients import portable_properties
@@ -48,7 +49,5 @@ def _resolve_command_config(topics: object, directory: Path) -> None:
         return
     properties = topics.get("properties", {})
     if isinstance(properties, dict):
-        try:
+        with report_errors(ConfigError):
             topics["properties"] = portable_properties(directory / topics.pop("command_config")) | properties
-        except ConfigError as error:
-            raise click.ClickException(str(error)) from None

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.options import any_file, option_group
+from corral.cli.output import report_errors
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.errors import ReplicationError
 from corral.mysql.settings import read_task
@@ -16,8 +18,6 @@ from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.verify.comparison import TableResult
@@ -25,21 +25,18 @@ if TYPE_CHECKING:
 _LISTED = 10
 
 
-def comparison_options(command: Callable[..., None]) -> Callable[..., None]:
-    """How rows are compared, and what happens to those that differ."""
-    for option in (
-        click.option("--yes", is_flag=True, help="Do not ask."),
-        click.option("--repair", is_flag=True, help="Give rows that differ the values of the source."),
-        click.option(
-            "--patience", type=float, default=10, show_default=True, help="Seconds that a change may be on the way."
-        ),
-    ):
-        command = option(command)
-    return command
+comparison_options = option_group(
+    click.option(
+        "--patience", type=float, default=10, show_default=True, help="Seconds that a change may be on the way."
+    ),
+    click.option("--repair", is_flag=True, help="Give rows that differ the values of the source."),
+    click.option("--yes", is_flag=True, help="Do not ask."),
+)
+"""How rows are compared, and what happens to those that differ."""
 
 
 @click.command()
-@click.argument("tasks", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("tasks", type=any_file)
 @click.option("--task", "names", multiple=True, help="Only this task; can be given several times.")
 @comparison_options
 def verify(tasks: Path, names: tuple[str, ...], **options: Any) -> None:
@@ -81,11 +78,8 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
 
 
 def _repair(settings: TaskSettings, patience_s: float, result: TableResult, count: int) -> bool:
-    try:
-        with closing(Repair(settings, patience_s)) as repair:
-            done = repair.correct(result)
-    except ReplicationError as error:
-        raise click.ClickException(str(error)) from error
+    with report_errors(ReplicationError), closing(Repair(settings, patience_s)) as repair:
+        done = repair.correct(result)
     click.echo(f"{settings.name}: {result.name}: {done} rows corrected")
     if done < count:
         click.echo(f"  {count - done} have changed in the meantime: run this again")

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
+from corral.cli.options import log_level_option
 from corral.cli.servers.broker_options import broker_options
-from corral.cli.servers.foreground import LEVELS, announce_console, log_to_stderr, own_command
+from corral.cli.servers.foreground import announce_console, log_to_stderr, own_command
 from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.metadata.registration import MembershipError
 from corral.kafka.metadata.znodes import ZnodeDataError
@@ -106,7 +107,7 @@ def is_known_host(host: str) -> bool:
 @click.command()
 @broker_options
 @click.option("--free-ports", is_flag=True, help="Take other ports if the default ones are in use.")
-@click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
+@log_level_option()
 def broker(args: BrokerArguments, free_ports: bool, log_level: str) -> None:
     """Run a broker for Kafka's clients in the foreground until it gets SIGTERM or SIGINT.
 

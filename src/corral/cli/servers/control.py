@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import click
 
-from corral.cli.reporter import TERMINAL
+from corral.cli.output import TERMINAL
 from corral.cli.servers.server_options import configuration_options
 from corral.ops.errors import OpsError
 from corral.ops.processes import background
@@ -32,15 +32,14 @@ def program_options(command: Callable[..., None]) -> Callable[..., None]:
         help="For `broker`: port of the coordination service that runs beside it.",
     )
     @functools.wraps(command)
-    def with_port(args: ServerArguments, zookeeper_port: int | None, **others: object) -> None:
-        args = args._replace(zookeeper_port=zookeeper_port)
+    def checked(args: ServerArguments, **others: object) -> None:
         path = args.file(os.environ)
         if path is not None and path.is_dir() and args.arguments != ("broker",):
             line = f"corral cluster {command.__name__} {shlex.quote(str(path))}"
             raise click.UsageError(f"{path} is a directory: use `{line}`, or `corral ensemble` if it has no brokers")
         command(args, **others)
 
-    return with_port
+    return checked
 
 
 def or_running_broker(args: ServerArguments) -> ServerArguments:

@@ -3,13 +3,10 @@
 import os
 import sys
 from pathlib import Path
-from typing import Final
 
 from corral.system.log_lines import OneLineFormatter, log_to_stderr
 
-__all__ = ["LEVELS", "OneLineFormatter", "announce_console", "log_to_stderr", "own_command"]
-
-LEVELS: Final = ("debug", "info", "warning", "error")
+__all__ = ["OneLineFormatter", "announce_console", "log_to_stderr", "own_command"]
 
 
 def own_command() -> str:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import click
 
+from corral.cli.options import any_file, bundle
+from corral.cli.output import report_errors
 from corral.cli.servers.broker_options import override_options
 from corral.node.formatting import format_node
 from corral.ops.processes.broker_arguments import BrokerArguments
@@ -14,7 +14,7 @@ from corral.system.settings.errors import ConfigError
 
 
 @click.command()
-@click.argument("properties", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("properties", type=any_file)
 @click.option("--cluster-id", "-t", metavar="ID", help="The same on all nodes.  [default: random, for a single voter]")
 @click.option("--standalone", is_flag=True, help="This controller is the only voter of a new cluster.")
 @click.option("--initial-controllers", metavar="ID@HOST:PORT,…", help="The voters of a new cluster.")
@@ -28,24 +28,23 @@ from corral.system.settings.errors import ConfigError
 )
 @click.option("--ignore-formatted", is_flag=True, help="Skip directories that are formatted already.")
 @override_options
+@bundle("args", BrokerArguments)
 def format(  # noqa: A001 - the name of the command
-    properties: Path,
+    args: BrokerArguments,
     cluster_id: str | None,
     standalone: bool,
     initial_controllers: str | None,
     no_initial_controllers: bool,
     scram_users: tuple[str, ...],
     ignore_formatted: bool,
-    overrides: tuple[str, ...],
-    override_env: tuple[str, ...],
 ) -> None:
     """Prepare the directories of a Kafka 4 node, as kafka-storage.sh format does.
 
     PROPERTIES is its server.properties. Only the first voters of a cluster with controller.quorum.bootstrap.servers
     need this command. Static voters, a single node, brokers, and controllers that join later start without it.
     """
-    config = BrokerArguments(properties, overrides=overrides, overrides_from_environment=override_env).read().config
-    try:
+    config = args.read().config
+    with report_errors(ConfigError, StorageError):
         cluster_id, directories = format_node(
             config,
             cluster_id,
@@ -55,8 +54,6 @@ def format(  # noqa: A001 - the name of the command
             scram_users=scram_users,
             ignores_formatted=ignore_formatted,
         )
-    except (ConfigError, StorageError) as error:
-        raise click.ClickException(str(error)) from error
     for directory in directories:
         click.echo(f"Formatted {directory} for cluster {cluster_id}.")
     if not directories:

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from corral.cli.servers.foreground import LEVELS, OneLineFormatter, announce_console, log_to_stderr, own_command
+from corral.cli.options import log_level_option
+from corral.cli.servers.foreground import OneLineFormatter, announce_console, log_to_stderr, own_command
 from corral.cli.servers.server_options import configuration_options
 from corral.ops.processes.server_arguments import ServerArguments, reachable, read_configuration
 from corral.system import program as system_program
@@ -96,7 +97,7 @@ def run_with_console(config: ServerConfig) -> int:
 
 @click.command()
 @configuration_options
-@click.option("--log-level", type=click.Choice(LEVELS, case_sensitive=False), default="info", show_default=True)
+@log_level_option()
 def server(args: ServerArguments, log_level: str) -> None:
     """Run a server in the foreground until it gets SIGTERM or SIGINT.
 

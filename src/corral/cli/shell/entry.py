@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.cli.options import any_file
 from corral.cli.shell.arguments import split
 from corral.cli.shell.errors import CommandError
 from corral.cli.shell.output import Output
@@ -67,7 +68,7 @@ _BEFORE_PROMPT_S: Final = 1.0
     "-client-configuration",
     "client_configuration",
     metavar="FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=any_file,
     help="The properties of a Java client: zookeeper.client.secure, zookeeper.ssl.*, java.security.auth.login.config.",
 )
 @click.option("--tls", "uses_tls", is_flag=True, help="Connect with TLS.")
@@ -75,13 +76,13 @@ _BEFORE_PROMPT_S: Final = 1.0
     "--ca",
     "authorities",
     metavar="FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=any_file,
     help="With TLS: the authorities that sign the certificates of servers, as a PEM file.",
 )
 @click.option(
     "--certificate",
     metavar="FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=any_file,
     help="With TLS: your certificate and its private key, as one PEM file.",
 )
 @click.option("--user", metavar="NAME", help="Log in with SASL. CORRAL_PASSWORD has the password, or you are asked.")

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from corral.cli.files.options import print_error, print_json
-from corral.cli.messaging.output import json_option, print_rows
+from corral.cli.options import json_option
+from corral.cli.output import print_error, print_json, print_rows
 from corral.cli.timeline.options import with_data
 from corral.cli.timeline.query import query
 from corral.cli.timeline.run import check, run

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from corral.cli.files.options import report_storage_errors
 from corral.cli.messaging.cluster import load_properties
+from corral.cli.options import existing_file
+from corral.cli.output import report_errors, report_storage_errors
 from corral.kafka.client.librdkafka import check_tuning
 from corral.kafka.client.properties import PLAINTEXT, ClientProperties, parse_client_properties
 from corral.system.extras import install_hint
@@ -60,11 +61,8 @@ def with_data(command: Callable[..., Any]) -> Callable[..., Any]:
             raise click.ClickException(
                 f"{error.name} is missing: install it with {install_hint('timeline')}"
             ) from error
-        with report_storage_errors():
-            try:
-                command(**arguments)
-            except TimelineError as error:
-                raise click.ClickException(str(error)) from error
+        with report_storage_errors(), report_errors(TimelineError):
+            command(**arguments)
 
     return with_errors
 
@@ -124,7 +122,7 @@ def table_options(command: Callable[..., Any]) -> Callable[..., Any]:
 command_config_option = click.option(
     "--command-config",
     "shared",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=existing_file,
     callback=lambda _context, _parameter, path: path and load_properties(path),
     help="Client properties, as Kafka's tools take them, for tasks without TLS or SASL settings of their own.",
 )
@@ -134,12 +132,10 @@ def client_properties(given: Specification, path: Path, shared: ClientProperties
     """How a task reaches its cluster. ``path`` stands for the specification in messages."""
     from corral.timeline.specification.druid import is_druid
 
-    try:
+    with report_errors(ConfigError):
         # Druid's files have settings for Java's client, which mean nothing here.
         own = parse_client_properties(given.client, str(path), has_tuning=not is_druid(given.given))
         check_tuning(own)
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from error
     if shared is None or own.security_protocol != PLAINTEXT:
         return own
     return replace(

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from corral.cli.csv_output import CsvCells, spreadsheet_option
-from corral.cli.files.options import write_line
-from corral.cli.messaging.output import json_option, print_rows
+from corral.cli.options import json_option
+from corral.cli.output import print_rows, write_line
 from corral.cli.timeline.options import with_data
 from corral.cli.timeline.serve import spark_option
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.files.options import existing_files, print_error, print_json
 from corral.cli.messaging.cluster import Cluster, explain
-from corral.cli.messaging.output import json_option, print_rows
+from corral.cli.options import client_configuration_option, existing_file, json_option
+from corral.cli.output import print_error, print_json, print_rows, report_errors
 from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.timeline.options import (
     client_properties,
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from corral.timeline.specification.model import Specification
     from corral.timeline.tasks.task import Limits, Task
 
-_files: Final = click.argument("files", nargs=-1, required=True, type=existing_files, metavar="FILE…")
+_files: Final = click.argument("files", nargs=-1, required=True, type=existing_file, metavar="FILE…")
 
 
 def _read(path: Path) -> Specification:
@@ -59,12 +59,10 @@ def check(files: Sequence[Path], as_json: bool) -> None:
     from corral.timeline.rollup.fields import names_in_filters, names_in_transforms
 
     for path in files:
-        try:
+        with report_errors(TimelineError):
             given = _read(path)
             names_in_transforms(given)
             names_in_filters(given)
-        except TimelineError as error:
-            raise click.ClickException(str(error)) from error
         rows = [
             (column.name, "auto" if column.is_auto else column.type.value, column.merge or "dimension")
             for column in given.columns()[1:]
@@ -91,12 +89,7 @@ def check(files: Sequence[Path], as_json: bool) -> None:
     metavar="HOST:PORT,…",
     help="Share the topic partitions with all runs that use the same Iceberg table and coordination service.",
 )
-@click.option(
-    "--client-configuration",
-    metavar="FILE",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="TLS and authentication for --zookeeper, as zkCli takes them.",
-)
+@client_configuration_option
 @click.option(
     "--session-timeout",
     type=click.FloatRange(0, min_open=True),
@@ -112,7 +105,6 @@ def check(files: Sequence[Path], as_json: bool) -> None:
 def run(
     home: Path,
     place: Place,
-    port: int | None,
     files: Sequence[Path],
     once: bool,
     rebind: str | None,
@@ -170,8 +162,8 @@ def run(
         for task in tasks:
             task.prepare()
         stack.enter_context(stopping(stopped))
-        if port is not None:
-            stack.enter_context(serving(home, place._replace(port=port), tasks))
+        if place.port is not None:
+            stack.enter_context(serving(home, place, tasks))
         if not once and not as_json:
             click.echo(f"Reading {', '.join(names)} until you stop it. In another terminal: corral timeline status")
         failures = _run_showing_progress(tasks, stopped)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import errno
-import functools
 import threading
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
+from corral.cli.options import bundle, existing_file, option_group
 from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.timeline.options import (
     client_properties,
@@ -23,7 +23,7 @@ from corral.cli.timeline.options import (
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
     from corral.kafka.client.properties import ClientProperties
     from corral.timeline.iceberg.link import Link
@@ -36,7 +36,8 @@ class Place(NamedTuple):
     """Where to listen, and for which clients, and where the queries run."""
 
     address: str
-    port: int
+    port: int | None
+    """None: there is no server."""
     users: Path | None
     certificate: Path | None
     key: Path | None
@@ -53,29 +54,16 @@ spark_option = click.option(
 )
 
 
-def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options of the server except for its port; the command gets them as ``place``, with port 0."""
-    file = click.Path(path_type=Path, dir_okay=False, exists=True)
-
-    @click.option("--address", default="127.0.0.1", show_default=True, help="The address on which to answer queries.")
-    @click.option("--host", "hosts", multiple=True, help="A further name under which clients reach the server.")
-    @click.option("--users", type=file, help="Ask for names and passwords; the file is that of the console.")
-    @click.option("--certificate", type=file, help="PEM file; serves https.")
-    @click.option("--key", type=file, help="The key of the certificate, in PEM.")
-    @spark_option
-    @functools.wraps(command)
-    def with_place(
-        address: str,
-        users: Path | None,
-        certificate: Path | None,
-        key: Path | None,
-        hosts: tuple[str, ...],
-        spark: str | None,
-        **more: Any,
-    ) -> None:
-        command(place=Place(address, 0, users, certificate, key, hosts, spark), **more)
-
-    return with_place
+server_options = option_group(
+    click.option("--address", default="127.0.0.1", show_default=True, help="The address on which to answer queries."),
+    click.option("--host", "hosts", multiple=True, help="A further name under which clients reach the server."),
+    click.option("--users", type=existing_file, help="Ask for names and passwords; the file is that of the console."),
+    click.option("--certificate", type=existing_file, help="PEM file; serves https."),
+    click.option("--key", type=existing_file, help="The key of the certificate, in PEM."),
+    spark_option,
+    bundle("place", Place),
+)
+"""The command gets these and its own ``--port`` as ``place``."""
 
 
 @contextmanager
@@ -89,7 +77,7 @@ def serving(
         server = TimelineServer(
             home,
             place.address,
-            place.port,
+            place.port or 0,
             users=place.users,
             hosts=place.hosts,
             certificate=place.certificate,
@@ -120,9 +108,7 @@ def serving(
 @task_options
 @table_options
 @command_config_option
-def serve(
-    home: Path, place: Place, port: int, limits: Limits, shared: ClientProperties | None, link: Link | None
-) -> None:
+def serve(home: Path, place: Place, limits: Limits, shared: ClientProperties | None, link: Link | None) -> None:
     """Answer queries as Apache Druid does, until SIGTERM or SIGINT.
 
     It also takes Druid's specifications for Kafka, and runs their tasks. Other processes may write other data sets at
@@ -135,7 +121,7 @@ def serve(
     with (
         stopping(stopped),
         Supervisors(home, lambda given: _submitted_properties(given, shared), limits, link=link) as supervisors,
-        serving(home, place._replace(port=port), supervisors=supervisors),
+        serving(home, place, supervisors=supervisors),
     ):
         stopped.wait()
 

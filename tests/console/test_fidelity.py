@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from corral.console import contents as znodes
 from corral.console.messaging.contents import Contents
 from corral.console.messaging.editing import encode_part
-from corral.console.messaging.json_text import lay_out
 from corral.console.messaging.messages import Reading, make_filter
 from corral.console.messaging.records import FoundRecord
 from corral.kafka.records.batch import Record
 from corral.schemas.collection import Schemas
+from corral.system.json_text import lay_out
 
 NUMBERS = b'{"price":19.90,"big":12345678901234567.89,"price2":1E3,"city":"K\\u00f6ln","none":[ ]}'
 

@@ -1,5 +1,7 @@
 """How a screen answers its page: functions that take a :class:`Call` and return what becomes JSON.
 
+None becomes an empty object.
+
 Each module with such functions lists them in ``ROUTES``. Live updates are an asynchronous iterator of objects, wrapped
 in :class:`Events`; the page receives them as server-sent events.
 """
@@ -193,7 +195,7 @@ def _respond(answer: object, stopping: asyncio.Event, is_logged_in: Callable[[],
         if isinstance(answer.content, bytes):
             return Response(answer.content, headers=headers, media_type="application/octet-stream")
         return StreamingResponse(answer.content, headers=headers, media_type="application/octet-stream")
-    return Response(_encode(answer), media_type="application/json")
+    return Response(_encode({} if answer is None else answer), media_type="application/json")
 
 
 async def _stream(

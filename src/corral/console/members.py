@@ -16,7 +16,7 @@ from corral.client.session.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import WORDS, ask_word
 from corral.system.http.client import fetch
-from corral.system.net.address import split_address
+from corral.system.net.address import Address, split_address
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -54,7 +54,7 @@ class Member:
 
     @property
     def name(self) -> str:
-        return f"{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}"
+        return str(Address(self.host, self.port))
 
     async def ask(self, command: str, **query: str) -> dict[str, Any]:
         """The answer to a command of the admin port. Raises ConsoleError with the reason why there is none."""

@@ -13,6 +13,7 @@ from corral.console.metrics.sources import make_recorders
 from corral.system.http.guard import HostPolicy
 from corral.system.http.users import Role, User, UsersFile, make_user
 from corral.system.http.web_server import WebServer
+from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_url
 
@@ -47,7 +48,7 @@ class Console:
         """The address for a browser."""
         host = "localhost" if self.settings.is_local else self.settings.address
         scheme = "http" if self.settings.certificate is None else "https"
-        return f"{scheme}://{f'[{host}]' if ':' in host else host}:{self.port}/"
+        return f"{scheme}://{Address(host, self.port)}/"
 
     async def start(self) -> None:
         """Return once browsers can connect. Raises OSError, ConfigError."""

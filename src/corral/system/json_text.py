@@ -1,4 +1,4 @@
-"""Finds the parts of JSON text without rewriting them, so that numbers keep their digits."""
+"""Finds the parts of JSON text and lays it out without decoding it, so that numbers keep their digits."""
 
 from __future__ import annotations
 
@@ -16,6 +16,10 @@ _MEMBER: Final = re.compile(rf"\s*[{{,]\s*({STRING.pattern})\s*:\s*({STRING.patt
 """A name, and its value unless that is an object or an array."""
 # Only the end of a value matters here, and int() refuses thousands of digits.
 _SCANNER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
+
+
+_TOKEN: Final = re.compile(rf'{STRING.pattern}|\{{\s*\}}|\[\s*\]|[{{}}\[\],:]|[^\s"{{}}\[\],:]+')
+_INDENT_MAX: Final = 40
 
 
 def skip_space(text: str, position: int) -> int:
@@ -77,3 +81,28 @@ def elements(text: str) -> Iterator[str]:
 def on_one_line(text: str) -> str:
     """Valid JSON text as it is, or without its white space if it has several lines."""
     return _STRING_OR_SPACE.sub(r"\1", text) if "\n" in text or "\r" in text else text
+
+
+def lay_out(text: str) -> str:
+    """Valid JSON on many lines. Only white space changes."""
+    parts = []
+    depth = 0
+    for token in _TOKEN.findall(text):
+        depth += (token in ("{", "[")) - (token in ("}", "]"))
+        line = "\n" + "  " * min(depth, _INDENT_MAX)
+        if token in ("{", "[", ","):
+            parts.append(token + line)
+        elif token in ("}", "]"):
+            parts.append(line + token)
+        else:
+            parts.append(": " if token == ":" else token)
+    return "".join(parts)
+
+
+def unescape(text: str) -> str:
+    r"""Valid JSON with letters in place of ``\u`` escapes, which many producers write for all that is not ASCII."""
+    if "\\u" not in text:
+        return text
+    text = STRING.sub(lambda string: json.dumps(json.loads(string[0]), ensure_ascii=False), text)
+    # Half a surrogate pair cannot be sent to a browser, so it stays an escape.
+    return text.encode("utf-8", "backslashreplace").decode()

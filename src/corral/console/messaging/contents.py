@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import cramjam
 
-from corral.console.messaging.json_text import lay_out, unescape
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.compression import Codec, decompress
 from corral.schemas.json_values import parse_json, to_json
 from corral.schemas.kinds import SchemaError
+from corral.system.json_text import lay_out, unescape
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""Create and delete topics, give them partitions, delete old records, and move replicas."""
+"""Changes of a topic that the page shows before it makes them: delete old records, and move replicas."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from corral.console.errors import ConsoleError
 from corral.kafka.admin import offsets as admin_offsets
-from corral.kafka.admin.replicas import alter_reassignments, elect_leaders
-from corral.kafka.admin.topics import NewTopic, create_partitions, create_topics, delete_topics
+from corral.kafka.admin.replicas import alter_reassignments
 from corral.kafka.controller.redistribution import plan_replicas
 from corral.kafka.protocol.partitions import TopicPartition
 
@@ -15,32 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.console.messaging.brokers import Brokers
-
-
-async def create_topic(
-    brokers: Brokers, name: str, partitions: int, copies: int, settings: Mapping[str, str], *, only_check: bool
-) -> None:
-    """Create a topic. -1 partitions or copies: the broker's default."""
-    topics = {name: NewTopic(partitions, copies, settings)}
-    (await create_topics(brokers, topics, validate_only=only_check)).complete("topic {}")
-    if not only_check:
-        await brokers.wait_until_known(lambda: brokers.has_topic(name))
-
-
-async def delete_topic(brokers: Brokers, name: str) -> None:
-    """Delete a topic with all its records."""
-    (await delete_topics(brokers, [name])).complete("topic {}")
-
-    async def is_gone() -> bool:
-        return not await brokers.has_topic(name)
-
-    await brokers.wait_until_known(is_gone)
-
-
-async def add_partitions(brokers: Brokers, name: str, count: int) -> None:
-    """Let a topic have ``count`` partitions."""
-    (await create_partitions(brokers, {name: count})).complete("topic {}")
-    await brokers.wait_until_known(lambda: brokers.has_topic(name, count))
 
 
 async def delete_records(
@@ -88,10 +61,3 @@ async def cancel_moves(brokers: Brokers, name: str, partitions: Sequence[int]) -
 async def _reassign(brokers: Brokers, plan: Mapping[TopicPartition, Sequence[int] | None]) -> None:
     (await alter_reassignments(brokers, plan)).complete("partition {}")
     brokers.forget_state()
-
-
-async def elect_preferred_leaders(brokers: Brokers, name: str) -> int:
-    """Let the first replica of each partition lead. Returns the number of partitions that got another leader."""
-    results = await elect_leaders(brokers, (await brokers.topic(name)).topic_partitions)
-    brokers.forget_state()
-    return sum(results.complete("partition {}").values())

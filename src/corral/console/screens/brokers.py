@@ -1,28 +1,87 @@
-"""The screens of brokers and their configs."""
+"""The screens of brokers: versions, disks, what they lead, and their configs."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.api import Events, api, object_in
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError
 from corral.console.messaging.configs import change_configs, list_configs
-from corral.console.messaging.machines import describe_brokers
 from corral.console.metrics.recorder import WATCHED_INTERVAL_S
 from corral.console.screens.metrics import history_of
-from corral.kafka.admin.configs import ConfigResource, ConfigType
+from corral.kafka.admin.cluster import LogDirectory, describe_log_dirs
+from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
 from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from corral.console.api import Call
+    from corral.console.messaging.brokers import Brokers
+
+
+_VERSION_SETTING: Final = "inter.broker.protocol.version"
+_VERSION_FEATURE: Final = "metadata.version"
 
 
 async def _describe(call: Call) -> object:
-    return await describe_brokers(call.cluster.brokers)
+    """All brokers that run. What one of them does not tell is None."""
+    brokers = call.cluster.brokers
+    state = await brokers.state(is_new=True)
+    log_dirs, versions = await asyncio.gather(
+        describe_log_dirs(brokers, state.brokers),
+        asyncio.gather(*(_find_version(brokers, number) for number in state.brokers)),
+    )
+    directories, _ = log_dirs.split()
+    partitions = state.partitions
+    rows = [
+        {
+            "id": number,
+            "place": str(address),
+            "rack": state.racks[number],
+            "version": version,
+            "leads": sum(partition.leader == number for partition in partitions),
+            "replicas": sum(number in partition.replicas for partition in partitions),
+            "late": sum(number in partition.replicas and number not in partition.in_sync for partition in partitions),
+            "disks": list(map(_show_disk, directories[number])) if number in directories else None,
+        }
+        for (number, address), version in zip(state.brokers.items(), versions, strict=True)
+    ]
+    return {
+        "id": state.cluster_id or None,
+        "controller": state.controller,
+        "brokers": rows,
+        "missing": state.missing_brokers,
+    }
+
+
+def _show_disk(directory: LogDirectory) -> dict[str, Any]:
+    return {
+        "path": directory.path,
+        "used": sum(directory.sizes.values()) + directory.future_bytes,
+        "total": directory.total_bytes,
+        "free": directory.usable_bytes,
+        "is_failed": directory.is_failed,
+    }
+
+
+async def _find_version(brokers: Brokers, number: int) -> str | None:
+    """The version of Kafka whose protocol a broker speaks with the others."""
+    resource = ConfigResource(ConfigType.BROKER, str(number))
+    configs, _ = (await describe_configs(brokers, [resource], [_VERSION_SETTING], retry_s=0)).split()
+    for entry in configs.get(resource, {}).values():
+        if entry.value:
+            return entry.value.partition("-")[0]
+    try:
+        response = await (await brokers.broker(number)).request(ApiVersionsRequest(), ApiVersionsResponse)
+    except ClientError:
+        return None
+    level = next((row.max_version_level for row in response.finalized_features if row.name == _VERSION_FEATURE), None)
+    return None if level is None else f"{_VERSION_FEATURE} {level}"
 
 
 async def _follow_rates(call: Call) -> object:
@@ -48,7 +107,7 @@ async def _list_configs(call: Call) -> object:
     return await list_configs(call.cluster.brokers, _broker(call))
 
 
-async def _change_configs(call: Call) -> object:
+async def _change_configs(call: Call) -> None:
     """Change dynamic configs (KIP-226) of one broker, or with ``for_all`` the defaults of all brokers."""
     given = await call.json()
     changes, only_check = object_in(given, "changes"), bool(given.get("only_check"))
@@ -57,7 +116,6 @@ async def _change_configs(call: Call) -> object:
         # Without the values, which may be passwords.
         audit(call, f"changes the configs {sorted(changes)} of the broker", resource.name or "default")
     await change_configs(call.cluster.brokers, resource, changes, only_check=only_check)
-    return {}
 
 
 ROUTES: Final = [

@@ -102,7 +102,7 @@ async def _show(call: Call) -> object:
     return connector
 
 
-async def _act(call: Call) -> object:
+async def _act(call: Call) -> None:
     given = await call.json()
     name, action = str(given["name"]), str(given["action"])
     if action not in _ACTIONS:
@@ -110,7 +110,6 @@ async def _act(call: Call) -> object:
     method, path = _ACTIONS[action]
     audit(call, f"asks for {action} of the connector", name)
     await _request(call, f"{_connector_path(name)}/{path}", method)
-    return {}
 
 
 ROUTES: Final = [

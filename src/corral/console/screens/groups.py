@@ -67,11 +67,10 @@ async def _move(call: Call) -> object:
     return await group_changes.move_group(call.cluster.brokers, name, names, position, only_check=only_check)
 
 
-async def _delete(call: Call) -> object:
+async def _delete(call: Call) -> None:
     name = call.parameter("name")
     audit(call, "deletes the group", name)
     await group_changes.delete_group(call.cluster.brokers, name)
-    return {}
 
 
 ROUTES: Final = [

@@ -10,7 +10,6 @@ from corral.console.api import api
 from corral.console.errors import ConsoleError
 from corral.console.messaging import topics
 from corral.console.messaging.lag import measure_lag
-from corral.console.messaging.machines import down
 from corral.console.screens.health import look
 from corral.console.screens.metrics import history_of
 from corral.kafka.client.errors import ClientError
@@ -63,7 +62,7 @@ async def _topics(brokers: Brokers, rates: dict[str, float]) -> dict[str, Any]:
     return {
         "brokers": len(found["brokers"]),
         "addresses": {number: str(address) for number, address in state.brokers.items()},
-        "down": down(state),
+        "down": state.missing_brokers,
         "topics": len(own),
         "partitions": sum(row["partitions"] for row in own),
         "internal_partitions": sum(row["partitions"] for row in rows if row["internal"]),

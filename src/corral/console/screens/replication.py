@@ -80,7 +80,7 @@ async def _describe(call: Call) -> object:
     return _show(task) | {"settings": task.settings, "now_ms": time.time_ns() // 1_000_000}
 
 
-async def _act(call: Call) -> object:
+async def _act(call: Call) -> None:
     """Ask for something. The page sees in the task's state when its worker has done it."""
     registry = await _registry(call)
     given = await call.json()
@@ -107,7 +107,6 @@ async def _act(call: Call) -> object:
         raise ConsoleError(str(error), HTTPStatus.CONFLICT) from None
     position = f" to {given.get('position')!r}" if given["action"] == "rewind" else ""
     audit(call, f"asks for {given['action']}{position} of the replication task", name)
-    return {}
 
 
 ROUTES = [

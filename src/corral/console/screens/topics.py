@@ -9,6 +9,8 @@ from corral.console.audit import audit
 from corral.console.errors import ConsoleError
 from corral.console.messaging import configs, groups, topic_changes, topics
 from corral.kafka.admin.configs import ConfigResource, ConfigType
+from corral.kafka.admin.replicas import elect_leaders
+from corral.kafka.admin.topics import NewTopic, create_partitions, create_topics, delete_topics
 from corral.system.http.users import Role
 
 if TYPE_CHECKING:
@@ -39,42 +41,46 @@ async def _list_settings(call: Call) -> object:
     return await configs.list_configs(call.cluster.brokers, _topic(call))
 
 
-async def _change_settings(call: Call) -> object:
+async def _change_settings(call: Call) -> None:
     given = await call.json()
     changes = object_in(given, "changes")
     if not _is_check(given):
         audit(call, "changes settings of the topic", call.parameter("name"))
     await configs.change_configs(call.cluster.brokers, _topic(call), changes, only_check=_is_check(given))
-    return {}
 
 
-async def _create(call: Call) -> object:
-    given = await call.json()
-    settings = {str(name): str(value) for name, value in object_in(given, "settings").items()}
-    if not _is_check(given):
-        audit(call, "creates the topic", str(given.get("name")))
-    await topic_changes.create_topic(
-        call.cluster.brokers,
-        str(given.get("name", "")),
-        _number(given, "partitions", -1),
-        _number(given, "copies", -1),
-        settings,
-        only_check=_is_check(given),
-    )
-    return {}
+async def _create(call: Call) -> None:
+    """Create a topic. -1 partitions or copies: the broker's default."""
+    given, brokers = await call.json(), call.cluster.brokers
+    name, only_check = str(given.get("name", "")), _is_check(given)
+    settings = {str(key): str(value) for key, value in object_in(given, "settings").items()}
+    if not only_check:
+        audit(call, "creates the topic", name)
+    topics = {name: NewTopic(_number(given, "partitions", -1), _number(given, "copies", -1), settings)}
+    (await create_topics(brokers, topics, validate_only=only_check)).complete("topic {}")
+    if not only_check:
+        await brokers.wait_until_known(lambda: brokers.has_topic(name))
 
 
-async def _delete(call: Call) -> object:
-    audit(call, "deletes the topic", call.parameter("name"))
-    await topic_changes.delete_topic(call.cluster.brokers, call.parameter("name"))
-    return {}
+async def _delete(call: Call) -> None:
+    """Delete a topic with all its records."""
+    brokers, name = call.cluster.brokers, call.parameter("name")
+    audit(call, "deletes the topic", name)
+    (await delete_topics(brokers, [name])).complete("topic {}")
+
+    async def is_gone() -> bool:
+        return not await brokers.has_topic(name)
+
+    await brokers.wait_until_known(is_gone)
 
 
-async def _add_partitions(call: Call) -> object:
+async def _add_partitions(call: Call) -> None:
+    """Let a topic have ``count`` partitions."""
+    brokers, name = call.cluster.brokers, call.parameter("name")
     count = _number(await call.json(), "count", 0)
-    audit(call, "adds partitions to the topic", call.parameter("name"))
-    await topic_changes.add_partitions(call.cluster.brokers, call.parameter("name"), count)
-    return {}
+    audit(call, "adds partitions to the topic", name)
+    (await create_partitions(brokers, {name: count})).complete("topic {}")
+    await brokers.wait_until_known(lambda: brokers.has_topic(name, count))
 
 
 async def _delete_records(call: Call) -> object:
@@ -100,17 +106,19 @@ async def _move(call: Call) -> object:
     )
 
 
-async def _cancel_moves(call: Call) -> object:
+async def _cancel_moves(call: Call) -> None:
     partitions = _numbers(await call.json(), "partitions")
     audit(call, "stops moving replicas of the topic", call.parameter("name"))
     await topic_changes.cancel_moves(call.cluster.brokers, call.parameter("name"), partitions)
-    return {}
 
 
 async def _elect(call: Call) -> object:
-    brokers = call.cluster.brokers
-    audit(call, "elects preferred leaders of the topic", call.parameter("name"))
-    return {"changed": await topic_changes.elect_preferred_leaders(brokers, call.parameter("name"))}
+    """Let the first replica of each partition lead. Returns the number of partitions that got another leader."""
+    brokers, name = call.cluster.brokers, call.parameter("name")
+    audit(call, "elects preferred leaders of the topic", name)
+    results = await elect_leaders(brokers, (await brokers.topic(name)).topic_partitions)
+    brokers.forget_state()
+    return {"changed": sum(results.complete("partition {}").values())}
 
 
 def _is_check(given: dict[str, Any]) -> bool:

@@ -80,6 +80,11 @@ class ClusterState(NamedTuple):
     def partitions(self) -> list[PartitionState]:
         return [partition for topic in self.topics.values() for partition in topic.partitions]
 
+    @property
+    def missing_brokers(self) -> list[int]:
+        """The brokers that have replicas, but do not run. Of other brokers that do not run, metadata says nothing."""
+        return sorted({broker for partition in self.partitions for broker in partition.replicas} - self.brokers.keys())
+
 
 class LogDirectory(NamedTuple):
     """One log directory of a broker. Brokers before Kafka 3.3 do not report the size of its disk (KIP-827)."""

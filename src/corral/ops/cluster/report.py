@@ -65,12 +65,6 @@ class ClusterReport:
         return cls(state, below, failed_directories or {})
 
     @property
-    def missing_brokers(self) -> list[int]:
-        """Brokers that have replicas, but do not run."""
-        expected = {each for partition in self.state.partitions for each in partition.replicas}
-        return sorted(expected - self.state.brokers.keys())
-
-    @property
     def offline(self) -> list[PartitionState]:
         """Partitions without a leader."""
         return [each for each in self.state.partitions if each.leader is None]
@@ -88,7 +82,7 @@ class ClusterReport:
     def findings(self) -> list[Finding]:
         """What is wrong, the worst first."""
         found = []
-        missing = self.missing_brokers
+        missing = self.state.missing_brokers
         if self.offline:
             complete = sorted({broker for each in self.offline for broker in each.in_sync})
             found.append(
@@ -152,7 +146,7 @@ class ClusterReport:
                 sum(broker in each.missing for each in partitions),
                 self._role(broker),
             )
-            for broker in sorted({*self.state.brokers, *self.missing_brokers})
+            for broker in sorted({*self.state.brokers, *self.state.missing_brokers})
         ]
 
     def _role(self, broker: int) -> str:
@@ -171,7 +165,7 @@ class ClusterReport:
                 dict(zip(("id", "address", "leads", "replicas", "not_in_sync", "role"), row, strict=True))
                 for row in self.broker_rows()
             ],
-            "missing_brokers": self.missing_brokers,
+            "missing_brokers": self.state.missing_brokers,
             "topics": len({each.topic for each in self.state.partitions}),
             "partitions": len(self.state.partitions),
             "offline": [_as_json(each) for each in self.offline],

@@ -56,5 +56,5 @@ def counting_bar(doing: str, total: int | None, *, is_hidden: bool) -> Iterator[
 def progress(
     doing: str, total: int | None = None, *, is_alone: bool = False, is_hidden: bool = False
 ) -> AbstractContextManager[Callable[[int], None]]:
-    """A bar of records, unless they go to the same terminal. ``is_alone`` means that the block prints nothing."""
+    """A bar, unless the results go to the same terminal. ``is_alone`` means that the block prints nothing."""
     return counting_bar(doing, total, is_hidden=is_hidden or (sys.stdout.isatty() and not is_alone))

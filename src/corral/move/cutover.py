@@ -113,7 +113,7 @@ class Cutover:
         first, end = ends
 
         def find_own(start: int, stop: int) -> int | None:
-            return self._find_own(self.entering, place, max(start, first), stop, forth)
+            return find_other(self.entering, place, max(start, first), stop, (forth or OffsetMap()).has_target)
 
         if forth is None and back is None:
             raise NotYetError(f"{place} was not copied yet")
@@ -124,13 +124,6 @@ class Cutover:
                 f"{group} has read more of {place} than was copied: wait until `status` shows no lag"
             ) from None
         return Step(place, offset, min(max(found, first), max(end, first)), max(0, first - found))
-
-    def _find_own(
-        self, endpoint: ClientProperties, place: TopicPartition, start: int, stop: int, copies: OffsetMap | None
-    ) -> int | None:
-        """The first record of a range that is not a copy."""
-        copies = copies or OffsetMap()
-        return find_other(endpoint, place, start, stop, copies.has_target)
 
     def _check_left_behind(
         self,
@@ -146,7 +139,7 @@ class Cutover:
                 continue
             first, end = ends[place]
             for start, stop in (*known.gaps, (known.target_end, end)):
-                if self._find_own(self.leaving, place, max(start, offset, first), stop, known) is not None:
+                if find_other(self.leaving, place, max(start, offset, first), stop, known.has_target) is not None:
                     raise NotYetError(
                         f"{group.name} has not read all records of {place} that were written to"
                         f" {self.leaving.bootstrap_servers}, and {self.entering.bootstrap_servers} lacks them."

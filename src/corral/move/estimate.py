@@ -36,13 +36,11 @@ def make_estimate(source: ClientProperties, starts: Mapping[TopicPartition, int]
     """Ask for sizes, and read for a moment from the first offsets on. Raises MoveError."""
 
     async def measure() -> Estimate:
-        client = MoveClient(source)
         try:
-            return Estimate(await _sizes(client, starts), await _try_reading(source, starts))
+            async with MoveClient(source) as client:
+                return Estimate(await _sizes(client, starts), await _try_reading(source, starts))
         except ClientError:
             return Estimate({}, 0.0)
-        finally:
-            client.close()
 
     return asyncio.run(measure()) if starts else Estimate({}, 0.0)
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from corral.move.checkpoints.topic import SLOTS, fetch_progress
 from corral.move.client import MoveClient, with_client
-from corral.move.copy.loop_prevention import keeping_moves_from, moves_from
+from corral.move.copy.loop_prevention import moves_from
 
 if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
@@ -20,7 +20,7 @@ async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[To
     Raises ClientError, MoveError.
     """
     ends = {}
-    for name in sorted(await keeping_moves_from(client, other_id)):
+    for name in sorted(await moves_from(client, other_id, keeping_offsets=True)):
         for place, known in (await fetch_progress(client, name, range(SLOTS))).items():
             ends[place] = known.target_end
     return ends

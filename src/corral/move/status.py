@@ -122,8 +122,7 @@ class Status:
         """The records that a run would copy from these offsets, and the offsets that there was no time for."""
         records: Counter[TopicPartition] = Counter()
         rest = dict(offsets)
-        source, target = MoveClient(self._source), MoveClient(self._target)
-        try:
+        async with MoveClient(self._source) as source, MoveClient(self._target) as target:
             options = ReadOptions(
                 until={place: span.stop for place, span in offsets.items()},
                 loop_prevention=LoopPrevention(source, (await target.metadata()).cluster_id),
@@ -136,7 +135,4 @@ class Status:
                         for chunk in await reader.next(_COUNTING_S):
                             records[chunk.place] += sum(batch.record_count for batch in chunk.batches)
                             rest[chunk.place] = range(chunk.position, rest[chunk.place].stop)
-        finally:
-            source.close()
-            target.close()
         return records, rest

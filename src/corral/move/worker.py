@@ -140,8 +140,7 @@ class Worker:
         Several workers with the same coordination service ``zk`` share the work; for ``is_private`` see
         :class:`Shared`. Raises MoveError, ClientError.
         """
-        source, target = MoveClient(self._source), MoveClient(self._target)
-        try:
+        async with MoveClient(self._source) as source, MoveClient(self._target) as target:
             source_id, target_id = [(await client.metadata()).cluster_id for client in (source, target)]
             if source_id is not None and source_id == target_id:
                 raise MoveError(
@@ -165,11 +164,6 @@ class Worker:
                 await self._work(context, source, target)
             if shared is None or not await shared.has_workers():
                 await target.retry(lambda: self._time_rules.restore(target))
-        except ClientError as error:
-            raise MoveError(str(error)) from error
-        finally:
-            source.close()
-            target.close()
 
     async def _work(self, context: CopyContext, source: MoveClient, target: MoveClient) -> None:
         serving = [asyncio.create_task(self._serve(slot, context)) for slot in range(SLOTS)]

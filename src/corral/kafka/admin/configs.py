@@ -138,11 +138,11 @@ async def describe_configs(
 
 
 async def describe_topic_configs(
-    client: KafkaClient, names: Iterable[str], keys: Sequence[str] | None = None, *, with_details: bool = False
+    client: KafkaClient, names: Iterable[str], keys: Sequence[str] | None = None
 ) -> Results[str, dict[str, ConfigEntry]]:
     """As :func:`describe_configs`, by topic name."""
     resources = [ConfigResource(ConfigType.TOPIC, name) for name in names]
-    values, errors = (await describe_configs(client, resources, keys, with_details=with_details)).split()
+    values, errors = (await describe_configs(client, resources, keys)).split()
     return Results({resource.name: errors.get(resource) or values[resource] for resource in resources})
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.kafka.admin.cluster import describe_topics
 from corral.kafka.admin.results import Results, outcome, scatter, to_each_broker
@@ -163,35 +163,28 @@ async def describe_group(client: KafkaClient, name: str) -> GroupDescription | N
     return description
 
 
+def _member(row: Any, instance_id: str | None, assignment: dict[str, list[int]] | None = None) -> Member:
+    """A member in the response for any type of group. Without ``assignment`` the row has one as in KIP-848."""
+    if assignment is None:
+        assignment = {topic.topic_name: topic.partitions for topic in row.assignment.topic_partitions}
+    return Member(row.member_id, instance_id, row.client_id, row.client_host.lstrip("/"), assignment)
+
+
 async def _describe_consumer(connection: BrokerConnection, name: str) -> GroupDescription:
     request = ConsumerGroupDescribeRequest(group_ids=[name])
     (group,) = (await connection.request(request, ConsumerGroupDescribeResponse)).groups
     check(group.error_code, group.error_message)
-    members = [
-        Member(
-            row.member_id,
-            row.instance_id,
-            row.client_id,
-            row.client_host.lstrip("/"),
-            {topic.topic_name: topic.partitions for topic in row.assignment.topic_partitions},
-        )
-        for row in group.members
-    ]
+    members = [_member(row, row.instance_id) for row in group.members]
     return GroupDescription(Group(name, GroupType.CONSUMER, group.group_state), group.assignor_name, members)
 
 
 async def _describe_classic(connection: BrokerConnection, name: str) -> GroupDescription:
     (group,) = (await connection.request(DescribeGroupsRequest(groups=[name]), DescribeGroupsResponse)).groups
     check(group.error_code, group.error_message)
+    # Programs such as Kafka Connect use groups for something else than partitions.
+    has_partitions = group.protocol_type == "consumer"
     members = [
-        Member(
-            row.member_id,
-            row.group_instance_id,
-            row.client_id,
-            row.client_host.lstrip("/"),
-            # Programs such as Kafka Connect use groups for something else than partitions.
-            _decode_assignment(row.member_assignment) if group.protocol_type == "consumer" else {},
-        )
+        _member(row, row.group_instance_id, _decode_assignment(row.member_assignment) if has_partitions else {})
         for row in group.members
     ]
     listed = Group(name, GroupType.CLASSIC, group.group_state, group.protocol_type)
@@ -213,10 +206,7 @@ async def _describe_streams(connection: BrokerConnection, name: str) -> GroupDes
     (group,) = (await connection.request(request, StreamsGroupDescribeResponse)).groups
     check(group.error_code, group.error_message)
     assignments = partitions_by_member(group)
-    members = [
-        Member(row.member_id, row.instance_id, row.client_id, row.client_host.lstrip("/"), assignments[row.member_id])
-        for row in group.members
-    ]
+    members = [_member(row, row.instance_id, assignments[row.member_id]) for row in group.members]
     return GroupDescription(Group(name, GroupType.STREAMS, group.group_state), group.assignor_name, members)
 
 
@@ -225,16 +215,7 @@ async def _describe_share(connection: BrokerConnection, name: str) -> GroupDescr
         await connection.request(ShareGroupDescribeRequest(group_ids=[name]), ShareGroupDescribeResponse)
     ).groups
     check(group.error_code, group.error_message)
-    members = [
-        Member(
-            row.member_id,
-            None,
-            row.client_id,
-            row.client_host.lstrip("/"),
-            {topic.topic_name: topic.partitions for topic in row.assignment.topic_partitions},
-        )
-        for row in group.members
-    ]
+    members = [_member(row, None) for row in group.members]
     return GroupDescription(Group(name, GroupType.SHARE, group.group_state), group.assignor_name, members)
 
 

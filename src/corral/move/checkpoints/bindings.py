@@ -9,7 +9,7 @@ from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, notes_of, read_notes, write_notes
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
-from corral.move.copy.loop_prevention import keeping_moves_from
+from corral.move.copy.loop_prevention import moves_from
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -67,7 +67,7 @@ async def find_conflicts(
     for place, copied in maps.items():
         topic = place.topic
         if topic in begun and not reasons[topic] and not all(side.topic_id for side in bindings.get(topic, unknown)):
-            keeps_offsets = move in await keeping_moves_from(target, ours[topic].cluster_id)
+            keeps_offsets = move in await moves_from(target, ours[topic].cluster_id, keeping_offsets=True)
             reasons[topic] = await _contradiction(source, target, place, copied, keeps_offsets=keeps_offsets)
     return {
         topic: f"{topic} cannot continue from its checkpoints: {reason}. To copy it from the beginning, make sure that"
@@ -84,11 +84,7 @@ async def _contradiction(
     # With kept offsets the checkpoint also counts offsets without records, which the target does not get.
     sides = (
         (source, copied.source_end, copied.copied_until),
-        (
-            target,
-            copied.target_end,
-            0 if keeps_offsets else copied.target_end,
-        ),
+        (target, copied.target_end, 0 if keeps_offsets else copied.target_end),
     )
     last = []
     for client, after, least_end in sides:

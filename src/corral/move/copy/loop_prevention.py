@@ -54,14 +54,11 @@ async def note_copies(target: MoveClient, source_id: str | None, move: str) -> N
     await write_notes(target, {(_PRODUCER, str(NO_PRODUCER), move): {"from": source_id, "move": move}})
 
 
-async def keeping_moves_from(client: MoveClient, other_id: str | None) -> set[str]:
-    """As :func:`moves_from`, only those that keep offsets. Raises ClientError, MoveError."""
-    notes, _ = await read_notes(client)
-    kept = str(NO_PRODUCER)
-    return {note["move"] for key, note in notes.items() if key[:2] == (_PRODUCER, kept) and note["from"] == other_id}
+async def moves_from(client: MoveClient, other_id: str | None, *, keeping_offsets: bool = False) -> set[str]:
+    """The moves that have copied from another cluster to this one: all, or those that keep offsets.
 
-
-async def moves_from(client: MoveClient, other_id: str | None) -> set[str]:
-    """The names of the moves that have copied from another cluster to this one. Raises ClientError, MoveError."""
+    Raises ClientError, MoveError.
+    """
     notes, _ = await read_notes(client)
-    return {note["move"] for key, note in notes.items() if key[0] == _PRODUCER and note["from"] == other_id}
+    prefix = (_PRODUCER, str(NO_PRODUCER)) if keeping_offsets else (_PRODUCER,)
+    return {note["move"] for key, note in notes.items() if key[: len(prefix)] == prefix and note["from"] == other_id}

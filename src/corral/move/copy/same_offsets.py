@@ -37,8 +37,7 @@ class SameOffsetsCopier(Copier):
 
     async def _copy_places(self, wanted: Mapping[TopicPartition, int]) -> None:
         context = self._context
-        client = MoveClient(context.target)
-        try:
+        async with MoveClient(context.target) as client:
             await note_copies(client, context.source_id, context.name)
             ends = await client.offsets(wanted, LATEST)
             done = await fetch_progress(client, context.name, [self._slot])
@@ -55,8 +54,6 @@ class SameOffsetsCopier(Copier):
                     if chunks:
                         await self._write_in_order(client, chunks)
                     self.problem = None
-        finally:
-            client.close()
 
     async def _write_in_order(self, client: MoveClient, chunks: list[Chunk]) -> None:
         await self._note_losses(chunks)

@@ -57,7 +57,7 @@ class Appender:
         translated: dict[int, int] = {}
         count = 0
         last: Copied | None = None
-        try:
+        async with self._client:
             self._end = present = await self._client.retry(lambda: self._client.offset(self._place, LATEST))
             for stored in objects:
                 data = await asyncio.to_thread(load_batches, archive, stored)
@@ -78,8 +78,6 @@ class Appender:
                 count += len(offsets)
                 advance(len(stored.offsets))
             await self._check_last(last, count - 1)
-        finally:
-            self._client.close()
         return {old: translated.get(old, count) for old in wanted}
 
     async def _check_last(self, batch: Copied | None, offset: int) -> None:

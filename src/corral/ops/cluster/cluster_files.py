@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.ops.cluster.ensemble_files import member_configurations, numbered_files, write_files
+from corral.ops.cluster.ensemble_files import check_empty, member_configurations, numbered_files, write_files
 from corral.system.net.address import bracketed
 from corral.zookeeper.server.config.rewriting import escaped
 
@@ -25,7 +25,7 @@ def write_cluster(directory: Path, host: str, servers: list[Ports], brokers: Seq
     Raises OSError, for example FileExistsError if the directory is not empty.
     """
     directory = directory.absolute()
-    _check_empty(directory)
+    check_empty(directory)
     write_files(directory / COORDINATION, host, servers, observers=0)
     coordination = ",".join(f"{bracketed(host)}:{each.client}" for each in servers)
     _write_brokers(directory, host, brokers, coordination)
@@ -36,14 +36,9 @@ def write_nodes(directory: Path, host: str, controllers: Sequence[int], brokers:
 
     Raises OSError, as :func:`write_cluster` does.
     """
-    _check_empty(directory)
+    check_empty(directory)
     voters = [f"{bracketed(host)}:{port}" for port in controllers]
     _write_brokers(directory.absolute(), host, brokers, voters)
-
-
-def _check_empty(directory: Path) -> None:
-    if directory.exists() and any(directory.iterdir()):
-        raise FileExistsError(f"{directory.absolute()} is not empty")
 
 
 def _write_brokers(directory: Path, host: str, ports: Sequence[int], coordination: str | list[str]) -> None:

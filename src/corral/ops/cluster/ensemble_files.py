@@ -35,30 +35,41 @@ def write_files(directory: Path, host: str, ports: list[Ports], observers: int) 
     Raises OSError, for example FileExistsError if the directory is not empty.
     """
     directory = directory.absolute()
-    if directory.exists() and any(directory.iterdir()):
-        raise FileExistsError(f"{directory} is not empty")
-    first_observer = len(ports) - observers + 1
-    place = bracketed(host)
-    lines = [
-        f"server.{sid}={place}:{each.quorum}:{each.election}:{'observer' if sid >= first_observer else 'participant'}"
-        for sid, each in enumerate(ports, 1)
-    ]
-    if len(ports) == 1:
-        lines.append("standaloneEnabled=false")
+    check_empty(directory)
+    members = [(host, each) for each in ports]
     for sid, each in enumerate(ports, 1):
         home = directory / str(sid)
         (home / "data").mkdir(parents=True)
         (home / "data" / "myid").write_text(f"{sid}\n", "ascii")
-        settings = [
-            f"dataDir={escaped(str(home / 'data'))}",
-            f"clientPort={each.client}",
-            f"clientPortAddress={host}",
-            "tickTime=2000",
-            "initLimit=10",
-            "syncLimit=5",
-            *lines,
-        ]
-        (home / CONFIGURATION).write_text("\n".join(settings) + "\n", "ascii")
+        text = zoo_cfg(str(home / "data"), each.client, members, host, observers)
+        (home / CONFIGURATION).write_text(text, "ascii")
+
+
+def zoo_cfg(
+    data_dir: str, port: int, members: Sequence[tuple[str, Ports]], address: str | None = None, observers: int = 0
+) -> str:
+    """The configuration of a member that listens on ``address``, or on all. ``members`` have the ids from 1."""
+    voters = len(members) - observers
+    lines = [
+        f"dataDir={escaped(data_dir)}",
+        f"clientPort={port}",
+        *([] if address is None else [f"clientPortAddress={address}"]),
+        "tickTime=2000",
+        "initLimit=10",
+        "syncLimit=5",
+    ]
+    for sid, (host, ports) in enumerate(members, 1):
+        role = "observer" if sid > voters else "participant"
+        lines.append(f"server.{sid}={bracketed(host)}:{ports.quorum}:{ports.election}:{role}")
+    if len(members) == 1:
+        lines.append("standaloneEnabled=false")
+    return "\n".join(lines) + "\n"
+
+
+def check_empty(directory: Path) -> None:
+    """Raise FileExistsError unless the directory is empty or missing."""
+    if directory.exists() and any(directory.iterdir()):
+        raise FileExistsError(f"{directory.absolute()} is not empty")
 
 
 def member_configurations(directory: Path) -> dict[str, Path]:

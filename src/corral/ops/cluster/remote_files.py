@@ -9,12 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.ops.cluster.cluster_files import PROPERTIES, broker_properties
-from corral.ops.cluster.ensemble_files import CONFIGURATION, Ports
+from corral.ops.cluster.ensemble_files import CONFIGURATION, Ports, zoo_cfg
 from corral.ops.cluster.members import host_name, run_on_host
 from corral.ops.errors import OpsError
 from corral.system.net.address import bracketed
 from corral.system.net.urls import is_loopback
-from corral.zookeeper.server.config.rewriting import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -54,21 +53,13 @@ def plan_files(
     names = [host_name(host) for host in hosts]
     places = [bracketed(each) for each in names]
     coordinating = list(zip(hosts, places, strict=True))[:servers]
-    members = [
-        f"server.{number}={place}:{ports.quorum}:{ports.election}:participant"
-        for number, (_, place) in enumerate(coordinating, 1)
-    ]
-    if len(members) == 1:
-        members.append("standaloneEnabled=false")
+    members = [(name, ports) for name in names[:servers]]
     files = []
     for number, (host, _) in enumerate([] if kraft else coordinating, 1):
         home = posixpath.join(directory, "zookeeper")
         data = posixpath.join(home, "data")
-        settings = (f"dataDir={escaped(data)}", f"clientPort={ports.client}", "tickTime=2000", "initLimit=10")
         files.append(RemoteFile(host, posixpath.join(data, "myid"), f"{number}\n"))
-        files.append(
-            RemoteFile(host, posixpath.join(home, CONFIGURATION), "\n".join((*settings, "syncLimit=5", *members, "")))
-        )
+        files.append(RemoteFile(host, posixpath.join(home, CONFIGURATION), zoo_cfg(data, ports.client, members)))
     coordination = ",".join(f"{place}:{ports.client}" for _, place in coordinating)
     controllers = [f"{place}:{first_port + per_host}" for _, place in coordinating]
     for index in range(brokers):

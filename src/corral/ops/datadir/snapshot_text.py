@@ -134,13 +134,9 @@ def padded_hex(value: int) -> str:
 def java_time(time_ms: int) -> str:
     """A local time in the format of Java's ``Date``: ``Sat Nov 22 05:01:02 UTC 2025``."""
     try:
-        local = time.localtime(time_ms // 1000)
+        return time.strftime("%a %b %d %H:%M:%S %Z %Y", time.localtime(time_ms // 1000))
     except (OverflowError, ValueError, OSError):
         return f"{time_ms} ms"
-    day = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")[local.tm_wday]
-    months = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-    clock = f"{local.tm_hour:02}:{local.tm_min:02}:{local.tm_sec:02}"
-    return f"{day} {months[local.tm_mon - 1]} {local.tm_mday:02} {clock} {local.tm_zone} {local.tm_year}"
 
 
 def summarize(snapshot: Snapshot) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.ops.doctor.findings import Finding, advice, error, warning
 from corral.system.disk.filesystem import FileSystem
+from corral.system.host import Machine
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -130,10 +131,7 @@ def measure_sync_ms(directory: Path) -> float:
 def check_port(host: str, port: int, kind: str, setting: str) -> Iterator[Finding]:
     """Whether a server that does not run could listen. ``kind`` is what it is called."""
     try:
-        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            probe.bind((host, port))
-            probe.listen()
+        Machine().bind((host, port), 0).close()
     except socket.gaierror:
         yield error(f"{setting}: {host} is not a known host", "the server cannot start", f"correct {setting}")
     except OSError as problem:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -11,6 +10,7 @@ from corral.kafka.server.config import ConfigError, Reading, read
 from corral.kafka.server.config.addresses import parse_protocols
 from corral.ops.errors import OpsError, UsageError
 from corral.ops.processes.file_kinds import is_server_file
+from corral.system.host import Machine
 from corral.system.net.address import Address
 from corral.system.settings.providers import has_reference
 from corral.system.settings.redaction import redact_assignment, redact_value
@@ -162,11 +162,8 @@ def _split_override(argument: str, option: str = "--override") -> tuple[str, str
 
 def is_port_taken(port: int, host: str = "127.0.0.1") -> bool:
     """Whether another process listens on a port of this machine."""
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-            probe.listen()
-        except OSError:
-            return True
+    try:
+        Machine().bind((host, port), 0).close()
+    except OSError:
+        return True
     return False

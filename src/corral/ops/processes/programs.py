@@ -67,18 +67,16 @@ def pid_file_in(data_directory: Path, environment: Mapping[str, str]) -> PidFile
     return PidFile(Path(environment.get("ZOOPIDFILE") or data_directory / "zookeeper_server.pid"))
 
 
-def pid_file_of(
-    args: ServerArguments, warn: Callable[[str], None], environment: Mapping[str, str] = os.environ
-) -> PidFile:
+def pid_file_of(args: ServerArguments, warn: Callable[[str], None]) -> PidFile:
     """The pid file of a server to stop. Its configuration may have become wrong since its start.
 
     Raises:
         OpsError: the configuration does not even name the data directory.
     """
     try:
-        return program_of(args, environment, is_to_run=False).pid_file
+        return program_of(args, is_to_run=False).pid_file
     except OpsError as error:
-        path = args.file(environment)
+        path = args.file(os.environ)
         if path is None:
             raise
         if is_broker_file(path):
@@ -88,6 +86,6 @@ def pid_file_of(
             pid_file = broker_program.pid_file_in(data_directory)
         else:
             data_directory, _ = data_directories(path)
-            pid_file = pid_file_in(data_directory, environment)
+            pid_file = pid_file_in(data_directory, os.environ)
         warn(f"{error}; stopping the server of {data_directory} all the same")
         return pid_file

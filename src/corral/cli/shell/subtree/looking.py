@@ -46,15 +46,23 @@ def _depth(arguments: Arguments) -> int | None:
     return depth if "d" in arguments.values else None
 
 
-class _Unreadable:
-    """Prints a znode that may not be read. The command continues, and ends with status 1."""
+async def _visit(
+    shell: Shell, doing: str, path: str, visit: Callable[[Node], None], *, prints: bool = False, **options: Any
+) -> None:
+    """Read a subtree, with a progress bar. After a znode that may not be read it goes on, and ends with status 1."""
 
-    def __init__(self, shell: Shell) -> None:
-        self._shell = shell
+    def unreadable(_: str, error: KeeperError) -> None:
+        shell.output.error(str(error))
+        shell.status = 1
 
-    def __call__(self, path: str, error: KeeperError) -> None:
-        self._shell.output.error(str(error))
-        self._shell.status = 1
+    with command_errors():
+        async with (
+            counted(shell, doing, shell.client, path, prints=prints) as advance,
+            aclosing(read_subtree(shell.client, path, on_unreadable=unreadable, **options)) as nodes,
+        ):
+            async for node in nodes:
+                visit(node)
+                advance(1)
 
 
 async def _tree(shell: Shell, arguments: Arguments) -> None:
@@ -62,21 +70,13 @@ async def _tree(shell: Shell, arguments: Arguments) -> None:
     drawing = Drawing(path)
     values: dict[str, dict[str, Any]] = {}
     levels = path.rstrip("/").count("/")
-    with command_errors():
-        async with counted(shell, "tree", shell.client, path) as advance:
-            nodes = read_subtree(
-                shell.client,
-                path,
-                data=arguments.has("data"),
-                depth=depth,
-                on_unreadable=_Unreadable(shell),
-            )
-            async with aclosing(nodes):
-                async for node in nodes:
-                    drawing.add(node, is_cut=depth is not None and node.path.rstrip("/").count("/") - levels == depth)
-                    if shell.output.as_json:
-                        values[node.path] = _node_object(node)
-                    advance(1)
+
+    def draw(node: Node) -> None:
+        drawing.add(node, is_cut=depth is not None and node.path.rstrip("/").count("/") - levels == depth)
+        if shell.output.as_json:
+            values[node.path] = _node_object(node)
+
+    await _visit(shell, "tree", path, draw, data=arguments.has("data"), depth=depth)
     if shell.output.as_json:
         for at, _ in drawing.paths():
             shell.output.result(values[at])
@@ -122,20 +122,13 @@ async def _find(shell: Shell, arguments: Arguments) -> None:
     path, depth = check_path(arguments.operand(0, "/")), _depth(arguments)
     with command_errors():
         conditions = _conditions(arguments)
-        now = time.time()
-        async with counted(shell, "find", shell.client, path, prints=True) as advance:
-            nodes = read_subtree(
-                shell.client,
-                path,
-                data=conditions.data is not None,
-                depth=depth,
-                on_unreadable=_Unreadable(shell),
-            )
-            async with aclosing(nodes):
-                async for node in nodes:
-                    if conditions.hold(node, now):
-                        shell.output.result(_node_object(node), node.path)
-                    advance(1)
+    now = time.time()
+
+    def show(node: Node) -> None:
+        if conditions.hold(node, now):
+            shell.output.result(_node_object(node), node.path)
+
+    await _visit(shell, "find", path, show, prints=True, data=conditions.data is not None, depth=depth)
 
 
 FIND: Final = Command(
@@ -168,13 +161,7 @@ async def _du(shell: Shell, arguments: Arguments) -> None:
     if by not in _SORTS:
         raise CommandError(f"sort {by!r} is not one of {', '.join(_SORTS)}")
     sizes = Sizes(path, 1 if depth is None else depth)
-    with command_errors():
-        async with counted(shell, "du", shell.client, path) as advance:
-            nodes = read_subtree(shell.client, path, on_unreadable=_Unreadable(shell))
-            async with aclosing(nodes):
-                async for node in nodes:
-                    sizes.add(node)
-                    advance(1)
+    await _visit(shell, "du", path, sizes.add)
     for at, usage in [*sizes.ranked(by), (path, sizes.sums[path])]:
         value = {
             "path": at,

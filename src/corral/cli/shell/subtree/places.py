@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import sys
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.progress import counting_bar
+from corral.cli.progress import progress
 from corral.cli.shell.command import CommandError, Option
 from corral.cli.shell.paths import check_path
 from corral.client import ClientClosedError, ConnectionLoss, KeeperError
@@ -81,16 +81,11 @@ def command_errors(status: int = 1) -> Iterator[None]:
         raise CommandError(f"{error.filename or 'output'}: {error.strerror or error}", status) from error
 
 
-@contextmanager
 def shown(
     shell: Shell, doing: str, total: int | None = None, *, prints: bool = False
-) -> Iterator[Callable[[int], None]]:
+) -> AbstractContextManager[Callable[[int], None]]:
     """A progress bar. With ``prints``, it is shown only if the results do not go to the terminal."""
-    if prints and sys.stdout.isatty():
-        yield _not_shown
-        return
-    with counting_bar(doing, total, is_hidden=shell.output.as_json) as advance:
-        yield advance
+    return progress(doing, total, is_alone=not prints, is_hidden=shell.output.as_json)
 
 
 @asynccontextmanager
@@ -108,7 +103,3 @@ async def counted(
             total = None
     with shown(shell, doing, total, prints=prints) as advance:
         yield advance
-
-
-def _not_shown(done: int) -> None:
-    return

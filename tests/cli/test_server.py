@@ -14,8 +14,8 @@ from click.testing import CliRunner, Result
 
 from corral import __version__
 from corral.cli.main import corral
-from corral.cli.servers.server import OneLineFormatter
 from corral.ops.processes.server_arguments import ServerArguments, read_configuration
+from corral.system.log_lines import OneLineFormatter
 from corral.zookeeper import program
 from corral.zookeeper.server.config import ServerConfig
 

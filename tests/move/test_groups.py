@@ -6,8 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corral.move.checkpoints.ranges import OffsetMap, join
+from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.groups import NotCopiedError, resume
+from tests.support.move.ranges import join
 
 
 class Side:

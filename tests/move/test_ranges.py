@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corral.move.checkpoints.ranges import CopiedRange, OffsetMap, join
+from corral.move.checkpoints.ranges import OffsetMap
+from tests.support.move.ranges import join
 
 
 def test_each_offset_is_translated_exactly() -> None:
@@ -45,7 +46,3 @@ def test_a_group_reads_exactly_the_records_that_it_has_not_read(
     assert [to for _, to in pairs if to >= translated] == [to for at, to in pairs if at >= offset]
     back = known.to_source(translated)
     assert [at for at, _ in pairs if at >= back] == [at for at, _ in pairs if at >= offset]
-
-
-def test_stretches_are_joined_only_without_gaps() -> None:
-    assert join([(1, 1), (2, 2), (3, 4), (5, 5)]) == [CopiedRange(1, 1, 2), CopiedRange(3, 4, 1), CopiedRange(5, 5, 1)]

@@ -55,7 +55,6 @@ def test_the_core_computes_and_touches_nothing() -> None:
 KNOWN_CYCLES = {
     "client.client": "its methods return recipes and streams that take the client",
     "sync.portal": "it wraps results in twins, which call back through it",
-    "cli.shell.shell": "it runs commands, which take the shell",
     "system.tls.revocation": "OCSP and CRLs are fetched over HTTP, which can use TLS",
     "kafka.log.partition_log": "appending and syncing are functions of the log",
     "kafka.server.network.connection": "its authentication takes the connection",

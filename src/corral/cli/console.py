@@ -11,10 +11,10 @@ import click
 
 from corral.cli.options import any_file, log_level_option
 from corral.cli.output import report_errors
-from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.vocabulary import ClusterName
 from corral.system import program
 from corral.system.http.users import Role, make_user
+from corral.system.log_lines import log_to_stderr
 from corral.system.net.urls import parse_url
 from corral.system.settings.console import DEFAULT_PORT, ConsoleSettings
 from corral.system.settings.errors import ConfigError

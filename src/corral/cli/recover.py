@@ -10,7 +10,6 @@ import click
 from corral import client
 from corral.cli.output import TERMINAL, report_errors
 from corral.cli.servers.broker_options import broker_options
-from corral.cli.servers.foreground import log_to_stderr
 from corral.kafka.controller.topics import TopicError
 from corral.kafka.log.errors import AppendError
 from corral.kafka.metadata.znodes import ZnodeDataError
@@ -18,6 +17,7 @@ from corral.kafka.server.log_recovery import RecoveryError
 from corral.ops.errors import OpsError
 from corral.ops.recovery import recover_topics
 from corral.system.errors import StorageError
+from corral.system.log_lines import log_to_stderr
 
 if TYPE_CHECKING:
     from corral.ops.processes.broker_arguments import BrokerArguments

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import difflib
+import os
 from contextlib import aclosing
 from dataclasses import dataclass
 from enum import Enum
@@ -19,7 +20,6 @@ from corral.subtrees.reading import Entry, read_subtree, reserved_below
 from corral.subtrees.writing import is_same_acl, is_same_data
 
 if TYPE_CHECKING:
-    import os
     from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 
     from corral.client import Client
@@ -137,7 +137,7 @@ def data_difference(left: bytes, right: bytes) -> list[str]:
     texts = [_text_lines(data) for data in (left, right)]
     old, new = texts
     if old is None or new is None or (len(old) < 2 and len(new) < 2):
-        at = _first_difference(left, right)
+        at = len(os.path.commonprefix([left, right]))  # noqa: RUF071 - bytes are compared, not paths
         # Show only the part around the first difference.
         start = max(0, at - 16)
         mark = "..." if start else ""
@@ -145,13 +145,6 @@ def data_difference(left: bytes, right: bytes) -> list[str]:
     lines = difflib.unified_diff(old, new, lineterm="", n=1)
     shown = list(islice(lines, 2, 2 + _LINES_MAX + 1))
     return shown if len(shown) <= _LINES_MAX else [*shown[:_LINES_MAX], "..."]
-
-
-def _first_difference(left: bytes, right: bytes) -> int:
-    for at, (one, other) in enumerate(zip(left, right, strict=False)):
-        if one != other:
-            return at
-    return min(len(left), len(right))
 
 
 def _text_lines(data: bytes) -> list[str] | None:

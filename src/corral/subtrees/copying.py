@@ -158,7 +158,7 @@ class _Copy:
         if policy.delete:
             await delete_extra(target, self._written, until, self._tally, self._on_outcome, dry_run=policy.dry_run)
         if self._moves:
-            await self._delete_source()
+            await Deleter(source.client, self._tally, self._on_outcome, dry_run=policy.dry_run).delete(self._copied)
 
     async def _entries(self, until_zxid: int) -> AsyncGenerator[Entry, None]:
         """The znodes to write. The limit ``until_zxid`` is needed for a copy into its own source, which would never
@@ -191,17 +191,6 @@ class _Copy:
             self._tally.complaints.append(f"{entry.path}: kept, because it differs from the source")
         self._seen.pop(entry.path, None)
         self._on_outcome(outcome, entry.path)
-
-    async def _delete_source(self) -> None:
-        if self._policy.dry_run:
-            for each in reversed(self._copied):
-                self._tally.add(Outcome.DELETED)
-                self._on_outcome(Outcome.DELETED, each.path)
-            return
-        deleter = Deleter(
-            self._source.client, self._tally, on_deleted=lambda path: self._on_outcome(Outcome.DELETED, path)
-        )
-        await deleter.delete(self._copied)
 
 
 def hides_passwords(acl: Iterable[Acl]) -> bool:
@@ -273,13 +262,7 @@ async def delete_extra(
                 tally.complaints.append(f"{node.path}: not deleted, because it is ephemeral")
             else:
                 extra.append(Doomed.seen(node.path, node.stat))
-    if not dry_run:
-        deleter = Deleter(client, tally, on_deleted=lambda deleted: on_outcome(Outcome.DELETED, deleted))
-        await deleter.delete(extra)
-        return
-    for each in reversed(extra):
-        tally.add(Outcome.DELETED)
-        on_outcome(Outcome.DELETED, each.path)
+    await Deleter(client, tally, on_outcome, dry_run=dry_run).delete(extra)
 
 
 async def _refuse_overlap(source: Place, target: Place) -> None:

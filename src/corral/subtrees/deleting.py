@@ -33,12 +33,13 @@ class Doomed(NamedTuple):
 class Deleter:
     """Deletes znodes. Those that have changed, have other children, or may not be deleted, stay."""
 
-    def __init__(self, client: Client, tally: Tally, *, on_deleted: Callable[[str], None] | None = None) -> None:
+    def __init__(
+        self, client: Client, tally: Tally, on_outcome: Callable[[Outcome, str], None], *, dry_run: bool = False
+    ) -> None:
         self._client = client
         self._tally = tally
-        self._on_deleted = on_deleted
-        self.stay: list[str] = []
-        """The paths of the znodes that were not deleted. The tally has the reasons."""
+        self._on_outcome = on_outcome
+        self._dry_run = dry_run
 
     async def delete(self, doomed: Sequence[Doomed]) -> None:
         """Delete the znodes, the last one first, because children come after their parents. Znodes that another client
@@ -46,6 +47,10 @@ class Deleter:
 
         Raises ConnectionLoss or SessionExpired after ROUNDS_MAX attempts. The tally then counts what was done.
         """
+        if self._dry_run:
+            for each in reversed(doomed):
+                self._count(each)
+            return
         for end in range(len(doomed), 0, -WINDOW):
             await self._delete_batch(doomed[max(0, end - WINDOW) : end][::-1])
 
@@ -81,9 +86,7 @@ class Deleter:
         for each, result in zip(batch, results, strict=True):
             match result:
                 case None | NoNodeError():
-                    self._tally.add(Outcome.DELETED)
-                    if self._on_deleted is not None:
-                        self._on_deleted(each.path)
+                    self._count(each)
                 case ConnectionLoss() | SessionExpired():
                     lost.append(each)
                     loss = result
@@ -103,6 +106,9 @@ class Deleter:
             raise failure
         return lost, loss
 
+    def _count(self, deleted: Doomed) -> None:
+        self._tally.add(Outcome.DELETED)
+        self._on_outcome(Outcome.DELETED, deleted.path)
+
     def _keep(self, each: Doomed, why: str) -> None:
-        self.stay.append(each.path)
         self._tally.complaints.append(f"{each.path}: not deleted, because it {why}")

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from corral.jute.owner import OwnerKind
+from corral.jute.primitives import hex64
 from corral.subtrees.paths import parent_of
 from corral.subtrees.preview import preview
 
@@ -55,7 +56,7 @@ def label(node: Node, *, is_cut: bool) -> str:
     parts: list[str] = []
     stat = node.stat
     if stat.kind is OwnerKind.EPHEMERAL:
-        parts.append(f"(ephemeral {stat.ephemeral_owner & (2**64 - 1):#x})")
+        parts.append(f"(ephemeral {hex64(stat.ephemeral_owner)})")
     if node.data is not None and node.data:
         parts.append(preview(node.data))
     if is_cut and stat.num_children:

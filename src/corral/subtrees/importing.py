@@ -59,57 +59,41 @@ async def import_file(
         KeeperError: the service refuses a request.
     """
     tally = tally if tally is not None else Tally()
-    with opened(file) as opened_file:
-        await _import(
-            opened_file, str(file), client, path, policy, tally, on_outcome, incomplete=incomplete, plain=plain
-        )
-    return tally
+    name = str(file)
+    with opened(file) as lines:
+        header = read_header(lines, name)
+        start = lines.tell()
+        to = path or header.root
 
+        def moved(entry: Entry) -> Entry:
+            """The entry to write for an entry of the file."""
+            acl = entry.acl if policy.acl is None else policy.acl
+            moved_path = join(to, relative_to(header.root, entry.path))
+            return Entry(moved_path, entry.data, acl) if plain else entry._replace(path=moved_path, acl=acl)
 
-async def _import(
-    file: BinaryIO,
-    name: str,
-    client: Client,
-    path: str | None,
-    policy: Policy,
-    tally: Tally,
-    on_outcome: Callable[[Outcome, str], None],
-    *,
-    incomplete: bool,
-    plain: bool,
-) -> None:
-    header = read_header(file, name)
-    start = file.tell()
-    to = path or header.root
+        await _check(lines, name, header.root, client, moved, incomplete=incomplete)
+        target = Place(client, to)
+        await prepare_target(target, policy)
+        until_zxid = client.last_zxid
+        written: set[str] = set()
 
-    def moved(entry: Entry) -> Entry:
-        """The entry to write for an entry of the file."""
-        acl = entry.acl if policy.acl is None else policy.acl
-        moved_path = join(to, relative_to(header.root, entry.path))
-        return Entry(moved_path, entry.data, acl) if plain else entry._replace(path=moved_path, acl=acl)
+        async def entries() -> AsyncIterator[Entry]:
+            lines.seek(start)
+            for _, entry in read_entries(lines, name, header.root, incomplete=incomplete):
+                if entry.kind is OwnerKind.EPHEMERAL:
+                    tally.ephemerals.append(entry.path)
+                else:
+                    yield moved(entry)
 
-    await _check(file, name, header.root, client, moved, incomplete=incomplete)
-    target = Place(client, to)
-    await prepare_target(target, policy)
-    until_zxid = client.last_zxid
-    written: set[str] = set()
+        def take_outcome(entry: Entry, outcome: Outcome) -> None:
+            if policy.delete:
+                written.add(entry.path)
+            on_outcome(outcome, entry.path)
 
-    async def entries() -> AsyncIterator[Entry]:
-        file.seek(start)
-        for _, entry in read_entries(file, name, header.root, incomplete=incomplete):
-            if entry.kind is OwnerKind.EPHEMERAL:
-                tally.ephemerals.append(entry.path)
-            else:
-                yield moved(entry)
-
-    def take_outcome(entry: Entry, outcome: Outcome) -> None:
+        await Writer(client, policy.existing, tally, dry_run=policy.dry_run, on_outcome=take_outcome).write(entries())
         if policy.delete:
-            written.add(entry.path)
-        on_outcome(outcome, entry.path)
-
-    await Writer(client, policy.existing, tally, dry_run=policy.dry_run, on_outcome=take_outcome).write(entries())
-    if policy.delete:
-        await delete_extra(target, written, until_zxid, tally, on_outcome, dry_run=policy.dry_run)
+            await delete_extra(target, written, until_zxid, tally, on_outcome, dry_run=policy.dry_run)
+    return tally
 
 
 async def _check(

@@ -27,23 +27,6 @@ if TYPE_CHECKING:
     from corral.testing.server import Server as Server
     from corral.testing.server import State as State
 
-__all__ = [
-    "Address",
-    "Broker",
-    "BrokerAddress",
-    "Cluster",
-    "ConnectionInfo",
-    "Ensemble",
-    "GroupInfo",
-    "Server",
-    "ServerError",
-    "SessionInfo",
-    "SessionNotFoundError",
-    "Standing",
-    "StartError",
-    "State",
-    "StoredRecord",
-]
 
 _HOMES: Final = {
     "Address": "server",
@@ -62,6 +45,7 @@ _HOMES: Final = {
     "State": "server",
     "StoredRecord": "broker_control",
 }
+__all__ = list(_HOMES)
 
 
 def __getattr__(name: str) -> object:

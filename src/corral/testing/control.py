@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.ops import OpCode
 from corral.jute.paths import RESERVED
+from corral.jute.primitives import hex64
 from corral.testing.errors import ServerError, SessionNotFoundError
 from corral.zookeeper.server.server import Server
 
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
 
 
 _POLL_INTERVAL_S: Final = 0.001
-_MASK_64: Final = (1 << 64) - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class SessionInfo:
     """The paths of its ephemeral znodes, sorted."""
 
     def __str__(self) -> str:
-        return hex(self.id & _MASK_64)
+        return hex64(self.id)
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +108,7 @@ async def expire_session(program: Server | Peer, session_id: int) -> None:
     server = _serving(program)
     if session_id not in server.tracker.sessions:
         known = ", ".join(str(each) for each in await sessions(server)) or "none"
-        raise SessionNotFoundError(f"there is no session {session_id & _MASK_64:#x}; there are: {known}")
+        raise SessionNotFoundError(f"there is no session {hex64(session_id)}; there are: {known}")
     server.expire(session_id)
     await _until(server, lambda: session_id not in server.tracker.sessions)
 

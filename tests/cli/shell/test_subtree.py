@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from corral.cli.shell.command import CommandError
+from corral.cli.shell.errors import CommandError
 from corral.cli.shell.subtree.places import typed_place
 from corral.client import NULL, OPEN, Acl, Stat
 from corral.jute.owner import OwnerKind

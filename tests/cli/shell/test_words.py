@@ -6,11 +6,11 @@ import re
 
 import pytest
 
-from corral.cli.shell.acls import parse_acl
-from corral.cli.shell.arguments import parse, split
-from corral.cli.shell.command import Command, CommandError, Option, UsageError
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.arguments import Option, parse, split
+from corral.cli.shell.errors import CommandError, UsageError
+from corral.cli.shell.operands import check_path, parse_acl
 from corral.cli.shell.registry import COMMANDS
+from corral.cli.shell.shell import Command
 from corral.client import Acl
 
 OPTIONS = (

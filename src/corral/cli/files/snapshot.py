@@ -11,9 +11,9 @@ import click
 
 from corral.cli.options import existing_file
 from corral.cli.output import print_error, print_json, report_storage_errors, write_line
+from corral.jute.primitives import hex64
 from corral.ops.datadir.snapshot_diff import compare_nodes, compare_sessions, node_object
 from corral.ops.datadir.snapshot_text import (
-    MASK_64,
     Snapshot,
     Subtree,
     depth_of,
@@ -174,7 +174,7 @@ def _dump_json(found: Snapshot, with_data: bool) -> None:
     for path, node in found.nodes.items():
         print_json({"path": path, **node_object(node, with_data)})
     for session_id, timeout_ms in sorted(found.sessions.items()):
-        print_json({"session": f"0x{session_id & MASK_64:x}", "timeout_ms": timeout_ms})
+        print_json({"session": hex64(session_id), "timeout_ms": timeout_ms})
     print_json({"file": str(found.file.path), **summarize(found)})
 
 

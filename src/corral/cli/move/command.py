@@ -15,7 +15,6 @@ from corral.cli.move.progress import copying_bar
 from corral.cli.move.promote import promote
 from corral.cli.options import client_configuration_option, json_option, log_level_option
 from corral.cli.output import print_json, print_rows
-from corral.cli.servers.foreground import log_to_stderr
 from corral.move.acls import read_acls
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_notes, read_progress
@@ -32,6 +31,7 @@ from corral.move.status import Status
 from corral.move.verify.run import verify_topics
 from corral.move.worker import Worker
 from corral.ops.doctor.machine import in_words
+from corral.system.log_lines import log_to_stderr
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -13,10 +13,10 @@ import click
 from corral.cli.options import any_file, log_level_option, option_group
 from corral.cli.output import report_errors
 from corral.cli.replicator.service import explained, zookeeper_options
-from corral.cli.servers.foreground import log_to_stderr
 from corral.mysql.tasks.secrets import Vault
 from corral.ops.replicator import ReplicatorProcess, Service
 from corral.system import program
+from corral.system.log_lines import log_to_stderr
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -14,13 +14,14 @@ from corral import client
 from corral.cli.options import any_file, client_configuration_option, log_level_option
 from corral.cli.replicator.service import explained
 from corral.cli.replicator.tasks_file import read_tasks
-from corral.cli.servers.foreground import log_to_stderr, own_command
+from corral.cli.servers.foreground import own_command
 from corral.mysql.pipeline.from_task import make_run
 from corral.mysql.tasks.core import Core
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.secrets import Vault
 from corral.ops.replicator import ReplicatorProcess, Service
 from corral.system import program
+from corral.system.log_lines import log_to_stderr
 from corral.zookeeper.server.config import ServerConfig
 from corral.zookeeper.server.server import Server
 

@@ -13,13 +13,14 @@ import click
 from corral import client
 from corral.cli.options import log_level_option
 from corral.cli.servers.broker_options import broker_options
-from corral.cli.servers.foreground import announce_console, log_to_stderr, own_command
+from corral.cli.servers.foreground import announce_console, own_command
 from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.metadata.registration import MembershipError
 from corral.kafka.metadata.znodes import ZnodeDataError
 from corral.ops.processes.broker_arguments import BrokerArguments, is_port_taken
 from corral.ops.processes.broker_services import make_services
 from corral.system import program
+from corral.system.log_lines import log_to_stderr
 from corral.system.metrics import otlp
 from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError

@@ -1,12 +1,8 @@
-"""What programs in the foreground share: the log on standard error, and how users type the command."""
+"""What programs in the foreground share: how users type the command, and where the console is."""
 
 import os
 import sys
 from pathlib import Path
-
-from corral.system.log_lines import OneLineFormatter, log_to_stderr
-
-__all__ = ["OneLineFormatter", "announce_console", "log_to_stderr", "own_command"]
 
 
 def own_command() -> str:

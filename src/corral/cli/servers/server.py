@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 import click
 
 from corral.cli.options import log_level_option
-from corral.cli.servers.foreground import OneLineFormatter, announce_console, log_to_stderr, own_command
+from corral.cli.servers.foreground import announce_console, own_command
 from corral.cli.servers.server_options import configuration_options
 from corral.ops.processes.server_arguments import ServerArguments, reachable, read_configuration
 from corral.system import program as system_program
+from corral.system.log_lines import log_to_stderr
 from corral.system.net.address import Address
 from corral.system.settings.doubts import comment_hint
 from corral.version import __version__
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.quorum.peer import Peer
     from corral.zookeeper.server.config import Reading, ServerConfig
     from corral.zookeeper.server.server import Server
-
-__all__ = ["OneLineFormatter", "server"]
 
 
 def announce(config: ServerConfig, port: int) -> None:

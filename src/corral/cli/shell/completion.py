@@ -17,8 +17,7 @@ if TYPE_CHECKING:
     from prompt_toolkit.completion import CompleteEvent
     from prompt_toolkit.document import Document
 
-    from corral.cli.shell.command import Command
-    from corral.cli.shell.shell import Shell
+    from corral.cli.shell.shell import Command, Shell
 
 _PATIENCE_S: Final = 2.0
 """The time limit for the server, so that a silent one does not block the line."""

@@ -6,8 +6,10 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.shell.command import Command, CommandError, Option, UsageError, about
+from corral.cli.shell.arguments import Option
+from corral.cli.shell.errors import CommandError, UsageError, about
 from corral.cli.shell.formats import data_object, shown_data, stat_lines, stat_object
+from corral.cli.shell.shell import Command
 from corral.system.settings.properties import settings
 
 if TYPE_CHECKING:
@@ -106,7 +108,6 @@ COMMANDS: Final = (
             Option("w", "watch", lasts="The watch"),
             Option("c", "client connection string"),
         ),
-        operands=(0, 0),
     ),
     Command(
         "reconfig",
@@ -122,6 +123,5 @@ COMMANDS: Final = (
             Option("add", "comma-separated list of config strings for new servers", value="arg"),
             Option("remove", "comma-separated list of server IDs to remove", value="arg"),
         ),
-        operands=(0, 0),
     ),
 )

@@ -7,13 +7,13 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.client import NULL
+from corral.jute.primitives import hex64
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from corral.client import Acl, Stat
 
-_MASK_64: Final = (1 << 64) - 1
 _ROW: Final = 16
 _RULE: Final = f"+--------+{'-' * 49}+----------------+"
 _CSV: Final = str.maketrans({"\0": "%00", "\n": "%0A", "\r": "%0D", ",": "%2C", "}": "%7D", "%": "%25"})
@@ -22,15 +22,15 @@ _CSV: Final = str.maketrans({"\0": "%00", "\n": "%0A", "\r": "%0D", ",": "%2C", 
 def stat_lines(stat: Stat) -> list[str]:
     """The eleven lines of a znode's metadata."""
     return [
-        f"cZxid = {_hexadecimal(stat.czxid)}",
+        f"cZxid = {hex64(stat.czxid)}",
         f"ctime = {_java_date(stat.ctime)}",
-        f"mZxid = {_hexadecimal(stat.mzxid)}",
+        f"mZxid = {hex64(stat.mzxid)}",
         f"mtime = {_java_date(stat.mtime)}",
-        f"pZxid = {_hexadecimal(stat.pzxid)}",
+        f"pZxid = {hex64(stat.pzxid)}",
         f"cversion = {stat.cversion}",
         f"dataVersion = {stat.version}",
         f"aclVersion = {stat.aversion}",
-        f"ephemeralOwner = {_hexadecimal(stat.ephemeral_owner)}",
+        f"ephemeralOwner = {hex64(stat.ephemeral_owner)}",
         f"dataLength = {stat.data_length}",
         f"numChildren = {stat.num_children}",
     ]
@@ -94,10 +94,6 @@ def bracketed(items: Iterable[str]) -> str:
 
 def _printable(row: bytes) -> str:
     return "".join(chr(byte) if 0x20 <= byte < 0x7F else "." for byte in row)
-
-
-def _hexadecimal(number: int) -> str:
-    return f"0x{number & _MASK_64:x}"
 
 
 def _java_date(time_ms: int) -> str:

@@ -12,8 +12,8 @@ from prompt_toolkit import PromptSession
 from prompt_toolkit.history import FileHistory
 from prompt_toolkit.patch_stdout import patch_stdout
 
-from corral.cli.shell.command import CommandError
 from corral.cli.shell.completion import ShellCompleter
+from corral.cli.shell.errors import CommandError
 from corral.client import State
 
 if TYPE_CHECKING:

@@ -18,7 +18,8 @@ class Output:
     def result(self, value: Any, *lines: str) -> None:
         """Print a result to standard output: the lines, or ``value`` as one line of JSON.
 
-        A command with many results calls this for each, so that they are printed as soon as they are found.
+        Without lines, only ``--json`` prints something. A command with many results calls this for each, so that
+        they are printed as soon as they are found.
         """
         if self.as_json:
             self._write(json.dumps(value, ensure_ascii=False) + "\n")

@@ -5,8 +5,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.cli.shell.command import Command, CommandError, Option, UsageError
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.arguments import Option
+from corral.cli.shell.errors import CommandError, UsageError
+from corral.cli.shell.operands import check_path
+from corral.cli.shell.shell import Command
 from corral.client.errors import NoNodeError
 from corral.subtrees.errors import SubtreeError
 from corral.subtrees.quotas import QUOTA, Track, check_place, delete_quota, limits_path, usage_path, write_limits
@@ -47,8 +49,7 @@ async def _set_quota(shell: Shell, arguments: Arguments) -> None:
         raise CommandError(str(error)) from None
     for line in _warnings(limits, usage):
         shell.output.result({"path": path, "warning": line}, line)
-    if shell.output.as_json:
-        shell.output.result({"path": path, "limits": limits.numbers})
+    shell.output.result({"path": path, "limits": limits.numbers})
 
 
 def _warnings(limits: Track, usage: Track) -> list[str]:
@@ -76,8 +77,7 @@ async def _list_quota(shell: Shell, arguments: Arguments) -> None:
         raise CommandError(f"quota for {path} does not exist.") from None
     except SubtreeError as error:
         raise CommandError(str(error)) from None
-    if shell.output.as_json:
-        shell.output.result(value)
+    shell.output.result(value)
 
 
 async def _delete_quota(shell: Shell, arguments: Arguments) -> None:
@@ -98,12 +98,10 @@ async def _delete_quota(shell: Shell, arguments: Arguments) -> None:
             raise CommandError(str(error)) from None
         limits.numbers[_KEYS[given]] = -1
         await client.set(limits_at, limits.encode())
-        if shell.output.as_json:
-            shell.output.result({"path": path, "limits": limits.numbers})
+        shell.output.result({"path": path, "limits": limits.numbers})
         return
     await delete_quota(client, path)
-    if shell.output.as_json:
-        shell.output.result({"path": path, "limits": None})
+    shell.output.result({"path": path, "limits": None})
 
 
 def _given(arguments: Arguments) -> str:

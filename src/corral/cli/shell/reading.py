@@ -5,10 +5,11 @@ from __future__ import annotations
 import base64
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.cli.shell.arguments import Arguments
-from corral.cli.shell.command import Command, CommandError, Option
+from corral.cli.shell.arguments import Arguments, Option
+from corral.cli.shell.errors import CommandError
 from corral.cli.shell.formats import acl_lines, bracketed, data_object, hex_dump, shown_data, stat_lines, stat_object
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.operands import check_path
+from corral.cli.shell.shell import Command
 from corral.cli.shell.walking import walk
 
 if TYPE_CHECKING:

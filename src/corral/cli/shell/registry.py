@@ -10,7 +10,7 @@ from corral.cli.shell.subtree import changing, looking
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from corral.cli.shell.command import Command
+    from corral.cli.shell.shell import Command
 
 _ALL: Final[tuple[Command, ...]] = (
     *reading.COMMANDS,

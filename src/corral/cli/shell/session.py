@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 import corral
-from corral.cli.shell.command import Command, CommandError, Option, UsageError
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.arguments import Option
+from corral.cli.shell.errors import CommandError, UsageError
+from corral.cli.shell.operands import check_path
+from corral.cli.shell.shell import Command
 from corral.client import KeeperError
 from corral.client.errors import AuthFailedError
 
@@ -88,17 +90,15 @@ COMMANDS: Final = (
         operands=(0, 1),
         needs_connection=False,
     ),
-    Command("close", "", _close, "End the session.", operands=(0, 0)),
-    Command("quit", "", _quit, "End the shell.", operands=(0, 0), needs_connection=False),
-    Command("exit", "", _quit, "End the shell.", operands=(0, 0), needs_connection=False),
-    Command(
-        "history", "", _history, "Print the last lines with their numbers.", operands=(0, 0), needs_connection=False
-    ),
+    Command("close", "", _close, "End the session."),
+    Command("quit", "", _quit, "End the shell.", needs_connection=False),
+    Command("exit", "", _quit, "End the shell.", needs_connection=False),
+    Command("history", "", _history, "Print the last lines with their numbers.", needs_connection=False),
     Command("redo", "cmdno", _redo, "Run a line of the history again.", operands=(1, 1), needs_connection=False),
     Command(
         "addauth", "scheme auth", _add_auth, "Authenticate this session.", operands=(1, 2), lasts="The authentication"
     ),
-    Command("whoami", "", _who_am_i, "Print the identities of this session.", operands=(0, 0)),
+    Command("whoami", "", _who_am_i, "Print the identities of this session."),
     Command(
         "sync",
         "path",
@@ -107,6 +107,6 @@ COMMANDS: Final = (
         options=(Option("q", "Fail unless a quorum confirms that it still leads", is_zkclis=False),),
         operands=(1, 1),
     ),
-    Command("version", "", _version, "Print the version of this shell.", operands=(0, 0), needs_connection=False),
+    Command("version", "", _version, "Print the version of this shell.", needs_connection=False),
     Command("help", "[command]", _help, "List the commands, or explain one.", operands=(0, 1), needs_connection=False),
 )

@@ -1,4 +1,28 @@
-"""The shell: a client, an output, and the commands that it runs."""
+"""The shell: a client, an output, and the commands that it runs.
+
+A command is a value::
+
+    async def run_tree(shell: Shell, arguments: Arguments) -> None:
+        path = arguments.operand(0, "/")
+        ...
+        shell.output.result({"path": path, "znodes": 3}, f"{path}: 3 znodes")
+
+    TREE = Command(
+        "tree",
+        "[-d depth] path",
+        run_tree,
+        "Draw a subtree.",
+        options=(Option("d", "levels below the path", value="depth", long="depth"),),
+        operands=(1, 1),
+    )
+
+The shell parses the words, checks the number of operands, and calls ``run``. ``run`` prints its results with
+``shell.output``. If it cannot do what it was asked, it raises an exception: :class:`UsageError` if the words do not fit
+the command; :class:`CommandError` for any other message; or a KeeperError. The shell prints zkCli's sentence for a
+KeeperError, with the first operand as the path; ``with about(path):`` names another path.
+
+History, completion and help use the declaration. A new module adds its commands to :mod:`corral.cli.shell.registry`.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +33,17 @@ from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
 import corral
-from corral.cli.shell.arguments import DRY_RUN, parse, split
-from corral.cli.shell.errors import CommandError, UsageError
+from corral.cli.shell.arguments import DRY_RUN, Option, parse, split
+from corral.cli.shell.errors import CommandError, UsageError, sentence
 from corral.cli.shell.events import EventPrinter
-from corral.cli.shell.sentences import sentence
 from corral.client import ClientClosedError, KeeperError, State
 from corral.client.errors import NoNodeError, ReplyTooLargeError, RequestTooLargeError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
     from ssl import SSLContext
 
     from corral.cli.shell.arguments import Arguments
-    from corral.cli.shell.command import Command
     from corral.cli.shell.output import Output
     from corral.client import Client
 
@@ -33,6 +55,54 @@ HISTORY_MAX: Final = 10_000
 
 _UNTIL_GIVEN_UP_S: Final = 10 * 365 * 86400.0
 """An interactive shell tries to connect until its user leaves."""
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A command. The docstring of this module shows how to declare one."""
+
+    name: str
+    usage: str
+    """The usage line after the name."""
+    run: Callable[[Shell, Arguments], Awaitable[None]]
+    summary: str = ""
+    """One sentence, for ``help``."""
+    options: tuple[Option, ...] = ()
+    operands: tuple[int, int] = (0, 0)
+    """The smallest and the largest number of operands."""
+    needs_connection: bool = True
+    """Whether the command needs a connection. Without one it prints ``Not connected``."""
+    explains_options: bool = False
+    """Whether the usage has a line for each option."""
+    lasts: str = ""
+    """The effect that ends with the session, as "The watch". A single command has its own session, and says so."""
+
+    @property
+    def usage_line(self) -> str:
+        """The name and the usage, as in the list of all commands."""
+        return f"{self.name} {self.usage}"
+
+    @property
+    def usage_text(self) -> str:
+        """The text that is printed for a UsageError."""
+        explained = [option for option in self.options if option.is_zkclis] if self.explains_options else []
+        return "\n".join([self.usage_line, *_lines(explained)])
+
+    @property
+    def option_lines(self) -> list[str]:
+        """A line for each option, sorted by name."""
+        return _lines(self.options)
+
+
+def _lines(options: Iterable[Option]) -> list[str]:
+    heads = {option: _head(option) for option in sorted(options, key=lambda option: option.name.lower())}
+    width = max(map(len, heads.values()), default=0)
+    return [f" {head:<{width}}   {option.description}" for option, head in heads.items()]
+
+
+def _head(option: Option) -> str:
+    names = f"-{option.name},--{option.long}" if option.long else f"-{option.name}"
+    return names if option.value is None else f"{names} <{option.value}>"
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,8 +14,10 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.cli.shell.command import Command, CommandError, Option
+from corral.cli.shell.arguments import Option
 from corral.cli.shell.ensemble import client_addresses
+from corral.cli.shell.errors import CommandError
+from corral.cli.shell.shell import Command
 from corral.client import KeeperError
 from corral.client.session.addresses import parse_hosts
 from corral.system.net.four_letter_words import send_word

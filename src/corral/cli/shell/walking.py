@@ -7,7 +7,7 @@ from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.shell.command import about
+from corral.cli.shell.errors import about
 from corral.client.errors import NoNodeError
 
 if TYPE_CHECKING:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.shell.command import Command, Option, UsageError
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.arguments import Option
+from corral.cli.shell.errors import UsageError
+from corral.cli.shell.operands import check_path
+from corral.cli.shell.shell import Command
 from corral.jute.ops import WatcherType
 
 if TYPE_CHECKING:
@@ -34,8 +36,7 @@ async def _add_watch(shell: Shell, arguments: Arguments) -> None:
         raise UsageError
     path = check_path(arguments.operand(0))
     await shell.client.add_watch(path, shell.events.watched, recursive=_RECURSIVE[mode])
-    if shell.output.as_json:
-        shell.output.result({"path": path, "mode": mode})
+    shell.output.result({"path": path, "mode": mode})
 
 
 async def _remove_watches(shell: Shell, arguments: Arguments) -> None:
@@ -50,8 +51,7 @@ async def _remove_watches(shell: Shell, arguments: Arguments) -> None:
         await client.remove_watches(path, kind)
         for event in dict.fromkeys(_REMOVED[each] for each in set_now):
             shell.events.show(event, "SyncConnected", path, -1)
-    if shell.output.as_json:
-        shell.output.result({"path": path, "removed": kind.name.lower()})
+    shell.output.result({"path": path, "removed": kind.name.lower()})
 
 
 async def _print_watches(shell: Shell, arguments: Arguments) -> None:

@@ -8,11 +8,11 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from corral.cli.progress import counting_bar
-from corral.cli.shell.acls import parse_acl
-from corral.cli.shell.command import DRY_RUN, Command, CommandError, Option, UsageError
+from corral.cli.shell.arguments import DRY_RUN, Option
+from corral.cli.shell.errors import CommandError, UsageError, sentence
 from corral.cli.shell.formats import raw_bytes, stat_lines, stat_object
-from corral.cli.shell.paths import check_path
-from corral.cli.shell.sentences import sentence
+from corral.cli.shell.operands import check_path, parse_acl
+from corral.cli.shell.shell import Command
 from corral.cli.shell.walking import walk
 from corral.client import NULL, OPEN, KeeperError
 from corral.client.errors import ConnectionLoss, NoNodeError, NotEmptyError, TransactionError, UnimplementedError
@@ -98,8 +98,7 @@ async def _set_acl(shell: Shell, arguments: Arguments) -> None:
             shell.output.error(sentence(error, each))
             shell.status = 1
         else:
-            if shell.output.as_json:
-                shell.output.result({"path": each, "stat": stat_object(stat)})
+            shell.output.result({"path": each, "stat": stat_object(stat)})
 
 
 async def _delete(shell: Shell, arguments: Arguments) -> None:
@@ -121,8 +120,7 @@ async def _delete(shell: Shell, arguments: Arguments) -> None:
         shell.output.result({"would_delete": path}, path)
         return
     await shell.client.delete(path, version=version)
-    if shell.output.as_json:
-        shell.output.result({"deleted": path})
+    shell.output.result({"deleted": path})
 
 
 async def _delete_all(shell: Shell, arguments: Arguments) -> None:
@@ -143,8 +141,7 @@ async def _delete_all(shell: Shell, arguments: Arguments) -> None:
         deleted = await _delete_found(shell, path, found, max(batch, 1))
     except KeeperError as error:
         raise _incomplete(error, path) from error
-    if shell.output.as_json:
-        shell.output.result({"deleted": path, "znodes": deleted})
+    shell.output.result({"deleted": path, "znodes": deleted})
 
 
 async def _delete_found(shell: Shell, top: str, found: Sequence[str], batch: int) -> int:

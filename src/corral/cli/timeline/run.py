@@ -15,7 +15,6 @@ import click
 from corral.cli.messaging.cluster import Cluster, explain
 from corral.cli.options import client_configuration_option, existing_file, json_option
 from corral.cli.output import print_error, print_json, print_rows, report_errors
-from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.timeline.options import (
     client_properties,
     command_config_option,
@@ -27,6 +26,7 @@ from corral.cli.timeline.options import (
 from corral.cli.timeline.serve import Place, server_options, serving
 from corral.client.errors import KeeperError
 from corral.kafka.client.errors import ClientError
+from corral.system.log_lines import log_to_stderr
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from corral.cli.options import bundle, existing_file, option_group
-from corral.cli.servers.foreground import log_to_stderr
 from corral.cli.timeline.options import (
     client_properties,
     command_config_option,
@@ -20,6 +19,7 @@ from corral.cli.timeline.options import (
     task_options,
     with_data,
 )
+from corral.system.log_lines import log_to_stderr
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:

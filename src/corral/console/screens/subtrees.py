@@ -104,7 +104,7 @@ async def _delete(call: Call) -> object:
 
     async def work(on_outcome: Callable[[Outcome, str], None]) -> Tally:
         tally = Tally()
-        await Deleter(client, tally, on_deleted=lambda path: on_outcome(Outcome.DELETED, path)).delete(doomed)
+        await Deleter(client, tally, on_outcome).delete(doomed)
         return tally
 
     return Events(_reported(work))

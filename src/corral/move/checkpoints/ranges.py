@@ -21,19 +21,6 @@ class CopiedRange(NamedTuple):
     length: int
 
 
-def join(pairs: Iterable[tuple[int, int]]) -> list[CopiedRange]:
-    """The ranges that pairs of offsets form. Both sides ascend."""
-    ranges: list[CopiedRange] = []
-    for source, target in pairs:
-        if ranges:
-            last = ranges[-1]
-            if source == last.source + last.length and target == last.target + last.length:
-                ranges[-1] = last._replace(length=last.length + 1)
-                continue
-        ranges.append(CopiedRange(source, target, 1))
-    return ranges
-
-
 class OffsetMap:
     """The offsets of one partition that have been copied."""
 

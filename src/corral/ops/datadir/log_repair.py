@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.jute.primitives import JuteError
 from corral.ops.datadir.log_text import decode_at, transaction_line
-from corral.system.disk.filesystem import REAL, write_fully
+from corral.system.disk.filesystem import REAL
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.txnlog import Damage, GoodRecord, decode_entry, scan_log
 from corral.zookeeper.storage.txnlog.format import HEADER, entry_zxid, frame_entries
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from corral.ops.reporter import Reporter
-
-_BATCH_BYTES: Final = 1 << 20
 
 
 def truncate_log(file: Path, zxid: int, target: Path) -> int:
@@ -37,7 +35,7 @@ def truncate_log(file: Path, zxid: int, target: Path) -> int:
         raise StorageError(f"this log does not contain zxid {zxid:#x}", file)
     if not beyond:
         raise StorageError(f"nothing to cut off: the log ends at zxid {zxid:#x}", file)
-    _write_log(target, iter(entries))
+    _write_log(target, entries)
     return len(entries)
 
 
@@ -99,30 +97,18 @@ class LogRepair:
             return None
 
 
-def _write_log(path: Path, entries: Iterator[bytes]) -> None:
+def _write_log(path: Path, entries: Iterable[bytes]) -> None:
     """Write and sync a new log without padding. Removes the file if that fails."""
     try:
         descriptor = REAL.create(path)
     except OSError as error:
         raise StorageError(f"cannot create the file: {os.strerror(error.errno or 0)}", path) from error
-    position = 0
     try:
-        try:
-            pending: list[bytes] = []
-            size = 0
-            data = HEADER
-            for entry in entries:
-                pending.append(entry)
-                size += len(entry)
-                if size >= _BATCH_BYTES:
-                    data += frame_entries(pending)
-                    write_fully(REAL, descriptor, data, position)
-                    position += len(data)
-                    pending, size, data = [], 0, b""
-            write_fully(REAL, descriptor, data + frame_entries(pending), position)
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(HEADER)
+            file.writelines(frame_entries([entry]) for entry in entries)
+            file.flush()
             REAL.sync_data(descriptor)
-        finally:
-            REAL.close(descriptor)
     except BaseException:
         path.unlink(missing_ok=True)
         raise

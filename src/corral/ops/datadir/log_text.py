@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.jute.ops import OpCode
-from corral.jute.primitives import JuteError, decode_text
+from corral.jute.primitives import JuteError, decode_text, hex64
 from corral.jute.records import (
     Acl,
     CheckVersionTxn,
@@ -52,7 +52,6 @@ OP_NAMES: Final[dict[int, str]] = {
 }
 """The names of transaction types, as in Apache's tools."""
 
-_MASK_64: Final = (1 << 64) - 1
 _ESCAPES: Final = str.maketrans({"\0": "%00", "\n": "%0A", "\r": "%0D", ",": "%2C", "}": "%7D", "%": "%25"})
 """Characters with a special meaning in jute's text form, and how they are escaped."""
 
@@ -63,8 +62,8 @@ def transaction_line(transaction: Transaction) -> str:
     """A transaction as zkTxnLogToolkit prints it, in local time, without the line end."""
     header = transaction.header
     words = (
-        f"{_java_date(header.time_ms)} session 0x{header.client_id & _MASK_64:x} cxid 0x{header.cxid & _MASK_64:x}"
-        f" zxid 0x{header.zxid & _MASK_64:x} {op_name(header.type)} {_record_text(transaction.record)}"
+        f"{_java_date(header.time_ms)} session {hex64(header.client_id)} cxid {hex64(header.cxid)}"
+        f" zxid {hex64(header.zxid)} {op_name(header.type)} {_record_text(transaction.record)}"
     )
     return words.removesuffix("\n")
 
@@ -73,15 +72,15 @@ def transaction_object(transaction: Transaction) -> dict[str, Any]:
     """A transaction as a JSON object: 64-bit ids in hexadecimal, data in base64, paths as text."""
     header = transaction.header
     found: dict[str, Any] = {
-        "zxid": f"0x{header.zxid & _MASK_64:x}",
+        "zxid": hex64(header.zxid),
         "time": datetime.fromtimestamp(header.time_ms / 1000, UTC).isoformat(timespec="milliseconds"),
-        "session": f"0x{header.client_id & _MASK_64:x}",
+        "session": hex64(header.client_id),
         "cxid": header.cxid,
         "op": op_name(header.type),
         **_record_object(transaction.record),
     }
     if transaction.digest is not None:
-        found["digest"] = f"0x{transaction.digest.tree_digest & _MASK_64:x}"
+        found["digest"] = hex64(transaction.digest.tree_digest)
     return found
 
 

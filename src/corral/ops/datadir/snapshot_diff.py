@@ -5,15 +5,16 @@ from __future__ import annotations
 import base64
 from typing import Any
 
+from corral.jute.primitives import hex64
 from corral.ops.datadir.log_text import acl_object
-from corral.ops.datadir.snapshot_text import MASK_64, Node, Snapshot
+from corral.ops.datadir.snapshot_text import Node, Snapshot
 
 
 def node_object(node: Node, with_data: bool) -> dict[str, Any]:
     """A znode as a JSON object."""
     stat: dict[str, Any] = {name: getattr(node.stat, name) for name in node.stat.__slots__}
     for name in ("czxid", "mzxid", "pzxid", "ephemeral_owner"):
-        stat[name] = f"0x{stat[name] & MASK_64:x}"
+        stat[name] = hex64(stat[name])
     found: dict[str, Any] = {"data_length": node.data_length, "acl": [acl_object(acl) for acl in node.acl], **stat}
     if with_data:
         found["data"] = None if node.data is None else base64.b64encode(node.data).decode("ascii")
@@ -43,7 +44,7 @@ def compare_sessions(left: Snapshot, right: Snapshot) -> list[dict[str, Any]]:
     differences: list[dict[str, Any]] = []
     for session_id in sorted(left.sessions.keys() | right.sessions.keys()):
         one, other = left.sessions.get(session_id), right.sessions.get(session_id)
-        name = f"0x{session_id & MASK_64:x}"
+        name = hex64(session_id)
         if one is None or other is None:
             differences.append({"session": name, "only_in": "right" if one is None else "left"})
         elif one != other:

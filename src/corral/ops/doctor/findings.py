@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from functools import partial
 from typing import NamedTuple
 
 
@@ -31,13 +32,6 @@ class Finding(NamedTuple):
         return {**self._asdict(), "level": self.level.name.lower()}
 
 
-def error(problem: str, consequence: str, remedy: str) -> Finding:
-    return Finding(Level.ERROR, problem, consequence, remedy)
-
-
-def warning(problem: str, consequence: str, remedy: str) -> Finding:
-    return Finding(Level.WARNING, problem, consequence, remedy)
-
-
-def advice(problem: str, consequence: str, remedy: str) -> Finding:
-    return Finding(Level.ADVICE, problem, consequence, remedy)
+error = partial(Finding, Level.ERROR)
+warning = partial(Finding, Level.WARNING)
+advice = partial(Finding, Level.ADVICE)

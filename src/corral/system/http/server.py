@@ -112,12 +112,10 @@ class HttpServer:
         if len(self._connections) >= _CONNECTIONS_MAX:
             writer.transport.abort()
             return
-        task = asyncio.get_running_loop().create_task(self._make(reader, writer).serve())
+        connection = _Connection(self._guarded, reader, writer, self._idle_s, self._guarded_body_limit)
+        task = asyncio.get_running_loop().create_task(connection.serve())
         self._connections.add(task)
         task.add_done_callback(self._connections.discard)
-
-    def _make(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> _Connection:
-        return _Connection(self._guarded, reader, writer, self._idle_s, self._guarded_body_limit)
 
     def _refusal(self, request: HttpRequest) -> str | None:
         return self._guard.refusal(request.method, request.path, request.headers, request.peer)

@@ -5,9 +5,10 @@ from __future__ import annotations
 from contextlib import AsyncExitStack, aclosing, contextmanager
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from corral.cli.shell.acls import parse_acl
-from corral.cli.shell.command import DRY_RUN, Command, CommandError, Option
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.arguments import DRY_RUN, Option
+from corral.cli.shell.errors import CommandError
+from corral.cli.shell.operands import check_path, parse_acl
+from corral.cli.shell.shell import Command
 from corral.cli.shell.subtree.places import AUTH, command_errors, counted, opened_place, shown, typed_place
 from corral.subtrees.copying import HIDDEN, Policy, copy, move
 from corral.subtrees.exporting import export_file, export_subtree

@@ -6,9 +6,11 @@ import time
 from contextlib import AsyncExitStack, aclosing
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.cli.shell.command import Command, CommandError, Option
+from corral.cli.shell.arguments import Option
+from corral.cli.shell.errors import CommandError
 from corral.cli.shell.formats import data_object, stat_object
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.operands import check_path
+from corral.cli.shell.shell import Command
 from corral.cli.shell.subtree.places import AUTH, command_errors, counted, opened_place
 from corral.subtrees.comparing import Change, compare, data_difference, entries_of_file, entries_of_subtree
 from corral.subtrees.drawing import Drawing

@@ -7,8 +7,9 @@ from contextlib import AbstractContextManager, asynccontextmanager, contextmanag
 from typing import TYPE_CHECKING, Final
 
 from corral.cli.progress import progress
-from corral.cli.shell.command import CommandError, Option
-from corral.cli.shell.paths import check_path
+from corral.cli.shell.arguments import Option
+from corral.cli.shell.errors import CommandError
+from corral.cli.shell.operands import check_path
 from corral.client import ClientClosedError, ConnectionLoss, KeeperError
 from corral.client.errors import ReplyTooLargeError, RequestTooLargeError
 from corral.client.session.addresses import parse_hosts

@@ -1,4 +1,4 @@
-"""Checks paths as users type them, before a request is sent. The messages are zkCli's (source: PathUtils)."""
+"""Checks paths and ACLs as users type them. The messages are zkCli's (source: PathUtils, AclParser)."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import re
 from typing import Final
 
 from corral.cli.shell.errors import CommandError
+from corral.client import Acl
 
 _FORBIDDEN: Final = re.compile("[\u0001-\u001f\u007f-\u009f\ud800-\uf8ff\ufff0-\U0010ffff]")
 _FAULTS: Final = (
@@ -33,3 +34,21 @@ def check_path(path: str, *, sequential: bool = False) -> str:
         position, reason = min(found)
         raise CommandError(f'Invalid path string "{whole}" caused by {reason} @{position}')
     return path
+
+
+def parse_acl(text: str) -> list[Acl]:
+    """The entries of ``scheme:id:permissions,...``. The id may contain colons.
+
+    Raises CommandError, which names the wrong part.
+    """
+    acl = []
+    for part in text.split(","):
+        scheme, first, rest = part.partition(":")
+        identity, last, permissions = rest.rpartition(":")
+        if not first or not last:
+            raise CommandError(f"{part} does not have the form scheme:id:perm")
+        for letter in permissions:
+            if letter not in "cdrwa":
+                raise CommandError(f"Unknown perm type: {letter}")
+        acl.append(Acl(scheme, identity, permissions))
+    return acl

@@ -17,10 +17,10 @@ def whole_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
     start, size = 0, len(data)
     while size - start >= HEADER_BYTES:
         header = make_header(HEADER.unpack_from(data, start))
-        if header.magic != MAGIC:
-            raise ProtocolError(f"a record batch has the unknown format {header.magic}")
         if header.size > size - start or header.length < HEADER_BYTES - LENGTH_END:
             return
+        if header.magic != MAGIC:
+            raise ProtocolError(f"a record batch has the unknown format {header.magic}")
         yield start, header
         start += header.size
 

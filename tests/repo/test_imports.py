@@ -59,7 +59,6 @@ KNOWN_CYCLES = {
     "kafka.log.partition_log": "appending and syncing are functions of the log",
     "kafka.server.network.connection": "its authentication takes the connection",
     "zookeeper.server.server": "its parts take the server",
-    "zookeeper.quorum.learner_server": "its forwarded writes take the server",
     "timeline.expressions.language": "expressions and their functions are recursive",
     "timeline.sql.expressions": "the same in SQL",
     "timeline.native_queries.source": "the source of a query can be a query",

@@ -17,8 +17,8 @@ from corral.zookeeper.storage.replay import apply_entry, digest_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from corral.zookeeper.quorum.learner_server import LearnerServer
     from corral.zookeeper.server.connection import Connection
+    from corral.zookeeper.server.server import Server
     from corral.zookeeper.tree.acl import Identity
     from corral.zookeeper.tree.datatree import DataTree
 
@@ -66,7 +66,7 @@ class ForwardedWrites:
         "outstanding",
     )
 
-    def __init__(self, server: LearnerServer, send: Callable[[bytes], None]) -> None:
+    def __init__(self, server: Server, send: Callable[[bytes], None]) -> None:
         self._server = server
         self._send = send
         self._tree = server.tree

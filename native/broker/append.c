@@ -60,7 +60,7 @@ static Outcome store(PyObject *log, PyObject *producer, RecordBatch *batch, Segm
         memcpy(batch->data, sent_header, BATCH_HEADER_BYTES);
         return outcome;
     }
-    if (keep_last_write(segment, batch->data, batch->size) < 0) return RAISED;
+    if (keep_in_tail(segment, batch->data, batch->size) < 0) return RAISED;
     if (note_batch(log, segment, producer, batch) < 0) return RAISED;
     return add_to(log, in_log.written_batches, 1) < 0 ? RAISED : HANDLED;
 }

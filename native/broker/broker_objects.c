@@ -17,7 +17,7 @@ SegmentSlots in_segment = {{"_file"},         {"_filesystem"}, {"_first_timestam
                            {"checked_times"}, {"files"},       {"has_aborted"},      {"offset_index"},
                            {"size"},          {"time_index"}};
 IndexFileSlots in_index = {{"_last"}, {"_memory_entries"}, {"_recent"}, {"_saved"}, {"count"}};
-OpenFileSlots in_file = {{"descriptor"}, {"last_write"}, {"last_write_position"}};
+OpenFileSlots in_file = {{"descriptor"}, {"tail"}};
 OpenFilesSlots in_files = {{"_segments"}, {"newest"}};
 LeaderEpochsSlots in_epochs = {{"_epochs"}};
 ProducersSlots in_producers = {{"_by_id"}, {"_ended"}, {"_open"}};
@@ -41,9 +41,10 @@ FetchSessionSlots in_fetch_session = {{"due"},       {"epoch"},          {"is_fo
 FetchSlots in_fetch = {{"_answer"},  {"_context"},  {"_first_results"}, {"_head"},    {"_reader"}, {"_request"},
                        {"_session"}, {"_timeouts"}, {"_turn"},          {"_version"}, {"_wait_ms"}};
 ConnectionSlots in_kafka_connection = {
-    {"_buffers"},  {"_is_handling"},  {"_is_muted"},         {"_outgoing"}, {"_output"}, {"_own"},
-    {"_pending"},  {"_service"},      {"client_host"},       {"client_id"}, {"gate"},    {"is_closed"},
-    {"principal"}, {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
+    {"_buffers"},      {"_is_flush_due"},     {"_is_handling"}, {"_is_muted"}, {"_loop"},
+    {"_outgoing"},     {"_output"},           {"_own"},         {"_pending"},  {"_service"},
+    {"client_host"},   {"client_id"},         {"gate"},         {"is_closed"}, {"principal"},
+    {"raw_client_id"}, {"request_bytes_max"}, {"was_active"}};
 SocketOutputSlots in_socket_output = {{"_queue"}, {"_socket"}};
 PendingResponseSlots in_response = {{"begun_ns"}, {"connection"}, {"handled_ns"},  {"is_produce"},
                                     {"on_lost"},  {"parts"},      {"throttle_ms"}, {"times"}};
@@ -126,6 +127,7 @@ static const struct {
     {"append_in_python", &broker.append_in_python},
     {"decompress", &broker.decompress},
     {"finish_produce", &broker.finish_produce},
+    {"flush_late", &broker.flush_late},
     {"keepable_descriptors", &broker.keepable_descriptors},
     {"look_again", &broker.look_again},
     {"new_inflater", &broker.new_inflater},

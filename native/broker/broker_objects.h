@@ -50,7 +50,7 @@ typedef struct {
 extern IndexFileSlots in_index;
 
 typedef struct {
-    Slot descriptor, last_write, last_write_position;
+    Slot descriptor, tail;
 } OpenFileSlots;
 extern OpenFileSlots in_file;
 
@@ -122,8 +122,8 @@ typedef struct {
 extern FetchSlots in_fetch;
 
 typedef struct {
-    Slot buffers, is_handling, is_muted, outgoing, output, own, pending, service, client_host, client_id, gate,
-        is_closed, principal, raw_client_id, request_bytes_max, was_active;
+    Slot buffers, is_flush_due, is_handling, is_muted, loop, outgoing, output, own, pending, service, client_host,
+        client_id, gate, is_closed, principal, raw_client_id, request_bytes_max, was_active;
 } ConnectionSlots;
 extern ConnectionSlots in_kafka_connection;
 
@@ -181,8 +181,8 @@ typedef struct {
         *partition_wait, *pending_response, *position, *producer, *rate, *slice, *socket_output, *unacknowledged,
         *unfinished, *wanted, *written_batch;
     PyObject *cluster_name, *consumer, *fetched_bytes, *follower, *handling_time, *produce, *internal_topics, *nothing,
-        *no_error, *no_uuid, *produced_bytes, *append_in_python, *decompress, *finish_produce, *keepable_descriptors,
-        *look_again, *new_inflater, *open_session, *perf_counter_ns;
+        *no_error, *no_uuid, *produced_bytes, *append_in_python, *decompress, *finish_produce, *flush_late,
+        *keepable_descriptors, *look_again, *new_inflater, *open_session, *perf_counter_ns;
 } BrokerObjects;
 extern BrokerObjects broker;
 

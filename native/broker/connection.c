@@ -1,5 +1,6 @@
 #include "broker/connection.h"
 
+#include <string.h>
 #include <unistd.h>
 
 #include "broker/request_metrics.h"
@@ -54,19 +55,39 @@ int is_output_blocked(PyObject *connection) {
     return drop_result(is_blocked) < 0 ? -1 : is_true;
 }
 
+static const char *content_of(PyObject *part) {
+    return PyBytes_CheckExact(part) ? PyBytes_AS_STRING(part) : PyByteArray_AS_STRING(part);
+}
+
+/* Parts as one `bytes` or `bytearray`. None if they are long, or if one is a `Slice`. */
+static PyObject *join_short(PyObject *parts) {
+    Py_ssize_t count = PySequence_Fast_GET_SIZE(parts), size = 0;
+    PyObject **items = PySequence_Fast_ITEMS(parts);
+    for (Py_ssize_t i = 0; i < count; i++)
+        if (!(PyBytes_CheckExact(items[i]) || PyByteArray_CheckExact(items[i])) ||
+            (size += Py_SIZE(items[i])) > SHORT_WRITE_BYTES)
+            Py_RETURN_NONE;
+    if (count == 1) return Py_NewRef(items[0]);
+    PyObject *joined = PyBytes_FromStringAndSize(NULL, size);
+    for (Py_ssize_t i = 0, at = 0; joined && i < count; at += Py_SIZE(items[i++]))
+        memcpy(PyBytes_AS_STRING(joined) + at, content_of(items[i]), (size_t)Py_SIZE(items[i]));
+    return joined;
+}
+
 /* The start of `SocketOutput.send`. Returns the parts that are left, a new reference. */
 static PyObject *write_short_response(PyObject *output, PyObject *parts) {
-    PyObject *part = PySequence_Fast_GET_SIZE(parts) == 1 ? PySequence_Fast_GET_ITEM(parts, 0) : Py_None;
-    bool is_bytes = PyBytes_CheckExact(part);
-    if (!(is_bytes || PyByteArray_CheckExact(part)) || Py_SIZE(part) > SHORT_WRITE_BYTES ||
-        PyObject_Size(SLOT(output, in_socket_output.queue)))
-        return Py_NewRef(parts);
+    if (PyObject_Size(SLOT(output, in_socket_output.queue))) return Py_NewRef(parts);
+    PyObject *data = join_short(parts);
+    if (!data) return NULL;
     /* The socket does not block, so the GIL is kept: another thread could have it for milliseconds. */
-    const char *data = is_bytes ? PyBytes_AS_STRING(part) : PyByteArray_AS_STRING(part);
-    ssize_t written = write((int)int_in(output, in_socket_output.socket), data, (size_t)Py_SIZE(part));
-    if (written == Py_SIZE(part)) return PyTuple_New(0);
+    int socket = (int)int_in(output, in_socket_output.socket);
+    ssize_t written = data == Py_None ? 0 : write(socket, content_of(data), (size_t)Py_SIZE(data));
     /* Python meets the same error again, and handles it. */
-    return written <= 0 ? Py_NewRef(parts) : TUPLE(PySequence_GetSlice(part, written, Py_SIZE(part)));
+    PyObject *rest = written <= 0               ? Py_NewRef(parts)
+                     : written == Py_SIZE(data) ? PyTuple_New(0)
+                                                : TUPLE(PySequence_GetSlice(data, written, Py_SIZE(data)));
+    Py_DECREF(data);
+    return rest;
 }
 
 /* `parts` is a list or a tuple. */
@@ -89,30 +110,56 @@ int flush_responses(PyObject *connection) {
     return status;
 }
 
-/* Whether a connection waits for this response only, and has no other work. */
-static bool waits_only_for(PyObject *connection, PyObject *response) {
-    PyObject *pending = SLOT(connection, in_kafka_connection.pending);
-    if (is_set(connection, in_kafka_connection.is_closed) || SLOT(connection, in_kafka_connection.own) != Py_None ||
-        PyList_GET_SIZE(SLOT(connection, in_kafka_connection.outgoing)) || PyObject_Size(pending) != 1)
-        return false;
-    return PySequence_Contains(pending, response) == 1;
+/* `Connection._flush_late` */
+static PyObject *flush_late(PyObject *module, PyObject *connection) {
+    (void)module;
+    set_flag(connection, in_kafka_connection.is_flush_due, false);
+    if (!is_set(connection, in_kafka_connection.is_closed) && flush_responses(connection) < 0) return NULL;
+    Py_RETURN_NONE;
 }
 
-static Outcome send_if_only(PyObject *response, PyObject *parts) {
+/* Moves the first pending response to the outgoing ones. Returns 1 if it did, 0 if it has no parts yet. */
+static int take_first_answered(PyObject *connection) {
+    PyObject *pending = SLOT(connection, in_kafka_connection.pending), *first = PySequence_GetItem(pending, 0);
+    if (!first) return -1;
+    PyObject *parts = SLOT(first, in_response.parts), *throttle_ms = SLOT(first, in_response.throttle_ms);
+    int status = parts != Py_None;
+    if (status &&
+        (drop_result(PyObject_CallMethodNoArgs(pending, names.popleft)) < 0 ||
+         PyList_SetSlice(SLOT(connection, in_kafka_connection.outgoing), PY_SSIZE_T_MAX, PY_SSIZE_T_MAX, parts) < 0 ||
+         (int_of(throttle_ms) && drop_result(PyObject_CallMethod(connection, "mute_for", "O", throttle_ms)) < 0)))
+        status = -1;
+    Py_DECREF(first);
+    return status;
+}
+
+/* `Connection.answered`, for an open connection that has no requests left to handle. */
+static int send_answered(PyObject *connection) {
+    PyObject *pending = SLOT(connection, in_kafka_connection.pending);
+    int status = 1;
+    while (status > 0 && PyObject_Size(pending)) status = take_first_answered(connection);
+    if (status < 0) return -1;
+    if (is_set(connection, in_kafka_connection.is_handling)) return 0;
+    if (!PyObject_Size(pending)) return flush_responses(connection);
+    if (!PyList_GET_SIZE(SLOT(connection, in_kafka_connection.outgoing)) ||
+        is_set(connection, in_kafka_connection.is_flush_due))
+        return 0;
+    set_flag(connection, in_kafka_connection.is_flush_due, true);
+    PyObject *loop = SLOT(connection, in_kafka_connection.loop);
+    return drop_result(PyObject_CallMethodObjArgs(loop, names.call_soon, broker.flush_late, connection, NULL));
+}
+
+static Outcome send_unthrottled(PyObject *response, PyObject *parts) {
     PyObject *connection = SLOT(response, in_response.connection);
-    if (!PyObject_TypeCheck(connection, broker.connection) || !waits_only_for(connection, response)) return DECLINED;
+    if (!PyObject_TypeCheck(connection, broker.connection) || is_set(connection, in_kafka_connection.is_closed) ||
+        SLOT(connection, in_kafka_connection.own) != Py_None)
+        return DECLINED;
     set_slot(response, in_response.parts, Py_NewRef(parts));
-    if (note_answered(response) < 0) return RAISED;
-    if (drop_result(PyObject_CallMethodNoArgs(SLOT(connection, in_kafka_connection.pending), names.popleft)) < 0)
-        return RAISED;
-    int status = is_set(connection, in_kafka_connection.is_handling)
-                     ? PyList_SetSlice(SLOT(connection, in_kafka_connection.outgoing), 0, 0, parts)
-                     : send_parts(connection, parts);
-    return status < 0 ? RAISED : HANDLED;
+    return note_answered(response) < 0 || send_answered(connection) < 0 ? RAISED : HANDLED;
 }
 
 int send_response(PyObject *response, PyObject *parts, int64_t throttle_ms) {
-    Outcome outcome = throttle_ms ? DECLINED : send_if_only(response, parts);
+    Outcome outcome = throttle_ms ? DECLINED : send_unthrottled(response, parts);
     if (outcome != DECLINED) return outcome == RAISED ? -1 : 0;
     return drop_result(PyObject_CallMethod(response, "send", "OL", parts, (long long)throttle_ms));
 }
@@ -127,17 +174,17 @@ int send_in_order(PyObject *connection, PyObject *responses) {
     return status;
 }
 
-static PyObject *send_only_response(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+static PyObject *send_for_python(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
-    if (!has_arguments("send_only_response", count, 2)) return NULL;
-    bool has_parts = (PyList_CheckExact(args[1]) || PyTuple_CheckExact(args[1])) && PySequence_Fast_GET_SIZE(args[1]);
-    Outcome outcome = has_parts ? send_if_only(args[0], args[1]) : DECLINED;
+    if (!has_arguments("send_response", count, 2)) return NULL;
+    Outcome outcome = send_unthrottled(args[0], args[1]);
     return outcome == RAISED ? NULL : PyBool_FromLong(outcome == HANDLED);
 }
 
 static PyMethodDef methods[] = {
-    {"send_only_response", FASTCALL(send_only_response),
-     "send_only_response(response, parts): PendingResponse.send. False if the connection waits for more than this."},
+    {"send_response", FASTCALL(send_for_python),
+     "send_response(response, parts): PendingResponse.send without a throttle time. False if Python has to do it."},
+    {"flush_late", flush_late, METH_O, "flush_late(connection): see Connection._flush_late."},
     {NULL},
 };
 

@@ -187,41 +187,58 @@ static int64_t first_producer(PyObject *fetched) {
     return data && read_batch(data->buf, data->len, &batch) ? batch.producer_id : -1;
 }
 
-/* Prepares for the partitions of a response from one on. Returns -1 with an exception. */
-static int prefetch(PyObject *fetcher, PyObject *results, Py_ssize_t first) {
-    PyObject *partitions[PREFETCHED_MAX];
-    int count = 0;
+/* A partition of a response. `key` and `partition` are owned, and NULL if the fetcher does not follow it. */
+typedef struct {
+    PyObject *fetched, *key, *partition;
+} Result;
+
+/* Looks up the partitions of some results. Those without records need only their high watermarks. */
+static int prepare_results(PyObject *fetcher, Result *results, int count) {
+    PyObject *growing[PREFETCHED_MAX];
+    int growing_count = 0;
     int64_t producer_id = -1;
-    for (Py_ssize_t i = first; i < Py_MIN(first + PREFETCHED_MAX, PyList_GET_SIZE(results)); i++) {
-        PyObject *fetched = PyList_GET_ITEM(results, i);
-        partitions[count] = look_up(SLOT(fetcher, in_fetcher.partitions), key_of(fetcher, fetched));
-        if (PyErr_Occurred()) return -1;
-        count += partitions[count] != NULL;
-        if (producer_id < 0) producer_id = first_producer(fetched);
+    for (Result *result = results; result < results + count; result++) {
+        if ((result->key = key_of(fetcher, result->fetched)))
+            result->partition = Py_XNewRef(PyDict_GetItemWithError(SLOT(fetcher, in_fetcher.partitions), result->key));
+        if (!result->partition && PyErr_Occurred()) return -1;
+        if (!result->partition || !PyMemoryView_Check(FIELD(result->fetched, RECORDS_RECORDS))) continue;
+        growing[growing_count++] = result->partition;
+        if (producer_id < 0) producer_id = first_producer(result->fetched);
     }
-    prefetch_for_append(partitions, count, producer_id);
+    prefetch_for_append(growing, growing_count, producer_id);
     return PyErr_Occurred() ? -1 : 0;
 }
 
-static int handle_fetched(PyObject *fetcher, PyObject *fetched) {
-    PyObject *key = key_of(fetcher, fetched);
-    PyObject *partition = key ? Py_XNewRef(PyDict_GetItemWithError(SLOT(fetcher, in_fetcher.partitions), key)) : NULL;
-    Outcome outcome = partition ? replicate(fetcher, key, partition, fetched) : PyErr_Occurred() ? RAISED : HANDLED;
-    if (outcome == DECLINED && drop_result(PyObject_CallMethod(fetcher, "_handle", "OO", partition, fetched)) < 0)
-        outcome = RAISED;
-    Py_XDECREF(partition);
-    Py_XDECREF(key);
-    return outcome == RAISED ? -1 : 0;
+/* Returns how many results it has handled; -1 with an exception. It ends after one that Python has handled. */
+static int handle_results(PyObject *fetcher, Result *results, int count) {
+    for (int i = 0; i < count; i++) {
+        PyObject *partition = results[i].partition, *fetched = results[i].fetched;
+        Outcome outcome = partition ? replicate(fetcher, results[i].key, partition, fetched) : HANDLED;
+        if (outcome == RAISED) return -1;
+        /* Python may pause the partition, and a response may name it twice. */
+        if (outcome == DECLINED)
+            return drop_result(PyObject_CallMethod(fetcher, "_handle", "OO", partition, fetched)) < 0 ? -1 : i + 1;
+    }
+    return count;
 }
 
-static PyObject *replicate_fetched(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+static PyObject *replicate_fetched(PyObject *module, PyObject *args) {
     (void)module;
-    if (!has_arguments("replicate_fetched", count, 2)) return NULL;
-    for (Py_ssize_t i = 0; i < PyList_Size(args[1]); i++)
-        if ((i % PREFETCHED_MAX == 0 && prefetch(args[0], args[1], i) < 0) ||
-            handle_fetched(args[0], PyList_GET_ITEM(args[1], i)) < 0)
-            return NULL;
-    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    PyObject *fetcher, *list;
+    if (!PyArg_ParseTuple(args, "OO!", &fetcher, &PyList_Type, &list)) return NULL;
+    for (Py_ssize_t first = 0; first < PyList_GET_SIZE(list);) {
+        Result results[PREFETCHED_MAX];
+        int count = (int)Py_MIN(PREFETCHED_MAX, PyList_GET_SIZE(list) - first);
+        for (int i = 0; i < count; i++) results[i] = (Result){PyList_GET_ITEM(list, first + i)};
+        int handled = prepare_results(fetcher, results, count) < 0 ? -1 : handle_results(fetcher, results, count);
+        for (int i = 0; i < count; i++) {
+            Py_XDECREF(results[i].key);
+            Py_XDECREF(results[i].partition);
+        }
+        if (handled < 0) return NULL;
+        first += handled;
+    }
+    Py_RETURN_NONE;
 }
 
 static PyMethodDef methods[] = {
@@ -229,7 +246,7 @@ static PyMethodDef methods[] = {
      "write_incremental_fetch(fetcher, version, replica): the body of a request with topic ids that forgets nothing."},
     {"read_fetched_topics", FASTCALL(read_fetched_topics),
      "read_fetched_topics(data, position, version): the partitions of a response. None if Python has to read them."},
-    {"replicate_fetched", FASTCALL(replicate_fetched),
+    {"replicate_fetched", replicate_fetched, METH_VARARGS,
      "replicate_fetched(fetcher, partitions): append what a leader has sent, for a fetcher without a quota."},
     {NULL},
 };

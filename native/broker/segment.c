@@ -7,7 +7,7 @@ enum {
     OFFSET_ENTRY_BYTES = 8,
     TIME_ENTRY_BYTES = 12,
     READ_ENDS_MAX = 8,
-    KEPT_WRITE_BYTES = 4 << 10,
+    TAIL_BYTES = 4 << 10,
     LONG_WRITE_BYTES = 64 << 10,
 };
 
@@ -88,20 +88,42 @@ Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
     return written == size ? HANDLED : DECLINED;
 }
 
-int keep_last_write(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
+/* The content of `OpenFile.tail`: the bytes of the file from `start` to `end`, each at its position modulo the size. */
+typedef struct {
+    int64_t start, end;
+    uint8_t ring[TAIL_BYTES];
+} Tail;
+
+/* NULL if nothing is kept. A file from the tier store has no tail. */
+static Tail *tail_of(PyObject *file) {
+    PyObject *tail = SLOT(file, in_file.tail);
+    return tail && tail != Py_None ? (Tail *)PyByteArray_AS_STRING(tail) : NULL;
+}
+
+int keep_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
+    if (size > TAIL_BYTES) return 0;
     PyObject *file = SLOT(segment, in_segment.file);
-    if (size > KEPT_WRITE_BYTES) return 0;
-    if (set_slot(file, in_file.last_write, PyBytes_FromStringAndSize((const char *)data, size)) < 0) return -1;
-    return set_slot(file, in_file.last_write_position, Py_NewRef(SLOT(segment, in_segment.size)));
+    bool is_new = !tail_of(file);
+    if (is_new && set_slot(file, in_file.tail, PyByteArray_FromStringAndSize(NULL, sizeof(Tail))) < 0) return -1;
+    Tail *tail = tail_of(file);
+    int64_t position = int_in(segment, in_segment.size), at = position % TAIL_BYTES;
+    int64_t before_wrap = Py_MIN(size, TAIL_BYTES - at);
+    memcpy(tail->ring + at, data, (size_t)before_wrap);
+    memcpy(tail->ring, data + before_wrap, (size_t)(size - before_wrap));
+    tail->start = is_new || tail->end != position ? position : Py_MAX(tail->start, position + size - TAIL_BYTES);
+    tail->end = position + size;
+    return 0;
 }
 
 bool read_slice(PyObject *slice, uint8_t *out) {
-    PyObject *file = FIELD(slice, SLICE_FILE), *last_write = SLOT(file, in_file.last_write);
+    PyObject *file = FIELD(slice, SLICE_FILE);
     int64_t position = int_field(slice, SLICE_POSITION), size = int_field(slice, SLICE_SIZE);
-    /* A file from the tier store has no last write. */
-    if (!last_write || size != PyBytes_GET_SIZE(last_write) || position != int_in(file, in_file.last_write_position))
+    const Tail *tail = tail_of(file);
+    if (!tail || position < tail->start || position + size > tail->end)
         return pread((int)int_in(file, in_file.descriptor), out, (size_t)size, position) == size;
-    memcpy(out, PyBytes_AS_STRING(last_write), (size_t)size);
+    int64_t at = position % TAIL_BYTES, before_wrap = Py_MIN(size, TAIL_BYTES - at);
+    memcpy(out, tail->ring + at, (size_t)before_wrap);
+    memcpy(out + before_wrap, tail->ring, (size_t)(size - before_wrap));
     return true;
 }
 

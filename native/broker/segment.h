@@ -22,7 +22,7 @@ bool plan_batch(PyObject *log, PyObject *segment, const RecordBatch *batch, Segm
 Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size);
 
 /* Keeps a small write in memory: consumers and followers are about to read it. Returns -1 with an exception. */
-int keep_last_write(PyObject *segment, const uint8_t *data, Py_ssize_t size);
+int keep_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size);
 
 /* Copies a `Slice` to memory. Returns false if the disk fails. */
 bool read_slice(PyObject *slice, uint8_t *out);

@@ -60,14 +60,13 @@ class OpenFile:
     its files, without a number being reused for another file in the middle of a response.
     """
 
-    __slots__ = ("_filesystem", "descriptor", "last_write", "last_write_position", "path")
+    __slots__ = ("_filesystem", "descriptor", "path", "tail")
 
     def __init__(self, filesystem: FileSystem, path: Path) -> None:
         self.path = path
         self.descriptor = -1
-        self.last_write = b""
-        """A small batch that the C extension has written, so that Fetch responses need not read it from the file."""
-        self.last_write_position = 0
+        self.tail: bytearray | None = None
+        """Where the C extension keeps its last 4 KiB of writes, so that Fetch responses need not read the file."""
         self._filesystem = filesystem
         try:
             self.descriptor = filesystem.open(path)

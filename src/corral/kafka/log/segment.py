@@ -335,7 +335,7 @@ class Segment:
     def truncate(self, size: int) -> None:
         """Remove everything from a position on, which is the beginning of a batch."""
         try:
-            self.file().last_write = b""
+            self.file().tail = None
             self._filesystem.truncate(self.file().descriptor, size)
         except OSError as error:
             raise DiskError("shorten the log", error, self.path(LOG), size) from error

@@ -73,7 +73,7 @@ class PendingResponse:
 
         The connection is not read from for ``throttle_ms`` afterwards.
         """
-        if _native is not None and not throttle_ms and _native.send_only_response(self, parts):
+        if _native is not None and not throttle_ms and _native.send_response(self, parts):
             return
         self.parts = parts
         self.throttle_ms = throttle_ms
@@ -448,7 +448,9 @@ def make_connection(service: Service, listener: str) -> Connection:
 _native: Final = NATIVE
 """See ``native/broker/connection.c`` and ``frames.c``."""
 if _native is not None:
-    _native.use_broker_objects(Connection=Connection, PendingResponse=PendingResponse, SocketOutput=SocketOutput)
+    _native.use_broker_objects(
+        Connection=Connection, PendingResponse=PendingResponse, SocketOutput=SocketOutput, flush_late=_native.flush_late
+    )
     _native_methods = _native.connection_methods()
 
     class _NativeConnection(Connection):

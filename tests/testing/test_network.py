@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 import pytest
 
+from corral.system import program
 from corral.system.event_loop import new_event_loop
-from corral.testing import network
 from corral.testing.network import Network
 from corral.testing.relay_ports import Port, election_caller
 
@@ -21,7 +21,7 @@ def test_who_is_being_accepted_when_it_closes_is_let_go(
     make: Callable[[], asyncio.AbstractEventLoop], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else a connection is left, of which the collector of garbage complains, or which keeps the loop from closing."""
-    monkeypatch.setattr(network, "new_event_loop", make)
+    monkeypatch.setattr(program, "new_event_loop", make)
     for _ in range(30):
         relay = Network("127.0.0.1")
         (port,) = relay.open([Port(1, 2, election_caller)])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -46,18 +46,17 @@ def print_rows(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, as_json
             print_json({title.lower().replace(" ", "_"): value for title, value in zip(columns, row, strict=True)})
         return
     cells = [[_cell(value) for value in row] for row in rows]
-    widths = [
-        max(len(title), *(len(row[n]) for row in cells)) if cells else len(title) for n, title in enumerate(columns)
-    ]
-    is_number = [
-        bool(rows) and all(isinstance(row[n], int) or row[n] is None for row in rows) for n in range(len(columns))
-    ]
-    for line in (list(columns), *cells):
-        padded = (
-            text.rjust(width) if right else text.ljust(width)
-            for text, width, right in zip(line, widths, is_number, strict=True)
-        )
-        write_line("  ".join(padded).rstrip())
+    numbers = [n for n in range(len(columns)) if rows and all(isinstance(row[n], int | None) for row in rows)]
+    for line in align([columns, *cells], numbers):
+        write_line(line)
+
+
+def align(rows: Sequence[Sequence[str]], right: Container[int] = ()) -> Iterator[str]:
+    """The lines of a table. ``right`` has the indexes of the columns that are aligned to the right."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        cells = (text.rjust(widths[n]) if n in right else text.ljust(widths[n]) for n, text in enumerate(row))
+        yield "  ".join(cells).rstrip()
 
 
 def _cell(value: Any) -> str:

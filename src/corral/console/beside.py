@@ -9,7 +9,7 @@ import socket
 import subprocess
 import sys
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from corral.console.channel import Channel
 
@@ -50,7 +50,8 @@ class ConsoleBeside:
         ours.setblocking(False)
         await self._channel.open(ours)
         place = {name: getattr(self._place, name) for name in ("name", "coordination", "brokers")}
-        self._channel.tell({"settings": _plain(asdict(self._settings)), "place": place, "is_known": self._knows})
+        settings = {name: _plain(value) for name, value in asdict(self._settings).items()}
+        self._channel.tell({"settings": settings, "place": place, "is_known": self._knows})
         first = asyncio.create_task(self._channel.received.get())
         over = asyncio.create_task(self._channel.closed.wait())
         await asyncio.wait([first, over], return_when=asyncio.FIRST_COMPLETED)
@@ -80,13 +81,8 @@ class ConsoleBeside:
             await asyncio.to_thread(self._process.wait)
 
 
-def _plain(settings: dict[str, Any]) -> dict[str, Any]:
-    """The settings as values of JSON."""
-    return {
-        name: os.fspath(value)
-        if isinstance(value, os.PathLike)
-        else sorted(value)
-        if isinstance(value, frozenset)
-        else value
-        for name, value in settings.items()
-    }
+def _plain(value: object) -> object:
+    """A setting as a value of JSON."""
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    return sorted(value) if isinstance(value, frozenset) else value

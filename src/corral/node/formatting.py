@@ -16,7 +16,7 @@ from corral.kafka.server.config.node import BOOTSTRAP, VOTERS, parse_voters
 from corral.node.cluster_identity import new_id, write_identity
 from corral.node.record import QuorumRecord
 from corral.node.startup import directories_of, has_partitions, stored_cluster_id
-from corral.sasl.scram import HASHES, ScramCredential, salt_password
+from corral.sasl.scram import HASHES, ITERATIONS_MIN, ScramCredential, salt_password
 from corral.system.errors import StorageError
 from corral.system.host import Machine
 from corral.system.settings.errors import ConfigError
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from corral.kafka.server.config.node import NodeSettings
     from corral.system.net.address import Address
 
-_ITERATIONS_MIN: Final = 4096
 _DIRECTORY_ID: Final = re.compile(r":([A-Za-z0-9_-]{22})$")
 _SCRAM_FIELD: Final = re.compile(r'\s*(\w+)=(?:"([^"]*)"|([^,]*))(?:,|$)')
 
@@ -109,7 +108,7 @@ def _scram_znodes(arguments: Sequence[str]) -> dict[str, str]:
             # The argument is not shown, because it has a password.
             raise ConfigError(
                 f"--add-scram takes MECHANISM=[name=USER,password=PASSWORD] with {' or '.join(HASHES)}; further fields"
-                f" are iterations ({_ITERATIONS_MIN} to {ITERATIONS_MAX}), salt and saltedpassword"
+                f" are iterations ({ITERATIONS_MIN} to {ITERATIONS_MAX}), salt and saltedpassword"
             ) from None
         users.setdefault(config_path(f"users/{sanitize(user)}"), {})[mechanism] = encode_credential(credential)
     return {path: encode_config(credentials).decode() for path, credentials in users.items()}
@@ -119,8 +118,8 @@ def _parse_scram(mechanism: str, text: str) -> tuple[str, ScramCredential]:
     """Raises ValueError, KeyError."""
     inside = text[1:-1]
     fields = {name: quoted or plain for name, quoted, plain in _SCRAM_FIELD.findall(inside)}
-    iterations = int(fields.pop("iterations", _ITERATIONS_MIN))
-    if text != f"[{inside}]" or _SCRAM_FIELD.sub("", inside) or not _ITERATIONS_MIN <= iterations <= ITERATIONS_MAX:
+    iterations = int(fields.pop("iterations", ITERATIONS_MIN))
+    if text != f"[{inside}]" or _SCRAM_FIELD.sub("", inside) or not ITERATIONS_MIN <= iterations <= ITERATIONS_MAX:
         raise ValueError
     if "saltedpassword" in fields:
         salt, salted = (base64.b64decode(fields.pop(name), validate=True) for name in ("salt", "saltedpassword"))

@@ -51,6 +51,7 @@ class Program(Protocol):
 
 
 P = TypeVar("P", bound=Program)
+T = TypeVar("T")
 
 
 def run(make: Callable[[], P], ready: Callable[[P], None] | None = None) -> int:
@@ -93,7 +94,7 @@ def _grow_descriptor_table() -> None:
         os.close(fcntl.fcntl(file, fcntl.F_DUPFD, highest))
 
 
-def run_on_fast_loop(main: Coroutine[None, None, int]) -> int:
+def run_on_fast_loop(main: Coroutine[None, None, T]) -> T:
     """Run a coroutine on uvloop's event loop if it is installed, else on asyncio's own."""
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(main)

@@ -15,9 +15,9 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from corral.system.event_loop import new_event_loop
 from corral.system.host import Machine
 from corral.system.net.listeners import close_listeners, listen
+from corral.system.program import run_on_fast_loop
 from corral.testing.errors import StartError
 from corral.testing.in_thread import ANSWER_LIMIT_S
 
@@ -51,7 +51,8 @@ class Network:
         Returns the ports to which other members connect instead. Raises StartError.
         """
         opened: Future[list[int]] = Future()
-        self._thread = threading.Thread(target=self._run, args=(ports, opened), name="corral-test-network", daemon=True)
+        work = self._carry_all(ports, opened)
+        self._thread = threading.Thread(target=run_on_fast_loop, args=(work,), name="corral-test-network", daemon=True)
         self._thread.start()
         return opened.result(ANSWER_LIMIT_S)
 
@@ -73,25 +74,14 @@ class Network:
         self._set(frozenset())
 
     def _set(self, cut: frozenset[frozenset[int]]) -> None:
-        done: Future[None] = Future()
-
-        def change() -> None:
+        async def change() -> None:
             self._cut = cut
             self._changed.set()
             self._changed = asyncio.Event()
-            done.set_result(None)
 
-        self._loop.call_soon_threadsafe(change)
-        done.result(ANSWER_LIMIT_S)
+        asyncio.run_coroutine_threadsafe(change(), self._loop).result(ANSWER_LIMIT_S)
 
     # The thread
-
-    def _run(self, ports: Sequence[Port], opened: Future[list[int]]) -> None:
-        loop = new_event_loop()
-        try:
-            loop.run_until_complete(self._carry_all(ports, opened))
-        finally:
-            loop.close()
 
     async def _carry_all(self, ports: Sequence[Port], opened: Future[list[int]]) -> None:
         self._loop = asyncio.get_running_loop()

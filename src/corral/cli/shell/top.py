@@ -10,10 +10,11 @@ import asyncio
 import re
 import sys
 import time
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.cli.output import align
 from corral.cli.shell.arguments import Option
 from corral.cli.shell.ensemble import client_addresses
 from corral.cli.shell.errors import CommandError
@@ -23,7 +24,7 @@ from corral.client.session.addresses import parse_hosts
 from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import AsyncGenerator, Sequence
 
     from rich.console import RenderableType
 
@@ -84,6 +85,10 @@ class Sample:
         with suppress(KeyError, ValueError):
             return float(self.figures[name])
         return None
+
+
+Pairs = list[tuple[Sample, Sample]]
+"""For each server the samples at the beginning and the end of an interval."""
 
 
 async def take_sample(address: Address) -> Sample:
@@ -201,20 +206,20 @@ async def _top(shell: Shell, arguments: Arguments) -> None:
     once = arguments.has("once")
     if not (once or shell.output.as_json or sys.stdout.isatty()):
         raise CommandError("top needs a terminal; --once shows one view, --json one line for each interval")
-    before = await _sample_all(shell.client)
-    if once or shell.output.as_json:
-        while True:
-            await asyncio.sleep(interval)
-            now = await _sample_all(shell.client)
-            _print(shell, before, now)
+    first = await _sample_all(shell.client)
+    views = _intervals(shell.client, first, interval)
+    async with aclosing(views):
+        if not (once or shell.output.as_json):
+            await _show(_pairs(first, first), views)
+            return
+        async for pairs in views:
+            value = {"time": time.time(), "servers": [_as_object(*pair) for pair in pairs]}
+            shell.output.result(value, *align(_server_rows(pairs)), "", *align(_connection_rows(pairs)))
             if once:
-                break
+                if all(now.problem for _, now in pairs):
+                    shell.status = 1
+                return
             shell.output.flush()
-            before = now
-        if all(sample.problem for sample in now):
-            shell.status = 1
-        return
-    await _show(shell, before, interval)
 
 
 def _interval(arguments: Arguments) -> float:
@@ -228,25 +233,20 @@ def _interval(arguments: Arguments) -> float:
     return interval
 
 
-def _pairs(before: Sequence[Sample], now: Sequence[Sample]) -> list[tuple[Sample, Sample]]:
+def _pairs(before: Sequence[Sample], now: Sequence[Sample]) -> Pairs:
     earlier = {sample.server: sample for sample in before}
     return [(earlier.get(sample.server, sample), sample) for sample in now]
 
 
-def _print(shell: Shell, before: Sequence[Sample], now: Sequence[Sample]) -> None:
-    pairs = _pairs(before, now)
-    value = {"time": time.time(), "servers": [_as_object(*pair) for pair in pairs]}
-    lines: list[str] = []
-    for rows in (_server_rows(pairs), _connection_rows(pairs)):
-        widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
-        lines += [
-            "  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows
-        ]
-        lines.append("")
-    shell.output.result(value, *lines[:-1])
+async def _intervals(client: Client, before: Sequence[Sample], seconds: float) -> AsyncGenerator[Pairs]:
+    while True:
+        await asyncio.sleep(seconds)
+        now = await _sample_all(client)
+        yield _pairs(before, now)
+        before = now
 
 
-async def _show(shell: Shell, before: Sequence[Sample], interval: float) -> None:
+async def _show(first: Pairs, views: AsyncGenerator[Pairs]) -> None:
     """Update the view until the user presses Ctrl-C."""
     from rich.console import Console
     from rich.live import Live
@@ -254,26 +254,20 @@ async def _show(shell: Shell, before: Sequence[Sample], interval: float) -> None
     # The shell may have replaced sys.stdout.
     console = Console(file=sys.__stdout__)
     try:
-        with Live(
-            _view(before, before), console=console, screen=True, redirect_stdout=False, redirect_stderr=False
-        ) as live:
-            while True:
-                await asyncio.sleep(interval)
-                now = await _sample_all(shell.client)
-                live.update(_view(before, now), refresh=True)
-                before = now
+        with Live(_view(first), console=console, screen=True, redirect_stdout=False, redirect_stderr=False) as live:
+            async for pairs in views:
+                live.update(_view(pairs), refresh=True)
     except asyncio.CancelledError:
         task = asyncio.current_task()
         assert task is not None
         task.uncancel()
 
 
-def _view(before: Sequence[Sample], now: Sequence[Sample]) -> RenderableType:
+def _view(pairs: Pairs) -> RenderableType:
     from rich.console import Group
     from rich.table import Table
     from rich.text import Text
 
-    pairs = _pairs(before, now)
     parts: list[RenderableType] = [Text(f"{time.strftime('%H:%M:%S')}   Ctrl-C ends")]
     for rows in (_server_rows(pairs), _connection_rows(pairs)):
         table = Table(box=None, pad_edge=False)
@@ -285,7 +279,7 @@ def _view(before: Sequence[Sample], now: Sequence[Sample]) -> RenderableType:
     return Group(*parts)
 
 
-def _server_rows(pairs: Sequence[tuple[Sample, Sample]]) -> list[list[str]]:
+def _server_rows(pairs: Pairs) -> list[list[str]]:
     headings = [
         "SERVER",
         "MODE",
@@ -324,7 +318,7 @@ def _server_rows(pairs: Sequence[tuple[Sample, Sample]]) -> list[list[str]]:
     return rows
 
 
-def _connection_rows(pairs: Sequence[tuple[Sample, Sample]]) -> list[list[str]]:
+def _connection_rows(pairs: Pairs) -> list[list[str]]:
     """The busiest connections of all servers."""
     rates: dict[Connection, float | None] = {}
     server_of: dict[Connection, str] = {}

@@ -42,16 +42,18 @@ def text_filter(wanted: str) -> Callable[[str], bool]:
     return lambda text: lower in text.lower()
 
 
-def compile_pattern(pattern: str) -> Any:
+def compile_pattern(pattern: str | bytes, *, same_case: bool = True, dot_is_all: bool = False) -> Any:
     """A regular expression that takes time in proportion to the text, whatever it is. Raises ConsoleError."""
     options = re2.Options()
+    options.case_sensitive = same_case
+    options.dot_nl = dot_is_all
     options.log_errors = False
     try:
         return re2.compile(pattern, options)
     except re2.error as error:
         reason = error.args[0] if error.args else ""
         text = reason.decode(errors="replace") if isinstance(reason, bytes) else str(reason)
-        raise ConsoleError(f"the regular expression {pattern!r} is not valid: {text}") from None
+        raise ConsoleError(f"{pattern!r} is not a regular expression: {text}") from None
 
 
 class _Token(NamedTuple):

@@ -13,6 +13,7 @@ import re2
 from corral.client import KeeperError, NoAuthError, NoNodeError, UnimplementedError
 from corral.console.api import Call, Events, api
 from corral.console.errors import ConsoleError
+from corral.console.messaging.filters import compile_pattern
 from corral.subtrees.paths import join
 from corral.subtrees.preview import preview
 from corral.subtrees.reading import reserved_below
@@ -59,17 +60,9 @@ class _Pattern:
         self._is_plain = not is_regex and (same_case or text.isascii())
         if self._is_plain:
             return
-        options = re2.Options()
-        options.case_sensitive = same_case
-        options.dot_nl = True
-        options.log_errors = False
         expression = text if is_regex else re2.escape(text)
-        try:
-            self._names, self._data = re2.compile(expression, options), re2.compile(expression.encode(), options)
-        except re2.error as error:
-            reason = error.args[0]
-            shown = reason.decode("utf-8", "replace") if isinstance(reason, bytes) else reason
-            raise ConsoleError(f"this is not a regular expression: {shown}") from None
+        self._names = compile_pattern(expression, same_case=same_case, dot_is_all=True)
+        self._data = compile_pattern(expression.encode(), same_case=same_case, dot_is_all=True)
 
     def is_in_name(self, path: str) -> bool:
         """Whether it is in the last part of a path."""

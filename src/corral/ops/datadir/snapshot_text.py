@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from corral.jute.primitives import Reader, decode_text
 from corral.jute.records import Acl, StatPersisted
+from corral.subtrees.paths import parent_of
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import SnapshotFile, parse_snapshot
 from corral.zookeeper.storage.snapshot import SnapshotReader, Trailer
@@ -88,11 +89,6 @@ def snapshot_file(path: Path) -> SnapshotFile:
 def depth_of(path: str) -> int:
     """0 for the root, 1 for its children, and so on."""
     return 0 if path == "/" else path.count("/")
-
-
-def parent_of(path: str) -> str:
-    """The path of the parent. The root has none."""
-    return path[: path.rindex("/")] or "/"
 
 
 def sum_subtrees(nodes: dict[str, Node]) -> dict[str, Subtree]:

@@ -8,7 +8,7 @@ import shutil
 from typing import TYPE_CHECKING, Self
 
 from corral.kafka.server.config import read
-from corral.testing.node_program import NodeProgram
+from corral.testing.kafka.node_program import NodeProgram
 from corral.testing.ports import hold_free_port
 from tests.support.waiting import LIMIT_S, until
 

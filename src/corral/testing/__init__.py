@@ -13,8 +13,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from corral.testing.broker import Broker as Broker
     from corral.testing.broker import BrokerAddress as BrokerAddress
-    from corral.testing.broker_control import GroupInfo as GroupInfo
-    from corral.testing.broker_control import StoredRecord as StoredRecord
     from corral.testing.cluster import Cluster as Cluster
     from corral.testing.control import ConnectionInfo as ConnectionInfo
     from corral.testing.control import SessionInfo as SessionInfo
@@ -23,6 +21,8 @@ if TYPE_CHECKING:
     from corral.testing.errors import ServerError as ServerError
     from corral.testing.errors import SessionNotFoundError as SessionNotFoundError
     from corral.testing.errors import StartError as StartError
+    from corral.testing.kafka.control import GroupInfo as GroupInfo
+    from corral.testing.kafka.control import StoredRecord as StoredRecord
     from corral.testing.server import Address as Address
     from corral.testing.server import Server as Server
     from corral.testing.server import State as State
@@ -35,7 +35,7 @@ _HOMES: Final = {
     "Cluster": "cluster",
     "ConnectionInfo": "control",
     "Ensemble": "ensemble",
-    "GroupInfo": "broker_control",
+    "GroupInfo": "kafka.control",
     "Server": "server",
     "ServerError": "errors",
     "SessionInfo": "control",
@@ -43,7 +43,7 @@ _HOMES: Final = {
     "Standing": "control",
     "StartError": "errors",
     "State": "server",
-    "StoredRecord": "broker_control",
+    "StoredRecord": "kafka.control",
 }
 __all__ = list(_HOMES)
 

@@ -6,12 +6,12 @@ import functools
 from typing import TYPE_CHECKING, Self
 
 from corral.kafka.server.config import BrokerConfig
-from corral.testing import broker_control
-from corral.testing.broker_program import BrokerProgram
-from corral.testing.broker_settings import build_broker_config
 from corral.testing.controlled import ControlledProgram
 from corral.testing.errors import ServerError
-from corral.testing.request_failures import by_name, planned_failure
+from corral.testing.kafka import control as broker_control
+from corral.testing.kafka.program import BrokerProgram
+from corral.testing.kafka.request_failures import by_name, planned_failure
+from corral.testing.kafka.settings import build_broker_config
 from corral.testing.settings import build_config
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.kafka.protocol.errors import ErrorCode
-    from corral.testing.broker_control import GroupInfo, StoredRecord
+    from corral.testing.kafka.control import GroupInfo, StoredRecord
     from corral.testing.settings import Setting
 
 __all__ = ["Broker", "BrokerAddress"]
@@ -74,7 +74,7 @@ class Broker(ControlledProgram[BrokerConfig]):
             port: the port; 0 takes a free port, which stays reserved until :meth:`close`.
             properties: settings as in ``server.properties``. Unknown keys give a warning in the log.
             settings: settings with underscores for dots, such as ``num_partitions=3``. They win over ``properties``,
-                and both win over :data:`~corral.testing.broker_settings.BROKER_DEFAULTS`.
+                and both win over :data:`~corral.testing.kafka.settings.BROKER_DEFAULTS`.
 
         Raises:
             ConfigError: a setting is unknown, or its value is wrong.

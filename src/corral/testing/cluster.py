@@ -9,22 +9,23 @@ from typing import TYPE_CHECKING, ClassVar, Final, Self
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.config import BrokerConfig
-from corral.testing import broker_control, node_program
-from corral.testing.broker_program import BrokerProgram
-from corral.testing.broker_settings import build_member_config
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
+from corral.testing.kafka import control as broker_control
+from corral.testing.kafka import node_program
+from corral.testing.kafka.program import BrokerProgram
+from corral.testing.kafka.request_failures import by_name, planned_failure
+from corral.testing.kafka.settings import build_member_config
 from corral.testing.members import HOST, Members
 from corral.testing.ports import hold_free_port
 from corral.testing.relay_ports import Port, broker_caller, controller_caller, only_caller
-from corral.testing.request_failures import by_name, planned_failure
 from corral.testing.server import Server
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from corral.kafka.protocol.errors import ErrorCode
-    from corral.testing.broker_control import ClusterView, GroupInfo, StoredRecord
+    from corral.testing.kafka.control import ClusterView, GroupInfo, StoredRecord
     from corral.testing.members import Member
     from corral.testing.settings import Setting
 

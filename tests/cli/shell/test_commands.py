@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Self
 import pytest
 
 import corral
-from corral.cli.shell.ensemble import client_addresses
+from corral.cli.shell.commands.ensemble import client_addresses
 from corral.cli.shell.formats import hex_dump, stat_lines
 from corral.cli.shell.output import Output
 from corral.cli.shell.registry import COMMANDS

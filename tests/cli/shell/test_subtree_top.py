@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from corral.cli.shell.top import Connection, Sample, parse_connections, parse_figures, rate
+from corral.cli.shell.commands.top import Connection, Sample, parse_connections, parse_figures, rate
 
 SRVR = """Zookeeper version: 3.9.3-c26634f34490bb0ea7a09cc51e05ede3b4e320ee, built on 2024-10-17 23:21 UTC
 Latency min/avg/max: 0/0.2857/5

@@ -15,7 +15,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.ops.processes.broker_program import API_VERSIONS
 from corral.system.settings.errors import ConfigError
 from corral.testing import Broker, ServerError, StartError, State
-from corral.testing.request_failures import error_response
+from corral.testing.kafka.request_failures import error_response
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

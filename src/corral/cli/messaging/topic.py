@@ -10,11 +10,11 @@ import click
 from corral.cli.confirmation import confirm, confirm_deletion, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, require, tolerate
 from corral.cli.messaging.config import parse_changes, set_options
-from corral.cli.messaging.consume import consume
 from corral.cli.messaging.elect import elect
 from corral.cli.messaging.positions import Position, PositionType, find_offsets
-from corral.cli.messaging.produce import produce
 from corral.cli.messaging.reassign import reassign
+from corral.cli.messaging.records.consume import consume
+from corral.cli.messaging.records.produce import produce
 from corral.cli.options import dry_run_option, json_option, parse_settings
 from corral.cli.output import print_rows
 from corral.kafka.admin.cluster import describe_cluster, describe_topics

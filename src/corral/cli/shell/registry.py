@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.cli.shell import ensemble, quotas, reading, session, top, watching, writing
+from corral.cli.shell.commands import ensemble, quotas, reading, session, top, watching, writing
 from corral.cli.shell.subtree import changing, looking
 
 if TYPE_CHECKING:

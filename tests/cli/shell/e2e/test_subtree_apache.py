@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from corral.cli.shell.top import parse_figures
+from corral.cli.shell.commands.top import parse_figures
 from corral.client import Acl, Client
 from corral.subtrees.copying import Place, Policy, copy
 from corral.subtrees.errors import SubtreeError

@@ -9,7 +9,7 @@ from corral.kafka.server.broker import Broker
 from corral.services import Services
 from corral.system.disk.filesystem import FileSystem
 from corral.system.host import Machine
-from corral.testing.request_failures import HEADER_BYTES, Failure, refusal
+from corral.testing.kafka.request_failures import HEADER_BYTES, Failure, refusal
 from corral.zookeeper.server.server import Server
 
 if TYPE_CHECKING:

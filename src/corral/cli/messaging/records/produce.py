@@ -11,12 +11,12 @@ import click
 
 from corral.cli.combinations import Rule, enforce, given_options
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
-from corral.cli.messaging.habits import TopicCommand
-from corral.cli.messaging.input_file import InputError, InputFile
-from corral.cli.messaging.input_formats import FORMATS, Layout, RecordReader
 from corral.cli.messaging.positions import Position, PositionType
-from corral.cli.messaging.schema_options import Encoders, SchemaOptions, schema_options
-from corral.cli.messaging.templates import unescape
+from corral.cli.messaging.records.habits import TopicCommand
+from corral.cli.messaging.records.input_file import InputError, InputFile
+from corral.cli.messaging.records.input_formats import FORMATS, Layout, RecordReader
+from corral.cli.messaging.records.schema_options import Encoders, SchemaOptions, schema_options
+from corral.cli.messaging.records.templates import unescape
 from corral.cli.options import split_names
 from corral.cli.progress import progress
 from corral.cli.vocabulary import TermOption

@@ -10,7 +10,7 @@ from corral.node.member import Member
 from corral.node.node import Node
 from corral.system.host import Machine
 from corral.testing import control
-from corral.testing.broker_program import FailingBroker, UnsyncedFiles
+from corral.testing.kafka.program import FailingBroker, UnsyncedFiles
 
 if TYPE_CHECKING:
     from corral.client import Client

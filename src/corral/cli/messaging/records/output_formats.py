@@ -9,7 +9,7 @@ from collections import UserString
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corral.cli.csv_output import CsvCells
-from corral.cli.messaging.templates import compile_template
+from corral.cli.messaging.records.templates import compile_template
 from corral.kafka.records.json_lines import JsonPart, format_headers, format_record
 from corral.schemas.files import AvroWriter
 from corral.schemas.framing import write_varint
@@ -18,7 +18,7 @@ from corral.schemas.kinds import FIRST_MESSAGE
 from corral.system.json_text import is_document, members, on_one_line
 
 if TYPE_CHECKING:
-    from corral.cli.messaging.schema_options import Decoders
+    from corral.cli.messaging.records.schema_options import Decoders
     from corral.kafka.records.batch import Record
     from corral.schemas.collection import Decoded
     from corral.schemas.kinds import Schema

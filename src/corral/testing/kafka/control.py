@@ -13,16 +13,16 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import read_records
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.kafka.replication.coordinators import coordinator_partition
-from corral.testing.broker_program import FailingBroker
 from corral.testing.errors import ServerError
-from corral.testing.request_failures import Failure
+from corral.testing.kafka.program import FailingBroker
+from corral.testing.kafka.request_failures import Failure
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
-    from corral.testing.broker_program import BrokerProgram
+    from corral.testing.kafka.program import BrokerProgram
 
 _CHANGE_LIMIT_MS: Final = 20_000
 _READ_BYTES: Final = 1 << 20

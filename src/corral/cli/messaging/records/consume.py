@@ -11,8 +11,9 @@ import click
 from corral.cli.combinations import Rule, enforce
 from corral.cli.csv_output import spreadsheet_option
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
-from corral.cli.messaging.habits import TopicCommand
-from corral.cli.messaging.output_formats import (
+from corral.cli.messaging.positions import Position, PositionType, find_offsets
+from corral.cli.messaging.records.habits import TopicCommand
+from corral.cli.messaging.records.output_formats import (
     BinaryFormatter,
     CsvFormatter,
     Formatter,
@@ -20,9 +21,8 @@ from corral.cli.messaging.output_formats import (
     json_formatter,
     template_formatter,
 )
-from corral.cli.messaging.positions import Position, PositionType, find_offsets
-from corral.cli.messaging.schema_options import Decoders, SchemaOptions, schema_options
-from corral.cli.messaging.templates import PLACEHOLDERS
+from corral.cli.messaging.records.schema_options import Decoders, SchemaOptions, schema_options
+from corral.cli.messaging.records.templates import PLACEHOLDERS
 from corral.cli.options import split_names
 from corral.cli.output import printable
 from corral.cli.progress import progress

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.cli.output import align
 from corral.cli.shell.arguments import Option
-from corral.cli.shell.ensemble import client_addresses
+from corral.cli.shell.commands.ensemble import client_addresses
 from corral.cli.shell.errors import CommandError
 from corral.cli.shell.shell import Command
 from corral.client import KeeperError

@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from corral.cli.messaging.input_file import InputError
+from corral.cli.messaging.records.input_file import InputError
 from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_plain_record, parse_record
 from corral.schemas.files import AvroReader
 from corral.schemas.json_values import Cell, to_json, to_plain
@@ -29,8 +29,8 @@ from corral.system.json_text import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from corral.cli.messaging.input_file import InputFile
-    from corral.cli.messaging.schema_options import Encoders
+    from corral.cli.messaging.records.input_file import InputFile
+    from corral.cli.messaging.records.schema_options import Encoders
 
 T = TypeVar("T")
 

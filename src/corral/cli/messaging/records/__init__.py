@@ -1,0 +1,1 @@
+"""``corral topic produce`` and ``consume``, with their formats."""

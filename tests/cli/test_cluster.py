@@ -21,7 +21,7 @@ from corral.ops.cluster import brokers as cluster_members
 from corral.ops.cluster.control import reason_not_serving
 from corral.ops.cluster.members import Health
 from corral.ops.cluster.remote_files import plan_files
-from corral.ops.cluster.report import IF_LOST, NO_BROKER_ANSWERS, ClusterReport, Condition
+from corral.ops.cluster.report import IF_LOST, NO_BROKER_RESPONDS, ClusterReport, Condition
 from corral.ops.processes import diagnosis as trouble
 from corral.ops.processes.diagnosis import Diagnosis
 from corral.ops.processes.pidfile import PidFile
@@ -192,7 +192,7 @@ def test_findings_name_the_cause_and_the_command(monkeypatch: pytest.MonkeyPatch
             "make room there, and restart the broker",
         ),
     ]
-    monkeypatch.setattr(cluster_members, "ask_cluster", lambda *_: NO_BROKER_ANSWERS)
+    monkeypatch.setattr(cluster_members, "ask_cluster", lambda *_: NO_BROKER_RESPONDS)
     *_, stopped, without_room = cluster_members.describe_members(members[1::2], healths[1::2], tmp_path)["findings"]
     assert {stopped["problem"], without_room["problem"]} == {
         "not running: broker 4",

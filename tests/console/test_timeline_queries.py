@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from corral.console.errors import ConsoleError, UnavailableError
-from corral.console.screens.timeline_questions import answer, describe
+from corral.console.screens.timeline_queries import answer, describe
 from corral.console.screens.timeline_source import has_timeline, open_source
 from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.http.server import TimelineServer

@@ -64,7 +64,7 @@ if TYPE_CHECKING:
     "--timeline",
     metavar="DIR|URL",
     envvar="CORRAL_TIMELINE",
-    help="The data sets of corral timeline: their folder, or the address of their server.  "
+    help="The datasources of corral timeline: their folder, or the address of their server.  "
     f"[default: ./{DEFAULT_FOLDER}]",
 )
 @click.option("--certificate", type=any_file, help="PEM file; serves https.")

@@ -1,4 +1,4 @@
-"""``corral tiers``: look at old segments in their store, and make topics of them in another cluster."""
+"""``corral tiers``: look at remote segments in their store, and make topics of them in another cluster."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _COLUMNS = ("TOPIC", "ID", "PARTITION", "FIRST OFFSET", "END OFFSET", "SEGMENTS"
 
 @click.group()
 def tiers() -> None:
-    """Old segments of topics in a folder or an object store."""
+    """Remote segments of topics in a folder or an object store."""
 
 
 @tiers.command("list")
@@ -51,7 +51,7 @@ def list_(location: str, as_json: bool) -> None:
 def init(location: str) -> None:
     """Declare a store complete as it is now, so that brokers use it although its marker is lost.
 
-    Brokers mark a new store by themselves. Run this only if the old segments are lost for good, or to change to an
+    Brokers mark a new store by themselves. Run this only if the remote segments are lost for good, or to change to an
     empty store: consumers then skip the records that are missing.
     """
     with report_errors(ValueError, StoreError):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     import socket
 
 _LENGTH: Final = struct.Struct(">I")
-_ANSWER_S: Final = 90.0
+_TIMEOUT_S: Final = 90.0
 
 Answer = Callable[[str, dict[str, str]], Awaitable[dict[str, Any]]]
 
@@ -32,7 +32,7 @@ class Channel:
         self._answering: set[asyncio.Task[None]] = set()
         self._last = 0
         self.received: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
-        """Messages that are neither questions nor answers."""
+        """Messages that are neither questions nor responses."""
         self.closed = asyncio.Event()
 
     async def open(self, connection: socket.socket) -> None:
@@ -54,7 +54,7 @@ class Channel:
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
         try:
             self.tell({"ask": command, "query": query, "number": number})
-            async with asyncio.timeout(_ANSWER_S):
+            async with asyncio.timeout(_TIMEOUT_S):
                 answer: dict[str, Any] = await waiting
         except TimeoutError:
             raise UnavailableError("the service does not answer") from None

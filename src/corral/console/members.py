@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.console.channel import Channel
 
-_ANSWER_S: Final = 5.0
+_TIMEOUT_S: Final = 5.0
 _RESPONSE_BYTES_MAX: Final = 256 << 20
 _ANY: Final = ("0.0.0.0", "::", "")
 _ONLY_CORRAL: Final = (
@@ -57,16 +57,16 @@ class Member:
         return str(Address(self.host, self.port))
 
     async def ask(self, command: str, **query: str) -> dict[str, Any]:
-        """The answer to a command of the admin port. Raises ConsoleError with the reason why there is none."""
+        """The response to a command of the admin port. Raises ConsoleError with the reason why there is none."""
         if self.own is not None:
             return await self.own.ask(command, query)
         refusal: ConsoleError | None = None
         if self.admin_port is not None and command != "end_session":
             try:
-                answer = await asyncio.to_thread(self._ask_admin_port, self.admin_port, command, query)
-                if not answer.get("error"):
-                    return answer
-                refusal = ConsoleError(str(answer["error"]))
+                response = await asyncio.to_thread(self._ask_admin_port, self.admin_port, command, query)
+                if not response.get("error"):
+                    return response
+                refusal = ConsoleError(str(response["error"]))
             except ConsoleError as error:
                 refusal = error
         if command in WORDS:
@@ -81,14 +81,14 @@ class Member:
         url = f"{scheme}://{replace(self, port=port).name}/commands/{command}?{urlencode(query)}"
         try:
             response = fetch(
-                url, timeout_s=_ANSWER_S, max_bytes=_RESPONSE_BYTES_MAX, context=self.admin_tls, uses_proxy=False
+                url, timeout_s=_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX, context=self.admin_tls, uses_proxy=False
             )
-            answer = json.loads(response.body)
+            body = json.loads(response.body)
         except (OSError, ValueError) as error:
             raise UnavailableError(f"the admin port {port} of {self.host} does not answer: {error}") from None
-        if not isinstance(answer, dict):
+        if not isinstance(body, dict):
             raise UnavailableError(f"port {port} of {self.host} is not an admin port")
-        return answer
+        return body
 
 
 async def find_members(

@@ -13,14 +13,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from ssl import SSLContext
 
-_ANSWER_S: Final = 5.0
+_TIMEOUT_S: Final = 5.0
 _CONNECTION: Final = re.compile(r" /(\[?[^\s\[]+):(\d+)\[\d+\]\((.*)\)")
 
 
 async def ask_word(host: str, port: int, word: str, tls: SSLContext | None = None) -> str:
-    """The answer of a server. Raises UnavailableError, and ConsoleError if the server does not answer this word."""
+    """The response of a server. Raises UnavailableError, and ConsoleError if the server does not answer this word."""
     try:
-        text = await send_word(Address(host, port), word, _ANSWER_S, tls)
+        text = await send_word(Address(host, port), word, _TIMEOUT_S, tls)
     except TimeoutError:
         raise UnavailableError(f"{host}:{port} does not answer") from None
     except OSError as error:
@@ -133,4 +133,4 @@ WORDS: Final[dict[str, tuple[str, Callable[[str], dict[str, Any]]]]] = {
     "watches": ("wchc", parse_watches),
     "dirs": ("dirs", _parse_sizes),
 }
-"""The word for each command of the admin port, and how its answer is read."""
+"""The word for each command of the admin port, and how its response is read."""

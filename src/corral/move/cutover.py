@@ -30,7 +30,7 @@ class NotYetError(Exception):
 class Step(NamedTuple):
     """Where a group goes on in one partition."""
 
-    place: TopicPartition
+    partition: TopicPartition
     before: int
     """Its offset in the cluster that it leaves."""
     after: int
@@ -68,9 +68,9 @@ class Cutover:
         there = read_groups(self.entering, topics, [name]).get(name)
         left_at = read_cutover_offsets(self._target, self._name, name, back=self._is_back)
         left = {
-            place: Step(place, offset, there.offsets[place], 0, has_left=True)
-            for place, offset in group.offsets.items()
-            if there is not None and place in there.offsets and left_at.get(place) == offset
+            partition: Step(partition, offset, there.offsets[partition], 0, has_left=True)
+            for partition, offset in group.offsets.items()
+            if there is not None and partition in there.offsets and left_at.get(partition) == offset
         }
         if len(left) == len(group.offsets) and not group.has_members:
             return group, sorted(left.values())
@@ -91,20 +91,22 @@ class Cutover:
             if not force:
                 self._check_left_behind(group, left_ends, forth, back)
         steps = []
-        for place, offset in sorted(group.offsets.items()):
-            if place not in ends:
+        for partition, offset in sorted(group.offsets.items()):
+            if partition not in ends:
                 raise NotYetError(
-                    f"{self.entering.bootstrap_servers} lacks {place}, which {name} reads:"
+                    f"{self.entering.bootstrap_servers} lacks {partition}, which {name} reads:"
                     " copy it, or leave the topic out with --topic"
                 )
-            step = left.get(place)
-            steps.append(step or self._step(name, place, offset, ends[place], forth.get(place), back.get(place)))
+            step = left.get(partition)
+            steps.append(
+                step or self._step(name, partition, offset, ends[partition], forth.get(partition), back.get(partition))
+            )
         return group, steps
 
     def _step(
         self,
         group: str,
-        place: TopicPartition,
+        partition: TopicPartition,
         offset: int,
         ends: tuple[int, int],
         forth: OffsetMap | None,
@@ -113,17 +115,17 @@ class Cutover:
         first, end = ends
 
         def find_own(start: int, stop: int) -> int | None:
-            return find_other(self.entering, place, max(start, first), stop, (forth or OffsetMap()).has_target)
+            return find_other(self.entering, partition, max(start, first), stop, (forth or OffsetMap()).has_target)
 
         if forth is None and back is None:
-            raise NotYetError(f"{place} was not copied yet")
+            raise NotYetError(f"{partition} was not copied yet")
         try:
             found = resume(offset, forth, back, find_own)
         except NotCopiedError:
             raise NotYetError(
-                f"{group} has read more of {place} than was copied: wait until `status` shows no lag"
+                f"{group} has read more of {partition} than was copied: wait until `status` shows no lag"
             ) from None
-        return Step(place, offset, min(max(found, first), max(end, first)), max(0, first - found))
+        return Step(partition, offset, min(max(found, first), max(end, first)), max(0, first - found))
 
     def _check_left_behind(
         self,
@@ -133,15 +135,15 @@ class Cutover:
         back: Mapping[TopicPartition, OffsetMap],
     ) -> None:
         """Raise NotYetError if the group has not read records that were only written to the new cluster."""
-        for place, offset in group.offsets.items():
-            known = back.get(place)
-            if place in forth or known is None or place not in ends:
+        for partition, offset in group.offsets.items():
+            known = back.get(partition)
+            if partition in forth or known is None or partition not in ends:
                 continue
-            first, end = ends[place]
+            first, end = ends[partition]
             for start, stop in (*known.gaps, (known.target_end, end)):
-                if find_other(self.leaving, place, max(start, offset, first), stop, known.has_target) is not None:
+                if find_other(self.leaving, partition, max(start, offset, first), stop, known.has_target) is not None:
                     raise NotYetError(
-                        f"{group.name} has not read all records of {place} that were written to"
+                        f"{group.name} has not read all records of {partition} that were written to"
                         f" {self.leaving.bootstrap_servers}, and {self.entering.bootstrap_servers} lacks them."
                         f" Copy them back first: corral move run --from {self.leaving.bootstrap_servers}"
                         f" --to {self.entering.bootstrap_servers};"
@@ -155,6 +157,6 @@ class Cutover:
         """
         new = [step for step in steps if not step.has_left]
         if new:
-            commit(self.entering, group, {step.place: step.after for step in new})
-            offsets = {step.place: step.before for step in new}
+            commit(self.entering, group, {step.partition: step.after for step in new})
+            offsets = {step.partition: step.before for step in new}
             write_cutover_offsets(self._target, self._name, group.name, offsets, back=self._is_back)

@@ -12,7 +12,7 @@ class MoveError(Exception):
 class PartitionError(MoveError):
     """As MoveError, but only for one partition."""
 
-    def __init__(self, place: TopicPartition, reason: str) -> None:
-        super().__init__(f"{place}: {reason}")
-        self.place = place
+    def __init__(self, partition: TopicPartition, reason: str) -> None:
+        super().__init__(f"{partition}: {reason}")
+        self.partition = partition
         self.reason = reason

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 _TRIAL_S: Final = 1.0
 _WAIT_S: Final = 3.0
-"""For the first answer."""
+"""For the first response."""
 
 
 class Estimate(NamedTuple):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.acls import copy_acls, read_acls
-from corral.move.checkpoints.topic import read_notes, write_notes
+from corral.move.checkpoints.topic import read_state, write_state
 from corral.move.client import MoveClient
 from corral.move.group_offsets import read_groups
 from corral.move.inventory import change_settings
@@ -38,21 +38,21 @@ class Following:
     """What a worker copies beside records."""
 
     def __init__(
-        self, source: ClientProperties, target: ClientProperties, name: str, *, rights: bool, quotas: bool
+        self, source: ClientProperties, target: ClientProperties, name: str, *, acls: bool, quotas: bool
     ) -> None:
         self._source = source
         self._target = target
         self._name = name
-        self._has_rights = rights
+        self._copies_acls = acls
         self._has_quotas = quotas
-        self._rights: list[object] = []
+        self._acls: list[object] = []
 
     async def look(self, client: MoveClient, plan: Plan) -> dict[str, list[str]]:
         """Copy what has changed. Returns the changed settings of each topic. ``client`` leads to the target.
 
         Raises ClientError, MoveError.
         """
-        notes, _ = await read_notes(client)
+        state, _ = await read_state(client)
         news: dict[tuple[str, ...], Any] = {}
         copied = {}
         for name, topic in plan.topics.items():
@@ -62,17 +62,17 @@ class Following:
             own = {setting: value for setting, value in topic.settings.items() if setting not in NOT_COPIED}
             inherited = dict(topic.inherited)
             # A setting that the source's topic drops gets the value of the source's broker, not of the target's.
-            changed = changes(notes.get(inherited_key, inherited) | notes.get(own_key, own), inherited | own)
+            changed = changes(state.get(inherited_key, inherited) | state.get(own_key, own), inherited | own)
             known = plan.existing[name].all_settings if name in plan.existing else {}
             changed = {key: value for key, value in changed.items() if key in known or key in own}
             if changed and (accepted := await asyncio.to_thread(self._change, name, changed, known)):
                 copied[name] = sorted(accepted)
                 log.info("%s: changed settings copied: %s", name, ", ".join(copied[name]))
-            news |= {key: now for key, now in ((own_key, own), (inherited_key, inherited)) if notes.get(key) != now}
+            news |= {key: now for key, now in ((own_key, own), (inherited_key, inherited)) if state.get(key) != now}
         if self._has_quotas:
-            await self._copy_quotas(client, notes, news)
-        await write_notes(client, news)
-        if self._has_rights:
+            await self._copy_quotas(client, state, news)
+        await write_state(client, news)
+        if self._copies_acls:
             await asyncio.to_thread(self._copy_acls, plan)
         return copied
 
@@ -93,14 +93,14 @@ class Following:
         return list(changed)
 
     async def _copy_quotas(
-        self, client: MoveClient, notes: Mapping[tuple[str, ...], Any], news: dict[tuple[str, ...], Any]
+        self, client: MoveClient, state: Mapping[tuple[str, ...], Any], news: dict[tuple[str, ...], Any]
     ) -> None:
         key = "quotas", self._name
         async with MoveClient(self._source) as source:
             now = await fetch_quotas(source)
         if now is None:
             return
-        before = notes.get(key)
+        before = state.get(key)
         changed = changes(before or {}, now)
         if before is None and changed:
             there = await fetch_quotas(client) or {}
@@ -115,7 +115,7 @@ class Following:
 
     def _copy_acls(self, plan: Plan) -> None:
         rules = read_acls(self._source, plan.topics.keys(), lambda: read_groups(self._source, plan.topics))
-        new = [rule for rule in rules or () if rule not in self._rights]
+        new = [rule for rule in rules or () if rule not in self._acls]
         if new:
             copy_acls(self._target, new)
-            self._rights.extend(new)
+            self._acls.extend(new)

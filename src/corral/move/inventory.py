@@ -130,16 +130,21 @@ def read_settled_ends(
     deadline_s = time.monotonic() + wait_s
     while True:
         stable = read_ends(endpoint, topics)
-        hidden = {place: span for place, (_, end) in written.items() if (span := range(stable[place][1], end))}
+        hidden = {
+            partition: span for partition, (_, end) in written.items() if (span := range(stable[partition][1], end))
+        }
         if not hidden or time.monotonic() >= deadline_s:
-            ends = {place: (first, max(first, min(end, stable[place][1]))) for place, (first, end) in written.items()}
+            ends = {
+                partition: (first, max(first, min(end, stable[partition][1])))
+                for partition, (first, end) in written.items()
+            }
             return ends, hidden
         time.sleep(_POLL_S)
 
 
-def describe_open(place: TopicPartition, hidden: range) -> str:
+def describe_open(partition: TopicPartition, hidden: range) -> str:
     """A message about offsets that cannot be read yet."""
-    return f"{place}: an open transaction hides offsets {hidden[0]} to {hidden[-1]}"
+    return f"{partition}: an open transaction hides offsets {hidden[0]} to {hidden[-1]}"
 
 
 def create_topics(endpoint: ClientProperties, topics: Mapping[str, NewTopic]) -> None:

@@ -21,8 +21,8 @@ async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[To
     """
     ends = {}
     for name in sorted(await moves_from(client, other_id, keeping_offsets=True)):
-        for place, known in (await fetch_progress(client, name, range(SLOTS))).items():
-            ends[place] = known.target_end
+        for partition, known in (await fetch_progress(client, name, range(SLOTS))).items():
+            ends[partition] = known.target_end
     return ends
 
 

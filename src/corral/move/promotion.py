@@ -60,9 +60,10 @@ def _missing(source: ClientProperties, target: ClientProperties, names: Sequence
     copied = read_ends(target, read_topics(target, names).values())
     return sorted(
         {
-            place[0]
-            for place, (first, end) in ends.items()
-            if end < written[place][1]
-            or find_other(source, place, max(first, copied.get(place, (0, 0))[1]), end, lambda _: False) is not None
+            partition[0]
+            for partition, (first, end) in ends.items()
+            if end < written[partition][1]
+            or find_other(source, partition, max(first, copied.get(partition, (0, 0))[1]), end, lambda _: False)
+            is not None
         }
     )

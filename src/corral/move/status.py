@@ -1,4 +1,4 @@
-"""How far a move is, by its checkpoints and notes."""
+"""How far a move is, by its checkpoints and state records."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.reports import losses_in, patterns_in, reports_in
-from corral.move.checkpoints.topic import read_notes, read_progress
+from corral.move.checkpoints.topic import read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.reading import ReadOptions, reading
@@ -56,13 +56,13 @@ class Status:
         self._source = source
         self._target = target
         self._name = name
-        self._notes = with_client(target, read_notes).entries
-        self.workers = reports_in(self._notes, name)
+        self._state = with_client(target, read_state).entries
+        self.workers = reports_in(self._state, name)
         self.topics = read_topics(source, patterns or ["*"])
         self.other_topics: list[str] = []
         """Topics of the source that are not part of the move."""
         if patterns is None:
-            given = {*patterns_in(self._notes, name), *(each for worker in self.workers for each in worker.patterns)}
+            given = {*patterns_in(self._state, name), *(each for worker in self.workers for each in worker.patterns)}
             copied = {topic for topic, _ in self._maps}
             ours = {
                 topic: described
@@ -79,11 +79,11 @@ class Status:
 
     def history(self) -> list[str]:
         """Warnings about what earlier runs have lost or left unfinished."""
-        warnings = [str(loss) for loss in losses_in(self._notes, self._name) if loss.place.topic in self.topics]
+        warnings = [str(loss) for loss in losses_in(self._state, self._name) if loss.partition.topic in self.topics]
         if not self.workers:
             warnings += [
                 f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"
-                for topic, rules in suspended_rules(self._notes, self._name).items()
+                for topic, rules in suspended_rules(self._state, self._name).items()
                 if rules and topic in self.topics
             ]
         return warnings
@@ -96,21 +96,21 @@ class Status:
         high_watermarks = read_ends(self._source, self.topics.values(), committed=False)
         rows = {topic: TopicStatus() for topic in self.topics}
         behind = {}
-        for place, (first, end) in ends.items():
-            row = rows[place.topic]
-            known = None if place.topic in conflicts else self._maps.get(place)
+        for partition, (first, end) in ends.items():
+            row = rows[partition.topic]
+            known = None if partition.topic in conflicts else self._maps.get(partition)
             row.copied += 0 if known is None else len(known)
-            behind[place] = range(max(first, 0 if known is None else known.copied_until), end)
-            if hidden := range(end, high_watermarks[place][1]):
+            behind[partition] = range(max(first, 0 if known is None else known.copied_until), end)
+            if hidden := range(end, high_watermarks[partition][1]):
                 row.lag += len(hidden)
                 row.is_exact = False
-                if not behind[place]:
-                    problems.add(describe_open(place, hidden))
-        small = {place: offsets for place, offsets in behind.items() if 0 < len(offsets) <= _COUNTED_OFFSETS}
+                if not behind[partition]:
+                    problems.add(describe_open(partition, hidden))
+        small = {partition: offsets for partition, offsets in behind.items() if 0 < len(offsets) <= _COUNTED_OFFSETS}
         records, rest = asyncio.run(self._count(small)) if small else (Counter(), {})
-        for place, offsets in (behind | rest).items():
-            rows[place.topic].lag += records[place] + len(offsets)
-            rows[place.topic].is_exact &= not offsets
+        for partition, offsets in (behind | rest).items():
+            rows[partition.topic].lag += records[partition] + len(offsets)
+            rows[partition.topic].is_exact &= not offsets
         for worker in self.workers:
             for topic in worker.rates.keys() & rows.keys():
                 rows[topic].rate += worker.rates[topic]
@@ -124,15 +124,15 @@ class Status:
         rest = dict(offsets)
         async with MoveClient(self._source) as source, MoveClient(self._target) as target:
             options = ReadOptions(
-                until={place: span.stop for place, span in offsets.items()},
+                until={partition: span.stop for partition, span in offsets.items()},
                 loop_prevention=LoopPrevention(source, (await target.metadata()).cluster_id),
                 keeps_offsets=True,
             )
-            starts = {place: span.start for place, span in offsets.items()}
+            starts = {partition: span.start for partition, span in offsets.items()}
             with suppress(TimeoutError, ClientError, MoveError):
                 async with asyncio.timeout(_COUNTING_S), reading(self._source, starts, options) as reader:
                     while any(rest.values()):
                         for chunk in await reader.next(_COUNTING_S):
-                            records[chunk.place] += sum(batch.record_count for batch in chunk.batches)
-                            rest[chunk.place] = range(chunk.position, rest[chunk.place].stop)
+                            records[chunk.partition] += sum(batch.record_count for batch in chunk.batches)
+                            rest[chunk.partition] = range(chunk.position, rest[chunk.partition].stop)
         return records, rest

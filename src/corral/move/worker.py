@@ -13,7 +13,14 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.bindings import bind, find_conflicts
 from corral.move.checkpoints.reports import REPORT_S, Report, losses_in, write_patterns, write_report
-from corral.move.checkpoints.topic import SLOTS, create_progress_topic, fetch_progress, note_format, read_notes, slot_of
+from corral.move.checkpoints.topic import (
+    SLOTS,
+    create_progress_topic,
+    fetch_progress,
+    read_state,
+    record_format,
+    slot_of,
+)
 from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier, CopyContext, Counts
 from corral.move.copy.loop_prevention import LoopPrevention
@@ -57,7 +64,7 @@ class Worker:
         patterns: Sequence[str],
         *,
         once: bool = False,
-        rights: bool = True,
+        acls: bool = True,
         quotas: bool = True,
         bytes_per_s: float | None = None,
         refresh_s: float = 10.0,
@@ -72,7 +79,7 @@ class Worker:
             name: the name of the move.
             patterns: the topics, as names or patterns.
             once: end when everything is copied that was there at the start.
-            rights: copy access rules, too.
+            acls: copy ACLs, too.
             quotas: copy quotas, too.
             bytes_per_s: copy at most this much.
             refresh_s: how often to look for new topics and changed settings.
@@ -103,9 +110,9 @@ class Worker:
         self._is_complete = False
         self._copied_ends: dict[TopicPartition, int] = {}
         """Records of the source that begin here are not copies from the target."""
-        self._following = Following(source, target, name, rights=rights, quotas=quotas)
+        self._following = Following(source, target, name, acls=acls, quotas=quotas)
         self._sharing: Sharing = Alone()
-        self._places: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
+        self._partitions: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
         """The first offset of each partition, by slot."""
         self._until: dict[TopicPartition, int] | None = None
         self._finished: set[int] = set()
@@ -118,9 +125,15 @@ class Worker:
 
     def left(self) -> int | None:
         """About how many records this worker has yet to copy. None: it does not know yet."""
-        places = [place for copier in self._copiers.values() for place in copier.starts.keys() - copier.failed.keys()]
+        partitions = [
+            partition for copier in self._copiers.values() for partition in copier.starts.keys() - copier.failed.keys()
+        ]
         known = self.counts.left
-        return sum(known[place] for place in places) if places and all(place in known for place in places) else None
+        return (
+            sum(known[partition] for partition in partitions)
+            if partitions and all(partition in known for partition in partitions)
+            else None
+        )
 
     def missing(self) -> list[str]:
         """After :meth:`run`: a message for everything that it should have copied and has not."""
@@ -147,7 +160,7 @@ class Worker:
                     f"{self._source.bootstrap_servers} and {self._target.bootstrap_servers} are the same cluster"
                 )
             await asyncio.to_thread(create_progress_topic, self._target)
-            await target.retry(lambda: note_format(target))
+            await target.retry(lambda: record_format(target))
             self._copied_ends = await fetch_copied_ends(source, target_id)
             context = CopyContext(
                 *(self._name, self._source, self._target, source_id, LoopPrevention(source, target_id), self._pace),
@@ -195,12 +208,12 @@ class Worker:
         """Let copiers end whose work has changed, and others begin."""
         for slot, news in enumerate(self._news):
             copier = self._copiers.get(slot)
-            if copier is not None and (not self._is_wanted(slot) or copier.starts != self._places[slot]):
+            if copier is not None and (not self._is_wanted(slot) or copier.starts != self._partitions[slot]):
                 copier.stop()
             news.set()
 
     def _is_wanted(self, slot: int) -> bool:
-        return not self._stopped.is_set() and bool(self._places[slot]) and self._sharing.is_mine(slot)
+        return not self._stopped.is_set() and bool(self._partitions[slot]) and self._sharing.is_mine(slot)
 
     async def _serve(self, slot: int, context: CopyContext) -> None:
         """Copy a slot whenever it belongs to this worker, until this is stopped. Raises MoveError."""
@@ -224,16 +237,16 @@ class Worker:
                 await asyncio.sleep(_AGAIN_S)
 
     async def _copy(self, slot: int, context: CopyContext) -> None:
-        copier = self._copier(context, slot, self._places[slot], self.counts, until=self._until)
+        copier = self._copier(context, slot, self._partitions[slot], self.counts, until=self._until)
         self._copiers[slot] = copier
         log.debug("slot %d: copying %d partitions", slot, len(copier.starts))
         try:
             await copier.run()
         finally:
             del self._copiers[slot]
-        for place in copier.starts:
-            self._failures.pop(place, None)
-        self._failures |= {place: str(error) for place, error in copier.failed.items()}
+        for partition in copier.starts:
+            self._failures.pop(partition, None)
+        self._failures |= {partition: str(error) for partition, error in copier.failed.items()}
         if self._once and not copier.is_stopped:
             self._finished.add(slot)
 
@@ -241,15 +254,15 @@ class Worker:
         """Return when all slots are finished, also those of other workers."""
         assert self._until is not None
         while True:
-            left = [slot for slot in range(SLOTS) if self._places[slot] and slot not in self._finished]
+            left = [slot for slot in range(SLOTS) if self._partitions[slot] and slot not in self._finished]
             if any(not self._sharing.is_mine(slot) for slot in left):
                 maps = await fetch_progress(target, self._name, left)
                 left = [
                     slot
                     for slot in left
                     if any(
-                        place not in maps or maps[place].copied_until < self._until[place]
-                        for place in self._places[slot]
+                        partition not in maps or maps[partition].copied_until < self._until[partition]
+                        for partition in self._partitions[slot]
                     )
                 ]
             if not left:
@@ -263,8 +276,8 @@ class Worker:
         """Prepare the target for what the source has now. Raises MoveError, ClientError."""
         maps = await fetch_progress(target, self._name, range(SLOTS)) if is_first else {}
         is_begun = not is_first or bool(maps)
-        notes, _ = await read_notes(target)
-        created = suspended_rules(notes, self._name).keys()
+        state, _ = await read_state(target)
+        created = suspended_rules(state, self._name).keys()
         plan = await asyncio.to_thread(
             make_plan, self._source, self._target, self._patterns, is_begun=is_begun, created=created
         )
@@ -274,7 +287,7 @@ class Worker:
         if others and not is_begun:
             raise MoveError(f"{', '.join(sorted(others))}: topics that exist at the target cannot keep offsets")
         if is_first:
-            for warning in (*plan.warnings, *losses_in(notes, self._name)):
+            for warning in (*plan.warnings, *losses_in(state, self._name)):
                 log.warning("%s", warning)
             if plan.obstacles:
                 raise MoveError("; ".join(plan.obstacles.values()))
@@ -302,7 +315,7 @@ class Worker:
         if self._once:
             topics = [topic for name, topic in plan.topics.items() if name not in plan.obstacles]
             ends, hidden = await asyncio.to_thread(read_settled_ends, self._source, topics, self._wait_s)
-            self._until = {place: end for place, (_, end) in ends.items()}
+            self._until = {partition: end for partition, (_, end) in ends.items()}
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
             self._unread += describe_absent(self._source, self._patterns, plan.topics)
         self._assign_slots(plan)
@@ -317,9 +330,9 @@ class Worker:
         await self._time_rules.suspend(target, plan, await self._following.look(target, plan))
 
     def _drop(self, topics: Container[str]) -> None:
-        self._places = {
-            slot: {place: first for place, first in places.items() if place.topic not in topics}
-            for slot, places in self._places.items()
+        self._partitions = {
+            slot: {partition: first for partition, first in partitions.items() if partition.topic not in topics}
+            for slot, partitions in self._partitions.items()
         }
         self._restart_changed_copiers()
 
@@ -334,20 +347,26 @@ class Worker:
             raise
 
     def _assign_slots(self, plan: Plan) -> None:
-        places: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
-        for place, (first, _) in plan.ends.items():
-            if place.topic not in plan.obstacles:
-                slot = slot_of(*place)
+        partitions: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
+        for partition, (first, _) in plan.ends.items():
+            if partition.topic not in plan.obstacles:
+                slot = slot_of(*partition)
                 # The first offset moves on with retention, which changes nothing for a copier.
-                places[slot][place] = self._places[slot].get(place, max(first, self._copied_ends.get(place, 0)))
-        for place, left in list(self.counts.left.items()):
-            if place not in plan.ends and self.counts.left.pop(place) > 0:
-                self._unread.append(f"{place} was deleted at the source with {left} offsets left to copy")
+                partitions[slot][partition] = self._partitions[slot].get(
+                    partition, max(first, self._copied_ends.get(partition, 0))
+                )
+        for partition, left in list(self.counts.left.items()):
+            if partition not in plan.ends and self.counts.left.pop(partition) > 0:
+                self._unread.append(f"{partition} was deleted at the source with {left} offsets left to copy")
                 log.error("%s", self._unread[-1])
-        self._failures = {place: reason for place, reason in self._failures.items() if place in places[slot_of(*place)]}
-        if places != self._places:
-            log.info("partitions to copy: %d", sum(map(len, places.values())))
-        self._places = places
+        self._failures = {
+            partition: reason
+            for partition, reason in self._failures.items()
+            if partition in partitions[slot_of(*partition)]
+        }
+        if partitions != self._partitions:
+            log.info("partitions to copy: %d", sum(map(len, partitions.values())))
+        self._partitions = partitions
         self._restart_changed_copiers()
 
     async def _keep_refreshing(self, source: MoveClient, target: MoveClient) -> None:

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_ANSWER_S: Final = 5.0
-_ANSWER_BYTES_MAX: Final = 4 << 20
+_TIMEOUT_S: Final = 5.0
+_RESPONSE_BYTES_MAX: Final = 4 << 20
 _REFERENCES_MAX: Final = 500
 
 
@@ -192,8 +192,8 @@ def _request(registry: str, path: str, not_found: type[SchemaError], body: dict[
             f"{_escape_user_info(registry).rstrip('/')}/{path}",
             None if body is None else json.dumps(body).encode(),
             None if body is None else {"Content-Type": "application/vnd.schemaregistry.v1+json"},
-            timeout_s=_ANSWER_S,
-            max_bytes=_ANSWER_BYTES_MAX,
+            timeout_s=_TIMEOUT_S,
+            max_bytes=_RESPONSE_BYTES_MAX,
         )
         found = json.loads(response.body) if response.is_success else None
     except (OSError, ValueError) as error:

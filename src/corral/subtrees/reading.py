@@ -107,9 +107,9 @@ async def read_subtree(
                 listed.append((next_path, asyncio.ensure_future(client.get_listing(next_path))))
             has_room = len(reading) < WINDOW and held < HELD_BYTES_MAX
             if listed and (not reading or (has_room and listed[0][1].done())):
-                at, answer = listed.popleft()
+                at, response = listed.popleft()
                 try:
-                    listing = await outliving(answer, partial(client.get_listing, at))
+                    listing = await outliving(response, partial(client.get_listing, at))
                 except KeeperError as error:
                     _leave_out(path, at, error, on_unreadable)
                     continue
@@ -145,7 +145,7 @@ async def read_subtree(
             else:
                 return
     finally:
-        discard(answer for _, answer in listed)
+        discard(response for _, response in listed)
         discard(future for found in reading for future in (found.data, found.acl) if future is not None)
 
 

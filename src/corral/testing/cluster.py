@@ -320,7 +320,9 @@ class Cluster(Members[BrokerConfig]):
         return self._coordinator(TRANSACTIONS, transactional_id)
 
     def _coordinator(self, topic: str, key: str) -> int:
-        return self.leader(*self._members[self.controller()].backend.call(broker_control.coordinator_place, topic, key))
+        return self.leader(
+            *self._members[self.controller()].backend.call(broker_control.find_coordinator_partition, topic, key)
+        )
 
     def wait_until_in_sync(self) -> None:
         """Wait until all running brokers know each other, and the replicas on them are in sync with their leaders.

@@ -1,8 +1,8 @@
 """Run a program under test in a child process, which has a :class:`~corral.testing.in_thread.ThreadBackend`.
 
 Parent and child talk over a pair of sockets. A request is the pickled name of a method of that backend and its
-arguments. An answer says whether the call succeeded, and has its result or error. The child stops its program and exits
-when the parent's end closes, however the parent ended.
+arguments. A response says whether the call succeeded, and has its result or error. The child stops its program and
+exits when the parent's end closes, however the parent ended.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, TypeVarTuple
 
 import corral
 from corral.testing.errors import ServerError, StartError
-from corral.testing.in_thread import ANSWER_LIMIT_S, ThreadBackend
+from corral.testing.in_thread import RESPONSE_TIMEOUT_S, ThreadBackend
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-PATIENCE_S: Final = 2 * ANSWER_LIMIT_S
+_TIMEOUT_S: Final = 2 * RESPONSE_TIMEOUT_S
 """Longer than the child itself waits, so that its error message arrives."""
 
 
@@ -61,7 +61,7 @@ class ChildBackend:
                 process_group=0,
             )
         self.pid = self._process.pid
-        self._socket.settimeout(PATIENCE_S)
+        self._socket.settimeout(_TIMEOUT_S)
         self._channel = self._socket.makefile("rwb")
         try:
             self._ask("start", make, address)
@@ -102,8 +102,8 @@ class ChildBackend:
 
     def call(self, control: Callable[[Any, *Ts], Coroutine[None, None, T]], *args: *Ts) -> T:
         """Run a function of :mod:`corral.testing.control` in the child."""
-        answer: T = self._ask("call", control, *args)
-        return answer
+        response: T = self._ask("call", control, *args)
+        return response
 
     def _ask(self, method: str, *args: object) -> Any:
         try:
@@ -111,7 +111,7 @@ class ChildBackend:
             self._channel.flush()
             went_well, result = pickle.load(self._channel)
         except TimeoutError:
-            raise ServerError(f"the server's process {self.pid} did not answer within {PATIENCE_S:.0f} s") from None
+            raise ServerError(f"the server's process {self.pid} did not answer within {_TIMEOUT_S:.0f} s") from None
         except (EOFError, ConnectionError):
             raise self._ended() from None
         if not went_well:
@@ -121,7 +121,7 @@ class ChildBackend:
     def _ended(self) -> ServerError:
         assert self._process is not None
         try:
-            status = self._process.wait(ANSWER_LIMIT_S)
+            status = self._process.wait(RESPONSE_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             return ServerError(f"the server's process {self.pid} runs but does not answer")
         return ServerError(f"the server's process {self.pid} ended by itself with status {status}")
@@ -135,7 +135,7 @@ class ChildBackend:
         self._socket.close()
         self._paused = False
         try:
-            self._process.wait(ANSWER_LIMIT_S)
+            self._process.wait(RESPONSE_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
@@ -161,11 +161,11 @@ def serve_parent(descriptor: int) -> None:
             except (EOFError, ConnectionError):
                 break
             try:
-                answer = (True, getattr(backend, method)(*args))
+                response = (True, getattr(backend, method)(*args))
             except ServerError as error:
-                answer = (False, error)
+                response = (False, error)
             try:
-                ours.sendall(pickle.dumps(answer))
+                ours.sendall(pickle.dumps(response))
             except ConnectionError:
                 # The parent was killed while it waited.
                 break

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-ANSWER_LIMIT_S: Final = 30.0
+RESPONSE_TIMEOUT_S: Final = 30.0
 """Longer than a server takes for any request of a test."""
 CLOSE_LIMIT_S: Final = 0.5
 """How long clients can read their last replies before their connections are cut."""
@@ -114,8 +114,8 @@ class ThreadBackend:
 
         self._paused = True
         self._loop.call_soon_threadsafe(block)
-        if not blocked.wait(ANSWER_LIMIT_S):
-            raise ServerError(f"the server did not pause within {ANSWER_LIMIT_S:.0f} s")
+        if not blocked.wait(RESPONSE_TIMEOUT_S):
+            raise ServerError(f"the server did not pause within {RESPONSE_TIMEOUT_S:.0f} s")
 
     def resume(self) -> None:
         """Continue the event loop."""
@@ -125,12 +125,12 @@ class ThreadBackend:
         """Run a function of :mod:`corral.testing.control` on the event loop."""
         if self._program.failed is not None:
             raise ServerError(f"the server stopped by itself: {self._program.failed}")
-        answer = asyncio.run_coroutine_threadsafe(control(self._program, *args), self._loop)
+        response = asyncio.run_coroutine_threadsafe(control(self._program, *args), self._loop)
         try:
-            return answer.result(ANSWER_LIMIT_S)
+            return response.result(RESPONSE_TIMEOUT_S)
         except TimeoutError:
-            answer.cancel()
-            raise ServerError(f"the server did not answer within {ANSWER_LIMIT_S:.0f} s") from None
+            response.cancel()
+            raise ServerError(f"the server did not answer within {RESPONSE_TIMEOUT_S:.0f} s") from None
 
     def _release(self, action: Callable[[], None]) -> None:
         self._paused = False
@@ -145,9 +145,9 @@ class ThreadBackend:
         if thread is threading.current_thread():
             # The garbage collector closes a forgotten server on the server's own thread, which ends by itself now.
             return
-        thread.join(ANSWER_LIMIT_S)
+        thread.join(RESPONSE_TIMEOUT_S)
         if thread.is_alive():
-            raise ServerError(f"the server did not end within {ANSWER_LIMIT_S:.0f} s")
+            raise ServerError(f"the server did not end within {RESPONSE_TIMEOUT_S:.0f} s")
         self._thread = None
         if self._failure is not None:
             raise self._failure

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeVar
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
 from corral.testing.in_child import ChildBackend
-from corral.testing.in_thread import ANSWER_LIMIT_S, ThreadBackend
+from corral.testing.in_thread import RESPONSE_TIMEOUT_S, ThreadBackend
 from corral.testing.lifecycle import Lifecycle
 from corral.testing.network import Network
 
@@ -146,15 +146,15 @@ class Members(Lifecycle, Generic[Config]):
     def _wait(
         self, ask: Callable[[int], Found], choose: Callable[[Mapping[int, Found]], Iterable[int]], complaint: str
     ) -> dict[int, Found]:
-        """Wait until ``choose`` finds members by what the running ones answer. Returns the answers of those."""
-        give_up_at = time.monotonic() + ANSWER_LIMIT_S
+        """Wait until ``choose`` finds members by what the running ones answer. Returns the responses of those."""
+        give_up_at = time.monotonic() + RESPONSE_TIMEOUT_S
         while True:
-            answers = {sid: ask(sid) for sid in self._running()}
-            found = {sid: answers[sid] for sid in choose(answers)}
+            responses = {sid: ask(sid) for sid in self._running()}
+            found = {sid: responses[sid] for sid in choose(responses)}
             if found:
                 return found
             if time.monotonic() > give_up_at:
-                raise ServerError(f"{complaint} within {ANSWER_LIMIT_S:.0f} s: {answers}")
+                raise ServerError(f"{complaint} within {RESPONSE_TIMEOUT_S:.0f} s: {responses}")
             time.sleep(_POLL_INTERVAL_S)
 
     def _member(self, sid: int) -> Member[Config]:

@@ -19,7 +19,7 @@ from corral.system.host import Machine
 from corral.system.net.listeners import close_listeners, listen
 from corral.system.program import run_on_fast_loop
 from corral.testing.errors import StartError
-from corral.testing.in_thread import ANSWER_LIMIT_S
+from corral.testing.in_thread import RESPONSE_TIMEOUT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -54,14 +54,14 @@ class Network:
         work = self._carry_all(ports, opened)
         self._thread = threading.Thread(target=run_on_fast_loop, args=(work,), name="corral-test-network", daemon=True)
         self._thread.start()
-        return opened.result(ANSWER_LIMIT_S)
+        return opened.result(RESPONSE_TIMEOUT_S)
 
     def close(self) -> None:
         """Close all connections."""
         thread, self._thread = self._thread, None
         if thread is not None and thread.is_alive():
             self._loop.call_soon_threadsafe(self._ended.set)
-            thread.join(ANSWER_LIMIT_S)
+            thread.join(RESPONSE_TIMEOUT_S)
 
     def partition(self, groups: Iterable[frozenset[int]], members: Iterable[int]) -> None:
         """Allow connections only between members of the same group. Members without a group are one more group."""
@@ -79,7 +79,7 @@ class Network:
             self._changed.set()
             self._changed = asyncio.Event()
 
-        asyncio.run_coroutine_threadsafe(change(), self._loop).result(ANSWER_LIMIT_S)
+        asyncio.run_coroutine_threadsafe(change(), self._loop).result(RESPONSE_TIMEOUT_S)
 
     # The thread
 

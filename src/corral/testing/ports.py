@@ -22,14 +22,14 @@ def hold_free_port(host: str) -> Iterator[int]:
     reach itself.
     """
     try:
-        family, _, _, _, place = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
+        family, _, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
         holder = socket.socket(family, socket.SOCK_STREAM)
     except OSError as error:
         raise StartError(f"{host!r} is not a known host: {error.strerror or error}") from error
     with holder:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            holder.bind(place)
+            holder.bind(address)
         except OSError as error:
             raise StartError(f"cannot listen on {host!r}: {error.strerror or error}") from error
         port: int = holder.getsockname()[1]

@@ -17,7 +17,7 @@ from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol import partitions
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
-from corral.move.checkpoints.topic import write_notes
+from corral.move.checkpoints.topic import write_state
 from corral.move.client import with_client
 from corral.move.copy import fetching, reading
 from corral.move.errors import PartitionError
@@ -344,7 +344,7 @@ def test_a_newer_format_is_refused(brokers):
     move(brokers, "format", "run", "--once")
 
     def set_version(version):
-        with_client(endpoint(brokers[1]), lambda client: write_notes(client, {("format",): {"version": version}}))
+        with_client(endpoint(brokers[1]), lambda client: write_state(client, {("format",): {"version": version}}))
 
     set_version(2)
     try:

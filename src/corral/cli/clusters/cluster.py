@@ -24,7 +24,7 @@ from corral.ops.cluster.inspection import inspect_cluster
 from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_listen_errors
 from corral.ops.cluster.remote_files import plan_files, write_remotely
-from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_ANSWERS, Condition
+from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_RESPONDS, Condition
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.programs import program_of
@@ -259,7 +259,7 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
         except click.ClickException as error:
             error.show()
             if as_json:
-                print_json(NO_BROKER_ANSWERS)
+                print_json(NO_BROKER_RESPONDS)
             sys.exit(Condition.FAILING)
         print_report(found, as_json=as_json)
         sys.exit(Condition[found["condition"].upper()])

@@ -17,7 +17,7 @@ from corral.cli.options import client_configuration_option, json_option, log_lev
 from corral.cli.output import print_json, print_rows
 from corral.move.acls import read_acls
 from corral.move.checkpoints.bindings import read_conflicts
-from corral.move.checkpoints.topic import read_notes, read_progress
+from corral.move.checkpoints.topic import read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.cluster_metadata import Item, MetadataCopy
 from corral.move.copy.time_rules import suspended_rules
@@ -68,14 +68,14 @@ def plan(
     source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], name: str, as_json: bool
 ) -> None:
     """Say what moves, how much it is and how long it takes, and what does not move. Nothing is changed."""
-    created = suspended_rules(with_client(target, read_notes).entries, name)
+    created = suspended_rules(with_client(target, read_state).entries, name)
     found = make_plan(source, target, patterns, is_begun=bool(read_progress(target, name)), created=created)
     found.obstacles |= read_conflicts(source, target, name, found.topics)
     inherited = {
         topic: {key: value for key, value in new.configs.items() if key not in found.topics[topic].settings}
         for topic, new in found.new.items()
     }
-    estimate = make_estimate(source, {place: first for place, (first, _) in found.ends.items()})
+    estimate = make_estimate(source, {partition: first for partition, (first, _) in found.ends.items()})
     rows = [
         (
             topic.name,
@@ -87,7 +87,7 @@ def plan(
         for topic in found.topics.values()
     ]
     groups = read_groups(source, found.topics)
-    rights = read_acls(source, found.topics.keys(), groups.keys)
+    acls = read_acls(source, found.topics.keys(), groups.keys)
     quotas = with_client(source, fetch_quotas)
     size = sum(estimate.sizes.values())
     seconds = size / estimate.bytes_per_s if size and estimate.bytes_per_s else None
@@ -98,7 +98,7 @@ def plan(
                 "topics": [dict(zip(titles, row, strict=True)) for row in rows],
                 "inherited_settings": inherited,
                 "groups": sorted(groups),
-                "rights": None if rights is None else len(rights),
+                "rights": None if acls is None else len(acls),
                 "quotas": None if quotas is None else len(quotas),
                 "seconds": seconds,
                 "warnings": found.warnings,
@@ -114,7 +114,7 @@ def plan(
             values = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))
             click.echo(f"{topic} gets values that it has from its broker: {values}")
     click.echo(f"Groups that can move: {', '.join(groups) or 'none'}")
-    click.echo(f"Access rules to copy: {'none, the cluster has no authorizer' if rights is None else len(rights)}")
+    click.echo(f"ACLs to copy: {'none, the cluster has no authorizer' if acls is None else len(acls)}")
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
     click.echo(_NOT_COPIED)
     _report(found.warnings, found.obstacles.values())
@@ -152,6 +152,7 @@ def _report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
 @click.option("--once", is_flag=True, help="End when everything is copied that is there now, instead of following.")
 @click.option(
     "--rights/--no-rights",
+    "acls",
     default=True,
     show_default=True,
     help="Copy the ACLs of topics, groups and transactional ids.",
@@ -188,7 +189,7 @@ def run(
     patterns: tuple[str, ...],
     name: str,
     once: bool,
-    rights: bool,
+    acls: bool,
     quotas: bool,
     limit: float | None,
     refresh: float,
@@ -210,7 +211,7 @@ def run(
         name,
         patterns,
         once=once,
-        rights=rights,
+        acls=acls,
         quotas=quotas,
         bytes_per_s=None if limit is None else limit * 1_000_000,
         refresh_s=refresh,

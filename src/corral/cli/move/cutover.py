@@ -58,7 +58,7 @@ def cutover(
         if not dry_run:
             group_cutover.commit(found, steps)
         for step in steps:
-            topic, partition = step.place
+            topic, partition = step.partition
             if step.has_left:
                 click.echo(f"{group}: {topic}-{partition} has moved before, and is at {step.after}")
                 continue

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 def timeline() -> None:
     """Roll topics up by time, and answer questions about them.
 
-    A file says which topic, which dimensions and which measures. `run` keeps a data set for it, in Parquet files, and
+    A file says which topic, which dimensions and which measures. `run` keeps a datasource for it, in Parquet files, and
     counts each record once.
     """
 
@@ -46,8 +46,8 @@ def _moment(milliseconds: int | None) -> str | None:
 @timeline.command("list")
 @json_option
 @with_data
-def list_data_sets(home: Path, as_json: bool) -> None:
-    """List the data sets."""
+def list_datasources(home: Path, as_json: bool) -> None:
+    """List the datasources."""
     catalog = _catalog(home)
     rows = []
     for name in catalog.names():
@@ -69,7 +69,7 @@ def list_data_sets(home: Path, as_json: bool) -> None:
 @json_option
 @with_data
 def status(home: Path, name: str | None, as_json: bool) -> None:
-    """Show what was read into data sets, and how much of it could be used."""
+    """Show what was read into datasources, and how much of it could be used."""
     from corral.timeline.rollup.missing import describe
     from corral.timeline.rollup.roller import Counts
     from corral.timeline.storage import is_written
@@ -140,7 +140,7 @@ def errors(home: Path, name: str, as_json: bool) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @with_data
 def delete(home: Path, names: Sequence[str], yes: bool) -> None:
-    """Delete data sets. The topics stay."""
+    """Delete datasources. The topics stay."""
     from corral.system.errors import StorageError
     from corral.timeline import datasources
 

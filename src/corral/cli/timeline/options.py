@@ -50,7 +50,7 @@ def with_data(command: Callable[..., Any]) -> Callable[..., Any]:
         envvar="CORRAL_TIMELINE",
         show_default=True,
         show_envvar=True,
-        help="Where the data sets are.",
+        help="Where the datasources are.",
     )
     @functools.wraps(command)
     def with_errors(**arguments: Any) -> None:

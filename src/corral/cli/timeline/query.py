@@ -1,4 +1,4 @@
-"""``corral timeline query``: a statement of Druid's SQL over the data sets in a folder."""
+"""``corral timeline query``: a statement of Druid's SQL over the datasources in a folder."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def query(
 ) -> None:
     """Answer a statement of Apache Druid's SQL. With - it is read from standard input.
 
-    The tables are the data sets. No server is needed, and the data sets may be written meanwhile.
+    The tables are the datasources. No server is needed, and the datasources may be written meanwhile.
     """
     from corral.system.clock import Clock
     from corral.timeline.http.formats import Headers, Writer
@@ -42,7 +42,7 @@ def query(
     if for_spreadsheet and not as_csv:
         raise click.UsageError("--spreadsheet needs --csv")
     if not home.is_dir():
-        raise click.ClickException(f"there are no data sets: {home} does not exist")
+        raise click.ClickException(f"there are no datasources: {home} does not exist")
     text = sys.stdin.read() if sql == "-" else sql
     context: dict[str, Any] = {"sqlTimeZone": time_zone}
     with open_database(home, spark) as database:

@@ -54,7 +54,7 @@ def _read(path: Path) -> Specification:
 @_files
 @json_option
 def check(files: Sequence[Path], as_json: bool) -> None:
-    """Read specifications, and show which columns the data sets will have."""
+    """Read specifications, and show which columns the datasources will have."""
     from corral.timeline.errors import TimelineError
     from corral.timeline.rollup.fields import names_in_filters, names_in_transforms
 
@@ -116,7 +116,7 @@ def run(
     client_configuration: Path | None,
     session_timeout: float | None,
 ) -> None:
-    """Keep a data set for each file, until SIGTERM or SIGINT.
+    """Keep a datasource for each file, until SIGTERM or SIGINT.
 
     A file is a specification in the short form (TOML or YAML), or one of Druid's for Kafka (JSON). After a crash the
     next run continues where the data ends.
@@ -138,7 +138,7 @@ def run(
         sources.append((given, properties))
     names = [given.name for given, _ in sources]
     if len(set(names)) < len(names):
-        raise click.ClickException(f"two files have the same data set: {', '.join(sorted(names))}")
+        raise click.ClickException(f"two files have the same datasource: {', '.join(sorted(names))}")
     log_to_stderr("warning")
     stopped = threading.Event()
     with ExitStack() as stack:

@@ -111,7 +111,7 @@ def serving(
 def serve(home: Path, place: Place, limits: Limits, shared: ClientProperties | None, link: Link | None) -> None:
     """Answer queries as Apache Druid does, until SIGTERM or SIGINT.
 
-    It also takes Druid's specifications for Kafka, and runs their tasks. Other processes may write other data sets at
+    It also takes Druid's specifications for Kafka, and runs their tasks. Other processes may write other datasources at
     the same time.
     """
     from corral.timeline.tasks.supervisors import Supervisors

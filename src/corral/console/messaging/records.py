@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.protocol.messages.data import FetchPartitionData
 
-_ANSWER_BYTES: Final = 8 << 20
+_RESPONSE_BYTES: Final = 8 << 20
 
 
 class FoundRecord(NamedTuple):
@@ -71,18 +71,18 @@ async def fetch(
 
     With ``only_committed`` records of transactions that were aborted or have not ended are left out, and markers.
     """
-    answer = await fetch_batches(
+    response = await fetch_batches(
         connection,
         {TopicPartition(topic.name, number): offset for number, offset in offsets.items()},
         max_wait_ms=wait_ms,
         min_bytes=1,
-        max_bytes=_ANSWER_BYTES,
+        max_bytes=_RESPONSE_BYTES,
         isolation_level=int(only_committed),
     )
-    if answer.error_code:
-        raise BrokerError(answer.error_code).about(f"topic {topic.name}")
+    if response.error_code:
+        raise BrokerError(response.error_code).about(f"topic {topic.name}")
     found = {}
-    for each in (each for part in answer.responses for each in part.partitions):
+    for each in (each for part in response.responses for each in part.partitions):
         number = each.partition_index
         if each.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and each.log_start_offset > offsets[number]:
             # The oldest records were deleted meanwhile.

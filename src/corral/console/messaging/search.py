@@ -128,7 +128,7 @@ class Search:
 
     @asynccontextmanager
     async def _open_connections(self, leaders: Mapping[int, int]) -> AsyncIterator[None]:
-        """Connections of its own, so that large answers do not delay other requests."""
+        """Connections of its own, so that large responses do not delay other requests."""
         try:
             for leader in set(leaders.values()):
                 self._connections[leader] = await self._brokers.open_broker(leader)
@@ -151,8 +151,10 @@ class Search:
         found: list[FoundRecord] = []
         is_first = True
         while position < end:
-            answer = await fetch(connection, self._topic, {part.number: position}, only_committed=self._only_committed)
-            chunk = answer[part.number]
+            response = await fetch(
+                connection, self._topic, {part.number: position}, only_committed=self._only_committed
+            )
+            chunk = response[part.number]
             records = [each for each in chunk.records if each.record.offset < end]
             found += await asyncio.to_thread(_filter, self._keep, records)
             if records and (self._sign > 0 or is_first):
@@ -221,8 +223,8 @@ async def follow(
         connection = await brokers.open_broker(leader)
         try:
             while True:
-                answer = await fetch(connection, topic, own, wait_ms=_LIVE_WAIT_MS, only_committed=only_committed)
-                for number, chunk in answer.items():
+                response = await fetch(connection, topic, own, wait_ms=_LIVE_WAIT_MS, only_committed=only_committed)
+                for number, chunk in response.items():
                     looked_at = chunk.next_offset - own[number]
                     own[number] = positions[number] = chunk.next_offset
                     if looked_at:

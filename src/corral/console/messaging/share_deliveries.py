@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from corral.kafka.admin.cluster import TopicState
 
 _SHOWN_MAX: Final = 20
-_ANSWERS_MAX: Final = 64
-"""Answers of at most this many megabytes are read at once. The next call continues after them."""
+_RESPONSES_MAX: Final = 64
+"""Responses of at most this many megabytes are read at once. The next call continues after them."""
 
 
 class Deliveries:
@@ -57,7 +57,7 @@ class Deliveries:
             self._positions[number] = (await self._brokers.offsets_at([partition], EARLIEST))[partition]
         connection = await self._brokers.open_broker(leader)
         try:
-            for _ in range(_ANSWERS_MAX):
+            for _ in range(_RESPONSES_MAX):
                 chunk = (await fetch(connection, topic, {number: self._positions[number]}))[number]
                 for each in chunk.records:
                     record = each.record

@@ -62,15 +62,15 @@ async def look(member: Member) -> dict[str, Any]:
     state: dict[str, Any] = {"name": member.name, "number": member.number, "votes": member.is_participant}
     state["voters"] = member.voters
     try:
-        answer = await member.ask("server_stats")
+        response = await member.ask("server_stats")
     except ConsoleError as error:
         return state | {"error": str(error)}
-    stats = answer["server_stats"]
+    stats = response["server_stats"]
     zxid = stats["last_processed_zxid"]
     state |= {
         "role": stats["server_state"],
         "votes": member.is_participant and stats["server_state"] != "observer",
-        "version": answer["version"],
+        "version": response["version"],
         "epoch": zxid >> 32,
         "counter": zxid & 0xFFFFFFFF,
         "connections": stats["num_alive_client_connections"],
@@ -79,7 +79,7 @@ async def look(member: Member) -> dict[str, Any]:
         "latency_max": stats["max_latency"],
         "packets_received": stats["packets_received"],
         "packets_sent": stats["packets_sent"],
-        "znode_count": answer["node_count"],
+        "znode_count": response["node_count"],
     }
     try:
         figures = await member.ask("monitor")

@@ -36,11 +36,11 @@ async def _show(call: Call) -> object:
         parts["topics"] = lambda: _topics(cluster.brokers, history_of(call, "throughput").latest("topics"))
         parts["groups"] = lambda: _groups(cluster.brokers)
     names = [name for name in parts if call.parameter("part", name) == name]
-    answers = await asyncio.gather(*(_answer_or_error(parts[name]()) for name in names))
-    return dict(zip(names, answers, strict=True))
+    responses = await asyncio.gather(*(_response_or_error(parts[name]()) for name in names))
+    return dict(zip(names, responses, strict=True))
 
 
-async def _answer_or_error(part: Awaitable[Any]) -> Any:
+async def _response_or_error(part: Awaitable[Any]) -> Any:
     """One part that does not answer must not hide the others."""
     try:
         return await part

@@ -28,19 +28,19 @@ async def _ask(member: Member, command: str) -> dict[str, Any]:
 async def _gather(call: Call) -> tuple[dict[int, dict[str, Any]], dict[str, str]]:
     """All sessions by their ids, and why something is not known."""
     members = await call.cluster.members()
-    answers = await asyncio.gather(*[_ask(member, command) for member in members for command in _ASKED])
+    responses = await asyncio.gather(*[_ask(member, command) for member in members for command in _ASKED])
     sessions: dict[int, dict[str, Any]] = {}
     reasons: dict[str, str] = {}
-    for at, answer in enumerate(answers):
+    for at, response in enumerate(responses):
         member, command = members[at // len(_ASKED)], _ASKED[at % len(_ASKED)]
-        if "reason" in answer:
-            reasons.setdefault(command, answer["reason"])
+        if "reason" in response:
+            reasons.setdefault(command, response["reason"])
             continue
-        for each in answer.get("connections", []) + answer.get("secure_connections", []):
+        for each in response.get("connections", []) + response.get("secure_connections", []):
             # Admin commands and health checks have no session.
             if session_id := _unsigned(each.get("session_id", 0)):
                 _session(sessions, session_id).update(_describe(each), member=member.name)
-        for ids in answer.get("expiry_time_to_session_ids", {}).values():
+        for ids in response.get("expiry_time_to_session_ids", {}).values():
             for session_id in ids:
                 _session(sessions, _unsigned(session_id))
         for source, name in (
@@ -48,7 +48,7 @@ async def _gather(call: Call) -> tuple[dict[int, dict[str, Any]], dict[str, str]
             ("session_id_to_watched_paths", "watches"),
             ("session_id_to_identities", "identities"),
         ):
-            for session_id, values in answer.get(source, {}).items():
+            for session_id, values in response.get(source, {}).items():
                 if _unsigned(int(session_id)):
                     _session(sessions, _unsigned(int(session_id)))[name] = values
     return sessions, reasons

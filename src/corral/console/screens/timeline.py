@@ -1,4 +1,4 @@
-"""The screen of data sets: topics that ``corral timeline`` has rolled up by time."""
+"""The screen of datasources: topics that ``corral timeline`` has rolled up by time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.api import api
 from corral.console.errors import ConsoleError
-from corral.console.screens.timeline_questions import answer, describe
+from corral.console.screens.timeline_queries import answer, describe
 from corral.console.screens.timeline_source import open_source
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 async def _list(call: Call) -> object:
-    """The names of all data sets."""
+    """The names of all datasources."""
 
     def read() -> list[str]:
         with open_source(call.settings.timeline) as source:
@@ -26,7 +26,7 @@ async def _list(call: Call) -> object:
 
 
 async def _answer(call: Call) -> object:
-    """What can be chosen in a data set, and the answer to a choice."""
+    """What can be chosen in a datasource, and the response to a choice."""
     if not call.may_see_contents:
         raise ConsoleError("the role viewer does not see data here", HTTPStatus.FORBIDDEN)
     name, text = call.parameter("name"), call.parameter("interval", "")

@@ -1,4 +1,4 @@
-"""Where the console reads data sets: in a folder of this machine, or from a server that speaks Druid's API."""
+"""Where the console reads datasources: in a folder of this machine, or from a server that speaks Druid's API."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ if TYPE_CHECKING:
 
     from corral.timeline.database import Database
 
-_ANSWER_S: Final = 60.0
+_TIMEOUT_S: Final = 60.0
 _RESPONSE_BYTES_MAX: Final = 256 << 20
 _MEMORY: Final = "512MiB"
 
 
 class Source(Protocol):
-    """Answers questions about data sets. All methods block, and raise ConsoleError."""
+    """Runs queries on datasources. All methods block, and raise ConsoleError."""
 
     def names(self) -> list[str]:
-        """The data sets."""
+        """The datasources."""
 
     def ask(self, query: dict[str, Any]) -> list[Any]:
-        """The answer to a native query of Druid."""
+        """The response to a native query of Druid."""
 
     def select(self, sql: str) -> list[Any]:
         """The rows that a statement in Druid's SQL gives."""
 
 
 def has_timeline(setting: str | None) -> bool:
-    """Whether the console shows data sets: if it was told where they are, or if some are in the usual folder."""
+    """Whether the console shows datasources: if it was told where they are, or if some are in the usual folder."""
     return setting is not None or any(Path(DEFAULT_FOLDER).glob("*/manifest.json"))
 
 
@@ -58,7 +58,7 @@ def open_source(setting: str | None) -> Iterator[Source]:
     if not Path(place).is_dir():
         raise UnavailableError(f"there is no folder {redact_url(place)}: see --timeline and console.timeline")
     try:
-        with Database(Path(place), memory_limit=_MEMORY, time_limit_s=_ANSWER_S) as database:
+        with Database(Path(place), memory_limit=_MEMORY, time_limit_s=_TIMEOUT_S) as database:
             yield _Folder(database)
     except TimelineError as error:
         raise ConsoleError(str(error)) from None
@@ -102,7 +102,7 @@ class _Server:
         content = None if body is None else json.dumps(body).encode()
         url, headers = f"{self._address}/{path}", {"Content-Type": "application/json"}
         try:
-            response = fetch(url, content, headers, timeout_s=_ANSWER_S, max_bytes=_RESPONSE_BYTES_MAX)
+            response = fetch(url, content, headers, timeout_s=_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX)
         except OSError as error:
             raise UnavailableError(f"the timeline server at {host} does not answer: {error}") from None
         if not response.is_success:

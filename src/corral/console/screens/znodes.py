@@ -75,7 +75,7 @@ async def _find_quota(client: Client, path: str) -> dict[str, Any] | None:
 
 
 async def _save(call: Call) -> object:
-    """Replace the data, if the znode still has the version that the page has read. Otherwise the answer has both."""
+    """Replace the data, if the znode still has the version that the page has read. Otherwise the response has both."""
     given = await call.json()
     path = str(given["path"])
     client = await call.cluster.coordination()

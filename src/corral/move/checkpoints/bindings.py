@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
-from corral.move.checkpoints.topic import SLOTS, fetch_progress, notes_of, read_notes, write_notes
+from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state, state_of, write_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
 from corral.move.copy.loop_prevention import moves_from
@@ -21,10 +21,10 @@ _BINDING: Final = "identity"
 
 
 async def _read_bindings(target: MoveClient, move: str) -> dict[str, tuple[Identity, Identity]]:
-    notes, _ = await read_notes(target)
+    state, _ = await read_state(target)
     return {
-        topic: (Identity(*note["source"]), Identity(*note["target"]))
-        for (topic,), note in notes_of(notes, _BINDING, move).items()
+        topic: (Identity(*value["source"]), Identity(*value["target"]))
+        for (topic,), value in state_of(state, _BINDING, move).items()
     }
 
 
@@ -35,8 +35,8 @@ async def bind(source: MoveClient, target: MoveClient, move: str, topics: Collec
     if new:
         ours, theirs = await fetch_identities(source, new), await fetch_identities(target, new)
         added = {topic: (ours[topic], theirs[topic]) for topic in ours.keys() & theirs.keys()}
-        notes = {(_BINDING, move, topic): {"source": pair[0], "target": pair[1]} for topic, pair in added.items()}
-        await write_notes(target, dict(notes.items()))
+        state = {(_BINDING, move, topic): {"source": pair[0], "target": pair[1]} for topic, pair in added.items()}
+        await write_state(target, dict(state.items()))
         bindings |= added
     return {topic: pair[0] for topic, pair in bindings.items()}
 
@@ -64,11 +64,11 @@ async def find_conflicts(
         reasons[topic] = before[0].conflict(ours.get(topic), source.address) or before[1].conflict(
             theirs.get(topic), target.address
         )
-    for place, copied in maps.items():
-        topic = place.topic
+    for partition, copied in maps.items():
+        topic = partition.topic
         if topic in begun and not reasons[topic] and not all(side.topic_id for side in bindings.get(topic, unknown)):
             keeps_offsets = move in await moves_from(target, ours[topic].cluster_id, keeping_offsets=True)
-            reasons[topic] = await _contradiction(source, target, place, copied, keeps_offsets=keeps_offsets)
+            reasons[topic] = await _contradiction(source, target, partition, copied, keeps_offsets=keeps_offsets)
     return {
         topic: f"{topic} cannot continue from its checkpoints: {reason}. To copy it from the beginning, make sure that"
         " the target does not have the old copy, and begin another move with --name"
@@ -78,7 +78,7 @@ async def find_conflicts(
 
 
 async def _contradiction(
-    source: MoveClient, target: MoveClient, place: TopicPartition, copied: OffsetMap, *, keeps_offsets: bool
+    source: MoveClient, target: MoveClient, partition: TopicPartition, copied: OffsetMap, *, keeps_offsets: bool
 ) -> str | None:
     """Why the logs cannot be those that a checkpoint was written for; None if they can."""
     # With kept offsets the checkpoint also counts offsets without records, which the target does not get.
@@ -88,15 +88,15 @@ async def _contradiction(
     )
     last = []
     for client, after, least_end in sides:
-        if not await client.current_leaders([place]):
-            return f"{client.address} has no leader for partition {place.partition}"
-        first, end = await client.offset(place, EARLIEST), await client.offset(place, LATEST)
+        if not await client.current_leaders([partition]):
+            return f"{client.address} has no leader for partition {partition.partition}"
+        first, end = await client.offset(partition, EARLIEST), await client.offset(partition, LATEST)
         if end < least_end:
-            return f"partition {place.partition} has fewer records at {client.address} than were copied"
+            return f"partition {partition.partition} has fewer records at {client.address} than were copied"
         if first < after <= end:
-            last += [(record.key, record.value) async for _, record in walk(client, *place, after - 1, after)]
+            last += [(record.key, record.value) async for _, record in walk(client, *partition, after - 1, after)]
     if len(set(last)) > 1:
-        return f"the last record that was copied of partition {place.partition} differs between the clusters"
+        return f"the last record that was copied of partition {partition.partition} differs between the clusters"
     return None
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.protocol.partitions import TopicPartition
-from corral.move.checkpoints.topic import create_progress_topic, read_notes, write_notes
+from corral.move.checkpoints.topic import create_progress_topic, read_state, write_state
 from corral.move.client import with_client
 
 if TYPE_CHECKING:
@@ -25,12 +25,12 @@ def read_cutover_offsets(target: ClientProperties, move: str, group: str, *, bac
 
     Topics that have gone the other way since then are missing. Raises ClientError, MoveError.
     """
-    notes, _ = with_client(target, read_notes)
+    state, _ = with_client(target, read_state)
     return {
         TopicPartition(key[3], partition): offset
-        for key, note in notes.items()
-        if key[:3] == (_GROUP, move, group) and note["back"] == back
-        for partition, offset in note["offsets"]
+        for key, value in state.items()
+        if key[:3] == (_GROUP, move, group) and value["back"] == back
+        for partition, offset in value["offsets"]
     }
 
 
@@ -42,7 +42,7 @@ def write_cutover_offsets(
     by_topic: dict[str, list[tuple[int, int]]] = {}
     for (topic, partition), offset in offsets.items():
         by_topic.setdefault(topic, []).append((partition, offset))
-    notes: dict[tuple[str, ...], Any] = {
+    state: dict[tuple[str, ...], Any] = {
         (_GROUP, move, group, topic): {"back": back, "offsets": found} for topic, found in by_topic.items()
     }
-    with_client(target, lambda client: write_notes(client, notes))
+    with_client(target, lambda client: write_state(client, state))

@@ -37,7 +37,7 @@ class OffsetMap:
         return sum(each.length for each in self._ranges)
 
     def add(self, ranges: Iterable[CopiedRange], copied_until: int) -> None:
-        """Note what one transaction has copied after everything else."""
+        """Record what one transaction has copied after everything else."""
         # The marker at the end of the transaction before has an offset, too.
         expected = self.target_end + 1 if self._ranges else None
         for each in ranges:

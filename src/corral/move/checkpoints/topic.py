@@ -1,12 +1,12 @@
-"""The progress topic at the target: checkpoints of what has been copied, and the workers' notes.
+"""The progress topic at the target: checkpoints of what has been copied, and the move's state.
 
 The topic has a partition for each slot, a fixed share of the source's partitions. Their records are written in the same
 transactions as the copies. So after a crash nothing is missing or there twice. Only one producer writes to such a
 partition, so that the open transaction of a worker that died hides nothing from the successor of another one.
 
-The last partition has notes, written without transactions: the format's version, the identities of the topics, which
-producers copy, how the workers are, and which settings were copied last. Readers ignore notes of kinds that they do not
-know, so a new kind needs no new version.
+The last partition has state records, written without transactions: the format's version, the identities of the topics,
+which producers copy, how the workers are, and which settings were copied last. Readers ignore records of kinds that
+they do not know, so a new kind needs no new version.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ if TYPE_CHECKING:
 
 _FORMAT_KEY: Final = ("format",)
 _VERSION: Final = 1
-"""Covers the keys and values of checkpoints, the number of slots and :func:`slot_of`. Without the note it is 1."""
+"""Covers the keys and values of checkpoints, the number of slots and :func:`slot_of`. Without the record it is 1."""
 SLOTS: Final = 8
 """Workers share the partitions of the source by slots. A slot has always the same partitions and the same transactional
 id, so that a new worker fences the one before."""
-NOTES: Final = SLOTS
-"""The partition for notes."""
+STATE_PARTITION: Final = SLOTS
+"""The partition for state records."""
 _SETTINGS: Final = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 """Only closed segments are compacted, so they are small."""
 
@@ -110,18 +110,18 @@ def read_progress(target: ClientProperties, move: str, *, settled: bool = False)
     return with_client(target, lambda client: fetch_progress(client, move, range(SLOTS), settled=settled))
 
 
-class Notes(NamedTuple):
-    """Notes in a progress topic, by their keys."""
+class State(NamedTuple):
+    """The state records in a progress topic, by their keys."""
 
     entries: dict[tuple[str, ...], Any]
     position: int
-    """Where later notes begin."""
+    """Where later records begin."""
 
 
-async def read_notes(client: MoveClient, position: int = 0) -> Notes:
-    """The newest note for each key, from an offset on. Raises ClientError, MoveError."""
+async def read_state(client: MoveClient, position: int = 0) -> State:
+    """The newest state record for each key, from an offset on. Raises ClientError, MoveError."""
     entries: dict[tuple[str, ...], Any] = {}
-    async for offset, record in walk(client, PROGRESS_TOPIC, NOTES, position):
+    async for offset, record in walk(client, PROGRESS_TOPIC, STATE_PARTITION, position):
         entries[tuple(json.loads(record.key or b""))] = json.loads(record.value or b"null")
         position = offset + 1
     version = entries.get(_FORMAT_KEY, {}).get("version", _VERSION)
@@ -130,28 +130,28 @@ async def read_notes(client: MoveClient, position: int = 0) -> Notes:
             f"{PROGRESS_TOPIC} at {client.address} has format {version}, and this version of Corral knows {_VERSION}: "
             "use the version that began the move"
         )
-    return Notes(entries, position)
+    return State(entries, position)
 
 
-def notes_of(notes: Mapping[tuple[str, ...], Any], kind: str, move: str) -> dict[tuple[str, ...], Any]:
-    """The notes of one kind and one move, by the rest of their keys."""
-    return {key[2:]: note for key, note in notes.items() if key[:2] == (kind, move) and note is not None}
+def state_of(state: Mapping[tuple[str, ...], Any], kind: str, move: str) -> dict[tuple[str, ...], Any]:
+    """The state records of one kind and one move, by the rest of their keys."""
+    return {key[2:]: value for key, value in state.items() if key[:2] == (kind, move) and value is not None}
 
 
-async def note_format(client: MoveClient) -> None:
+async def record_format(client: MoveClient) -> None:
     """Check the version of the progress topic, or store it. Raises ClientError, MoveError."""
-    if _FORMAT_KEY not in (await read_notes(client)).entries:
-        await write_notes(client, {_FORMAT_KEY: {"version": _VERSION}})
+    if _FORMAT_KEY not in (await read_state(client)).entries:
+        await write_state(client, {_FORMAT_KEY: {"version": _VERSION}})
 
 
-async def write_notes(client: MoveClient, entries: Mapping[tuple[str, ...], Any]) -> None:
-    """Write notes that all can read when this returns. Raises ClientError, MoveError."""
+async def write_state(client: MoveClient, entries: Mapping[tuple[str, ...], Any]) -> None:
+    """Write state records that all can read when this returns. Raises ClientError, MoveError."""
     if not entries:
         return
     # The client may be older than the partition's leader.
     client.invalidate()
     records = [(json.dumps(key).encode(), json.dumps(value).encode()) for key, value in entries.items()]
     batch = keyed_batch(records, time.time_ns() // 1_000_000)
-    code = (await client.produce(TopicPartition(PROGRESS_TOPIC, NOTES), batch)).error_code
+    code = (await client.produce(TopicPartition(PROGRESS_TOPIC, STATE_PARTITION), batch)).error_code
     if code:
         raise UnavailableError(f"cannot write to {PROGRESS_TOPIC}: {BrokerError(code)}")

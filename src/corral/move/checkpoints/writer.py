@@ -51,27 +51,27 @@ class CheckpointWriter:
         """Keys and values that belong to a transaction. ``positions`` say until where each partition was copied."""
         entries: list[tuple[bytes, bytes | None]] = [(key, None) for key in self._deleted]
         self._deleted = []
-        for place, position in positions.items():
-            ranges = copied.get(place)
+        for partition, position in positions.items():
+            ranges = copied.get(partition)
             transactions: list[Sequence[CopiedRange]] = []
             if ranges:
-                transactions = self._open.get(place, [])
+                transactions = self._open.get(partition, [])
                 if not transactions or sum(map(len, transactions)) + len(ranges) > _CHECKPOINT_RANGES:
-                    transactions = self._open[place] = []
-                    self._checkpoints[place].append(_Checkpoint(ranges[0].source, ranges[0].target))
+                    transactions = self._open[partition] = []
+                    self._checkpoints[partition].append(_Checkpoint(ranges[0].source, ranges[0].target))
                 transactions.append(ranges)
-            entries.append(entry(self._move, *place, transactions, position))
+            entries.append(entry(self._move, *partition, transactions, position))
         return entries
 
     @property
-    def places(self) -> list[TopicPartition]:
+    def partitions(self) -> list[TopicPartition]:
         """Partitions with checkpoints that can be deleted some day."""
-        return [place for place, checkpoints in self._checkpoints.items() if len(checkpoints) > 1]
+        return [partition for partition, checkpoints in self._checkpoints.items() if len(checkpoints) > 1]
 
     def forget(self, source: Mapping[TopicPartition, int], target: Mapping[TopicPartition, int]) -> None:
         """Delete checkpoints with the next transaction, given the first offsets that each side still has."""
-        for place in source.keys() & target.keys():
-            kept = self._checkpoints[place]
+        for partition in source.keys() & target.keys():
+            kept = self._checkpoints[partition]
             # The next one tells that nothing is left between them either.
-            while len(kept) > 1 and kept[1].source <= source[place] and kept[1].target <= target[place]:
-                self._deleted.append(entry_key(self._move, *place, kept.popleft().source))
+            while len(kept) > 1 and kept[1].source <= source[partition] and kept[1].target <= target[partition]:
+                self._deleted.append(entry_key(self._move, *partition, kept.popleft().source))

@@ -19,7 +19,7 @@ from corral.move.checkpoints.topic import fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
 from corral.move.client import MoveClient
 from corral.move.copy.batches import Copied
-from corral.move.copy.loop_prevention import note_producer
+from corral.move.copy.loop_prevention import record_producer
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.writing import TimeRuleError, Writer
 from corral.move.errors import MoveError, PartitionError
@@ -42,7 +42,7 @@ _QUIET_S: Final = 0.05
 _AGAIN_S: Final = 0.5
 _AGAIN_MAX_S: Final = 10.0
 _FORGET_S: Final = 600.0
-"""How often to delete notes about records that both clusters have deleted."""
+"""How often to delete checkpoints of records that both clusters have deleted."""
 
 log = logging.getLogger("corral.move")
 
@@ -106,8 +106,8 @@ class Copier:
         self._stopped = asyncio.Event()
         self._positions: dict[TopicPartition, int] = {}
         """The next offset of each partition."""
-        self._noted: set[TopicPartition] = set()
-        """Partitions with a note of what was copied, which a group needs to move."""
+        self._checkpointed: set[TopicPartition] = set()
+        """Partitions with a checkpoint of what was copied, which a group needs to move."""
 
     @property
     def is_stopped(self) -> bool:
@@ -128,16 +128,16 @@ class Copier:
                 await self._copy()
                 return
             except PartitionError as error:
-                if error.place not in self.starts:
+                if error.partition not in self.starts:
                     # Without the progress topic, nothing can be copied.
                     raise
                 if isinstance(error, TimeRuleError):
-                    since_s = refused_s.setdefault(error.place.topic, time.monotonic())
+                    since_s = refused_s.setdefault(error.partition.topic, time.monotonic())
                     if time.monotonic() < since_s + TIMEOUT_S:
                         await asyncio.sleep(_AGAIN_S)
                         continue
                 log.error("%s", error)  # noqa: TRY400
-                self.failed[error.place] = error
+                self.failed[error.partition] = error
             except ClientError as error:
                 if not error.is_retriable:
                     raise
@@ -151,34 +151,36 @@ class Copier:
 
     async def _copy(self) -> None:
         """Copy until this is stopped, everything is there, or something fails."""
-        wanted = {place: first for place, first in self.starts.items() if place not in self.failed}
+        wanted = {partition: first for partition, first in self.starts.items() if partition not in self.failed}
         if not wanted:
             if self._until is None:
                 await self._stopped.wait()
             return
-        await self._copy_places(wanted)
+        await self._copy_partitions(wanted)
 
-    async def _copy_places(self, wanted: Mapping[TopicPartition, int]) -> None:
+    async def _copy_partitions(self, wanted: Mapping[TopicPartition, int]) -> None:
         context = self._context
         writer = Writer(context.target, f"corral-move-{context.name}-{self._slot}", context.keeps_times)
-        notes = MoveClient(context.target)
+        client = MoveClient(context.target)
         try:
             # Transactions of a worker before this one are complete or gone afterwards, so what is read next is final.
             await writer.open()
-            await note_producer(notes, writer.producer_id, context.source_id, context.name)
-            entries = await fetch_entries(notes, [self._slot])
+            await record_producer(client, writer.producer_id, context.source_id, context.name)
+            entries = await fetch_entries(client, [self._slot])
             checkpoints = CheckpointWriter(context.name, entries)
             done = maps_of(entries, context.name)
             # If the source has deleted the records at a checkpoint, the reader finds and reports that.
             self._positions = {
-                place: max(done[place].copied_until, context.copied_ends.get(place, 0)) if place in done else first
-                for place, first in wanted.items()
+                partition: max(done[partition].copied_until, context.copied_ends.get(partition, 0))
+                if partition in done
+                else first
+                for partition, first in wanted.items()
             }
-            self._noted = done.keys() & wanted.keys()
+            self._checkpointed = done.keys() & wanted.keys()
             async with reading(context.source, self._positions, self._read_options()) as reader:
                 await self._write_all(writer, reader, checkpoints)
         finally:
-            notes.close()
+            client.close()
             writer.close()
 
     def _read_options(self, *, keeps_offsets: bool = False) -> ReadOptions:
@@ -187,14 +189,14 @@ class Copier:
             self._until, context.identities, context.max_bytes, context.loop_prevention, context.pace, keeps_offsets
         )
 
-    async def _note_losses(self, chunks: list[Chunk]) -> None:
-        losses = [Loss(chunk.place, chunk.deleted) for chunk in chunks if chunk.deleted]
+    async def _record_losses(self, chunks: list[Chunk]) -> None:
+        losses = [Loss(chunk.partition, chunk.deleted) for chunk in chunks if chunk.deleted]
         if losses:
             async with MoveClient(self._context.target) as client:
                 await write_losses(client, self._context.name, losses)
         for loss in losses:
             log.error("%s", loss)
-            self._counts.losses[loss.place, loss.offsets.start] = loss
+            self._counts.losses[loss.partition, loss.offsets.start] = loss
 
     async def _write_all(self, writer: Writer, reader: Reader, checkpoints: CheckpointWriter) -> None:
         forget_at_s = 0.0
@@ -208,15 +210,18 @@ class Copier:
             self.problem = None
 
     async def _forget(self, checkpoints: CheckpointWriter) -> None:
-        places = [place for place in checkpoints.places if place in self._positions]
-        if places:
+        partitions = [partition for partition in checkpoints.partitions if partition in self._positions]
+        if partitions:
             async with MoveClient(self._context.source) as source, MoveClient(self._context.target) as target:
-                checkpoints.forget(await source.offsets(places, EARLIEST), await target.offsets(places, EARLIEST))
+                checkpoints.forget(
+                    await source.offsets(partitions, EARLIEST), await target.offsets(partitions, EARLIEST)
+                )
 
     def _is_done(self) -> bool:
         until = self._until
         return until is not None and all(
-            position >= until[place] and place in self._noted for place, position in self._positions.items()
+            position >= until[partition] and partition in self._checkpointed
+            for partition, position in self._positions.items()
         )
 
     async def _write(self, writer: Writer, reader: Reader, checkpoints: CheckpointWriter, chunks: list[Chunk]) -> None:
@@ -228,10 +233,10 @@ class Copier:
         sizes: defaultdict[str, int] = defaultdict(int)
         size = 0
         while chunks:
-            await self._note_losses(chunks)
-            batches = {chunk.place: chunk.batches for chunk in chunks if chunk.batches}
-            positions |= {chunk.place: chunk.position for chunk in chunks}
-            ends |= {chunk.place: chunk.end for chunk in chunks}
+            await self._record_losses(chunks)
+            batches = {chunk.partition: chunk.batches for chunk in chunks if chunk.batches}
+            positions |= {chunk.partition: chunk.position for chunk in chunks}
+            ends |= {chunk.partition: chunk.end for chunk in chunks}
             if batches:
                 await writer.write(batches)
                 for (topic, _), found in batches.items():
@@ -242,14 +247,14 @@ class Copier:
                 break
             chunks = await reader.next(_QUIET_S)
         copied = await writer.flush()
-        notes = checkpoints.add(copied, positions)
-        progress = keyed_batch(notes, time.time_ns() // 1_000_000)
-        await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): [Copied(progress, len(notes), ())]})
+        entries = checkpoints.add(copied, positions)
+        progress = keyed_batch(entries, time.time_ns() // 1_000_000)
+        await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): [Copied(progress, len(entries), ())]})
         await writer.flush()
         await writer.commit()
         self._positions |= positions
-        self._noted |= positions.keys()
-        self._counts.left |= {place: ends[place] - position for place, position in positions.items()}
+        self._checkpointed |= positions.keys()
+        self._counts.left |= {partition: ends[partition] - position for partition, position in positions.items()}
         for topic, added in sizes.items():
             self._counts.bytes[topic] += added
         for (topic, _), ranges in copied.items():

@@ -67,25 +67,25 @@ class Silence:
         """The last response had no room for the records, so the time until now does not count as a stall."""
         self._excused_s = time.monotonic()
 
-    def check(self, address: str, place: TopicPartition, position: int, end: int, code: int = 0) -> None:
+    def check(self, address: str, partition: TopicPartition, position: int, end: int, code: int = 0) -> None:
         """Raise PartitionError if the series has lasted too long. ``code`` is the error of the last response."""
         if time.monotonic() - self._excused_s > STALL_S:
             offsets = f"offsets {position} to {end - 1}" if end > position else f"offsets from {position} on"
             cause = f" ({BrokerError(code)})" if code else ""
             raise PartitionError(
-                place,
+                partition,
                 f"{address} has not sent {offsets} for {STALL_S:.0f} s{cause}; "
                 "check its tiered storage and its quotas, then run the command again",
             )
 
 
 async def _fetch(
-    client: MoveClient, leader: int, place: TopicPartition, offset: int, max_bytes: int = FETCH_BYTES
+    client: MoveClient, leader: int, partition: TopicPartition, offset: int, max_bytes: int = FETCH_BYTES
 ) -> FetchPartitionData | None:
     """The response for one partition, without waiting for new records. None: a quota holds this client back."""
     response = await fetch_batches(
         await client.broker(leader),
-        {place: offset},
+        {partition: offset},
         max_bytes,
         min_bytes=1,
         max_bytes=max_bytes,
@@ -100,26 +100,26 @@ async def _fetch(
     return data
 
 
-async def is_compacted_away(client: MoveClient, leader: int, place: TopicPartition, position: int) -> bool:
+async def is_compacted_away(client: MoveClient, leader: int, partition: TopicPartition, position: int) -> bool:
     """Whether compaction has removed all records from an offset up to the last stable offset that the caller saw.
 
     The topic must be compacted and have no remote log, and the broker's time index must know no record there. Then the
     broker must repeatedly send an earlier record, and nothing from this offset on. Raises ClientError, MoveError.
     """
-    described, _ = (await describe_topic_configs(client, [place.topic])).split()
-    settings = {key: entry.value or "" for key, entry in described.get(place.topic, {}).items()}
+    described, _ = (await describe_topic_configs(client, [partition.topic])).split()
+    settings = {key: entry.value or "" for key, entry in described.get(partition.topic, {}).items()}
     if "compact" not in settings.get("cleanup.policy", "") or settings.get("remote.storage.enable") == "true":
         return False
-    oldest = await client.offset(place, 0)
+    oldest = await client.offset(partition, 0)
     if oldest >= position:
         return False
     has_newest = (await client.broker(leader)).version(ListOffsetsRequest) >= _MAX_TIMESTAMP_SINCE
-    if has_newest and oldest >= 0 and await client.offset(place, _MAX_TIMESTAMP) >= position:
+    if has_newest and oldest >= 0 and await client.offset(partition, _MAX_TIMESTAMP) >= position:
         return False
     # Each probe is an offset, and whether a batch must come from there.
     probes = [(position, False)] if oldest < 0 else [(oldest, True), (position, False)]
     for offset, has_batch in probes * _PROBES:
-        data = await _fetch(client, leader, place, offset, 1)
+        data = await _fetch(client, leader, partition, offset, 1)
         if data is None or data.error_code or bool(data.records) != has_batch:
             return False
     return True
@@ -136,32 +136,30 @@ async def _leader_of(client: MoveClient, topic: str, partition: int) -> int | No
 
 
 async def walk(
-    client: MoveClient, topic: str, partition: int, first: int = 0, stop: int | None = None, *, settled: bool = False
+    client: MoveClient, topic: str, index: int, first: int = 0, stop: int | None = None, *, settled: bool = False
 ) -> AsyncIterator[tuple[int, Record]]:
     """The committed records between two offsets, each with its offset. Without ``stop`` it goes to the end.
 
     ``settled``: wait for transactions that are not complete yet. A partition that does not exist has no records. Raises
     ClientError, MoveError.
     """
-    place = TopicPartition(topic, partition)
-    leader = await client.retry(lambda: _leader_of(client, topic, partition))
+    partition = TopicPartition(topic, index)
+    leader = await client.retry(lambda: _leader_of(client, topic, index))
     position = first
     high_watermark = 0
     silence: Silence | None = None
     while leader is not None and (stop is None or position < stop):
-        data = await _fetch(client, leader, place, position)
+        data = await _fetch(client, leader, partition, position)
         if data is None:
             continue
         if data.error_code:
-            raise UnavailableError(
-                f"cannot read {topic}-{partition} from {client.address}: {BrokerError(data.error_code)}"
-            )
+            raise UnavailableError(f"cannot read {topic}-{index} from {client.address}: {BrokerError(data.error_code)}")
         assert isinstance(data.records, bytes)
         before, end = position, stable_end(data)
         try:
             batches, position = select(upgrade(data.records), position, aborted_of(data), stop=stop)
         except ProtocolError as error:
-            raise PartitionError(place, f"cannot read from {client.address}: {error}") from error
+            raise PartitionError(partition, f"cannot read from {client.address}: {error}") from error
         for batch in batches:
             records = read_records(bytes(batch.data), errors="surrogateescape")
             for offset, record in zip(batch.offsets(), records, strict=True):
@@ -170,8 +168,8 @@ async def walk(
                 yield offset, record
         if position == before < end:
             silence = silence or Silence()
-            if not (silence.is_test_due() and await is_compacted_away(client, leader, place, position)):
-                silence.check(client.address, place, position, end)
+            if not (silence.is_test_due() and await is_compacted_away(client, leader, partition, position)):
+                silence.check(client.address, partition, position, end)
                 await asyncio.sleep(PAUSE_S)
                 continue
             position = end
@@ -184,12 +182,12 @@ async def walk(
 
 
 def find_other(
-    endpoint: ClientProperties, place: TopicPartition, first: int, stop: int, is_copy: Callable[[int], bool]
+    endpoint: ClientProperties, partition: TopicPartition, first: int, stop: int, is_copy: Callable[[int], bool]
 ) -> int | None:
     """The offset of the first record in a range that is not a copy. Raises ClientError, MoveError."""
 
     async def search(client: MoveClient) -> int | None:
-        async for offset, _ in walk(client, *place, first, stop):
+        async for offset, _ in walk(client, *partition, first, stop):
             if not is_copy(offset):
                 return offset
         return None

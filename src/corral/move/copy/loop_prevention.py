@@ -1,6 +1,6 @@
 """Loop prevention: finds records that came from the target, so that a bidirectional move does not copy them back.
 
-Each batch names its producer. A worker notes the id of its producer at the target before it copies anything. So the
+Each batch names its producer. A worker records the id of its producer at the target before it copies anything. So the
 move in the other direction, which reads there, knows which batches are copies. The records themselves need no mark.
 """
 
@@ -10,7 +10,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.records.batch import NO_PRODUCER
-from corral.move.checkpoints.topic import read_notes, write_notes
+from corral.move.checkpoints.topic import read_state, write_state
 
 if TYPE_CHECKING:
     from corral.move.client import MoveClient
@@ -37,21 +37,21 @@ class LoopPrevention:
         async with self._reading:
             if producers <= self._known:
                 return
-            notes, self._position = await read_notes(self._source, self._position)
-            for key, note in notes.items():
-                if key[0] == _PRODUCER and note["from"] == self._target_id:
+            state, self._position = await read_state(self._source, self._position)
+            for key, value in state.items():
+                if key[0] == _PRODUCER and value["from"] == self._target_id:
                     self.producers.add(int(key[1]))
             self._known |= producers
 
 
-async def note_producer(target: MoveClient, producer: int, source_id: str | None, move: str) -> None:
+async def record_producer(target: MoveClient, producer: int, source_id: str | None, move: str) -> None:
     """Say that a producer copies. Raises ClientError, MoveError."""
-    await write_notes(target, {(_PRODUCER, str(producer)): {"from": source_id, "move": move}})
+    await write_state(target, {(_PRODUCER, str(producer)): {"from": source_id, "move": move}})
 
 
-async def note_copies(target: MoveClient, source_id: str | None, move: str) -> None:
+async def record_copies(target: MoveClient, source_id: str | None, move: str) -> None:
     """Say that a move copies records with their offsets, which belong to no producer. Raises ClientError, MoveError."""
-    await write_notes(target, {(_PRODUCER, str(NO_PRODUCER), move): {"from": source_id, "move": move}})
+    await write_state(target, {(_PRODUCER, str(NO_PRODUCER), move): {"from": source_id, "move": move}})
 
 
 async def moves_from(client: MoveClient, other_id: str | None, *, keeping_offsets: bool = False) -> set[str]:
@@ -59,6 +59,6 @@ async def moves_from(client: MoveClient, other_id: str | None, *, keeping_offset
 
     Raises ClientError, MoveError.
     """
-    notes, _ = await read_notes(client)
+    state, _ = await read_state(client)
     prefix = (_PRODUCER, str(NO_PRODUCER)) if keeping_offsets else (_PRODUCER,)
-    return {note["move"] for key, note in notes.items() if key[: len(prefix)] == prefix and note["from"] == other_id}
+    return {value["move"] for key, value in state.items() if key[: len(prefix)] == prefix and value["from"] == other_id}

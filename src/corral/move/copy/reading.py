@@ -37,14 +37,14 @@ if TYPE_CHECKING:
 
 _WAIT_MS: Final = 500
 _PARTITION_BYTES: Final = 2 << 20
-_ANSWERS_AHEAD: Final = 2
+_RESPONSES_AHEAD: Final = 2
 _REFUSED: Final = {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSAGE}
 
 
 class Chunk(NamedTuple):
     """What came next in one partition."""
 
-    place: TopicPartition
+    partition: TopicPartition
     batches: Sequence[Copied]
     position: int
     """The next offset."""
@@ -94,7 +94,7 @@ class Reader:
         self._ends: dict[TopicPartition, int] = {}
         """The last stable offset of each partition that the broker has responded for."""
         self._silences: dict[TopicPartition, Silence] = {}
-        self._chunks: asyncio.Queue[list[Chunk]] = asyncio.Queue(_ANSWERS_AHEAD)
+        self._chunks: asyncio.Queue[list[Chunk]] = asyncio.Queue(_RESPONSES_AHEAD)
         self._failure: Exception | None = None
 
     async def next(self, timeout_s: float) -> list[Chunk]:
@@ -124,53 +124,59 @@ class Reader:
         try:
             leaders = await self._client.current_leaders(self._positions)
             by_leader: defaultdict[int, list[TopicPartition]] = defaultdict(list)
-            for place in self._positions:
-                if place not in leaders:
-                    await self._check_identities(None, [place])
-                    raise UnavailableError(f"{place} has no leader at {self._address}")
-                by_leader[leaders[place]].append(place)
-            jobs = [asyncio.create_task(self._follow(leader, places)) for leader, places in by_leader.items()]
+            for partition in self._positions:
+                if partition not in leaders:
+                    await self._check_identities(None, [partition])
+                    raise UnavailableError(f"{partition} has no leader at {self._address}")
+                by_leader[leaders[partition]].append(partition)
+            jobs = [asyncio.create_task(self._follow(leader, partitions)) for leader, partitions in by_leader.items()]
             await asyncio.gather(*jobs)
         finally:
             for job in jobs:
                 job.cancel()
             self._client.close()
 
-    async def _follow(self, leader: int, places: list[TopicPartition]) -> None:
+    async def _follow(self, leader: int, partitions: list[TopicPartition]) -> None:
         until = self._options.until
-        while places:
-            answer = await self._fetch(leader, places)
-            if answer.error_code:
-                raise UnavailableError(f"{self._address}: {BrokerError(answer.error_code)}")
+        while partitions:
+            response = await self._fetch(leader, partitions)
+            if response.error_code:
+                raise UnavailableError(f"{self._address}: {BrokerError(response.error_code)}")
             results = {
                 TopicPartition(topic.topic, data.partition_index): data
-                for topic in answer.responses
+                for topic in response.responses
                 for data in topic.partitions
             }
             size = sum(len(data.records or b"") for data in results.values())
             # After the response, so that the records in it are known to be of the right topic.
-            news = [place for place, data in results.items() if data.records or data.error_code]
+            news = [partition for partition, data in results.items() if data.records or data.error_code]
             await self._check_identities(leader, news)
             chunks = [
-                chunk for place, data in results.items() if (chunk := await self._take(leader, place, data, size))
+                chunk
+                for partition, data in results.items()
+                if (chunk := await self._take(leader, partition, data, size))
             ]
             if not chunks:
                 await asyncio.sleep(PAUSE_S)
                 continue
-            # The broker fills its answer in the order of the request: the others come first next time.
-            served = {chunk.place for chunk in chunks}
-            places.sort(key=served.__contains__)
+            # The broker fills its response in the order of the request: the others come first next time.
+            served = {chunk.partition for chunk in chunks}
+            partitions.sort(key=served.__contains__)
             if until is not None:
-                places = [place for place in places if place not in served or self._positions[place] < until[place]]
+                partitions = [
+                    partition
+                    for partition in partitions
+                    if partition not in served or self._positions[partition] < until[partition]
+                ]
             await self._options.pace.spend(size)
             await self._chunks.put(chunks)
 
-    async def _fetch(self, leader: int, places: Sequence[TopicPartition]) -> FetchResponse:
+    async def _fetch(self, leader: int, partitions: Sequence[TopicPartition]) -> FetchResponse:
         # The first response tells the ends, so it must not wait for new records.
-        is_first = any(place not in self._ends for place in places)
+        is_first = any(partition not in self._ends for partition in partitions)
         return await fetch_batches(
             await self._client.broker(leader),
-            {place: self._positions[place] for place in places},
+            {partition: self._positions[partition] for partition in partitions},
             _PARTITION_BYTES,
             max_wait_ms=_WAIT_MS,
             min_bytes=0 if is_first else 1,
@@ -178,48 +184,48 @@ class Reader:
             isolation_level=COMMITTED,
         )
 
-    async def _check_identities(self, broker: int | None, places: Sequence[TopicPartition]) -> None:
+    async def _check_identities(self, broker: int | None, partitions: Sequence[TopicPartition]) -> None:
         """Raise PartitionError if a topic is not the one that the position belongs to."""
         expected = self._options.identities
-        known = [place for place in places if place.topic in expected]
+        known = [partition for partition in partitions if partition.topic in expected]
         if known:
             identities = await fetch_identities(self._client, (topic for topic, _ in known), broker)
-            for place in known:
-                if place.topic not in identities:
+            for partition in known:
+                if partition.topic not in identities:
                     # A broker that has just started knows no topic yet.
-                    raise UnavailableError(f"{self._address} does not have the topic {place.topic}")
-                if conflict := expected[place.topic].conflict(identities[place.topic], self._address):
-                    raise PartitionError(place, conflict)
+                    raise UnavailableError(f"{self._address} does not have the topic {partition.topic}")
+                if conflict := expected[partition.topic].conflict(identities[partition.topic], self._address):
+                    raise PartitionError(partition, conflict)
 
-    async def _take(self, leader: int, place: TopicPartition, data: FetchPartitionData, size: int) -> Chunk | None:
+    async def _take(self, leader: int, partition: TopicPartition, data: FetchPartitionData, size: int) -> Chunk | None:
         """Use the response for one partition. None if it says nothing new. ``size`` counts all its partitions."""
-        before = self._positions[place]
+        before = self._positions[partition]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            return await self._pass_over_deleted(leader, place)
-        if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and await self._leads(leader, place):
+            return await self._pass_over_deleted(leader, partition)
+        if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and await self._leads(leader, partition):
             # The remote store may come back.
-            self._silences.setdefault(place, Silence()).check(self._address, place, before, -1, data.error_code)
+            self._silences.setdefault(partition, Silence()).check(self._address, partition, before, -1, data.error_code)
             return None
         if data.error_code in _REFUSED:
-            raise PartitionError(place, f"cannot read from {self._address}: {BrokerError(data.error_code)}")
+            raise PartitionError(partition, f"cannot read from {self._address}: {BrokerError(data.error_code)}")
         if data.error_code:
-            raise UnavailableError(f"cannot read {place} from {self._address}: {BrokerError(data.error_code)}")
-        batches = await self._select(place, data) if data.records else ()
+            raise UnavailableError(f"cannot read {partition} from {self._address}: {BrokerError(data.error_code)}")
+        batches = await self._select(partition, data) if data.records else ()
         end = stable_end(data)
         if self._options.until is not None:
-            end = min(end, self._options.until[place])
-        if self._positions[place] == before < end:
-            await self._bear_silence(leader, place, end, has_room=not size)
+            end = min(end, self._options.until[partition])
+        if self._positions[partition] == before < end:
+            await self._bear_silence(leader, partition, end, has_room=not size)
         else:
-            self._silences.pop(place, None)
-        is_news = self._positions[place] != before or place not in self._ends
-        self._ends[place] = end
-        return Chunk(place, batches, self._positions[place], data.high_watermark) if is_news else None
+            self._silences.pop(partition, None)
+        is_news = self._positions[partition] != before or partition not in self._ends
+        self._ends[partition] = end
+        return Chunk(partition, batches, self._positions[partition], data.high_watermark) if is_news else None
 
-    async def _leads(self, broker: int, place: TopicPartition) -> bool:
-        return (await self._client.current_leaders([place])).get(place) == broker
+    async def _leads(self, broker: int, partition: TopicPartition) -> bool:
+        return (await self._client.current_leaders([partition])).get(partition) == broker
 
-    async def _select(self, place: TopicPartition, data: FetchPartitionData) -> Sequence[Copied]:
+    async def _select(self, partition: TopicPartition, data: FetchPartitionData) -> Sequence[Copied]:
         """The batches to copy. Moves the position."""
         options, records = self._options, data.records
         assert isinstance(records, bytes)
@@ -227,42 +233,42 @@ class Reader:
             records = upgrade(records)
             if options.loop_prevention is not None:
                 await options.loop_prevention.learn(transactional_producers(records))
-            batches, self._positions[place] = select(
+            batches, self._positions[partition] = select(
                 records,
-                self._positions[place],
+                self._positions[partition],
                 aborted_of(data),
                 () if options.loop_prevention is None else options.loop_prevention.producers,
                 keeps_offsets=options.keeps_offsets,
-                stop=None if options.until is None else options.until[place],
-                max_bytes=options.max_bytes.get(place.topic, NO_LIMIT),
+                stop=None if options.until is None else options.until[partition],
+                max_bytes=options.max_bytes.get(partition.topic, NO_LIMIT),
             )
         except ProtocolError as error:
-            raise PartitionError(place, f"cannot read from {self._address}: {error}") from error
+            raise PartitionError(partition, f"cannot read from {self._address}: {error}") from error
         return batches
 
-    async def _bear_silence(self, leader: int, place: TopicPartition, end: int, *, has_room: bool) -> None:
+    async def _bear_silence(self, leader: int, partition: TopicPartition, end: int, *, has_room: bool) -> None:
         """The broker has offsets up to ``end``, and has sent nothing of them."""
-        position = self._positions[place]
-        silence = self._silences.setdefault(place, Silence())
-        if silence.is_test_due() and await is_compacted_away(self._client, leader, place, position):
-            self._positions[place] = end
-            del self._silences[place]
+        position = self._positions[partition]
+        silence = self._silences.setdefault(partition, Silence())
+        if silence.is_test_due() and await is_compacted_away(self._client, leader, partition, position):
+            self._positions[partition] = end
+            del self._silences[partition]
         elif has_room:
-            silence.check(self._address, place, position, end)
+            silence.check(self._address, partition, position, end)
         else:
             # Other partitions have filled the response, so this one has only waited for its turn.
             silence.excuse()
 
-    async def _pass_over_deleted(self, leader: int, place: TopicPartition) -> Chunk:
+    async def _pass_over_deleted(self, leader: int, partition: TopicPartition) -> Chunk:
         """The source does not have the next record: it was deleted there, or the whole log was replaced."""
-        position = self._positions[place]
-        first = await self._client.offset(place, EARLIEST)
+        position = self._positions[partition]
+        first = await self._client.offset(partition, EARLIEST)
         if position >= first:
             raise PartitionError(
-                place,
+                partition,
                 f"{self._address} has no offset {position}: the log was truncated, or the topic was created again",
             )
         if self._options.until is not None:
-            first = max(position, min(first, self._options.until[place]))
-        self._positions[place] = first
-        return Chunk(place, (), first, first, range(position, first))
+            first = max(position, min(first, self._options.until[partition]))
+        self._positions[partition] = first
+        return Chunk(partition, (), first, first, range(position, first))

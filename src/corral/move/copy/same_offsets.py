@@ -18,7 +18,7 @@ from corral.move.checkpoints.ranges import CopiedRange
 from corral.move.checkpoints.topic import entry, fetch_progress
 from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier
-from corral.move.copy.loop_prevention import note_copies
+from corral.move.copy.loop_prevention import record_copies
 from corral.move.copy.reading import reading
 from corral.move.copy.writing import REFUSED
 from corral.move.errors import PartitionError
@@ -35,19 +35,19 @@ _AGAIN_S: Final = 0.5
 class SameOffsetsCopier(Copier):
     """A copier for topics with the setting ``corral.copied.by``."""
 
-    async def _copy_places(self, wanted: Mapping[TopicPartition, int]) -> None:
+    async def _copy_partitions(self, wanted: Mapping[TopicPartition, int]) -> None:
         context = self._context
         async with MoveClient(context.target) as client:
-            await note_copies(client, context.source_id, context.name)
+            await record_copies(client, context.source_id, context.name)
             ends = await client.offsets(wanted, LATEST)
             done = await fetch_progress(client, context.name, [self._slot])
             self._positions = {}
-            for place, first in wanted.items():
-                reached = max(ends[place], done[place].copied_until if place in done else 0)
+            for partition, first in wanted.items():
+                reached = max(ends[partition], done[partition].copied_until if partition in done else 0)
                 # If the source has deleted records after the last copy, the reader finds and reports that.
-                is_behind = (place in done or ends[place] > 0) and reached < first
-                self._positions[place] = reached if is_behind else max(first, ends[place])
-            self._noted = set()
+                is_behind = (partition in done or ends[partition] > 0) and reached < first
+                self._positions[partition] = reached if is_behind else max(first, ends[partition])
+            self._checkpointed = set()
             async with reading(context.source, self._positions, self._read_options(keeps_offsets=True)) as reader:
                 while not self.is_stopped and not self._is_done():
                     chunks = await reader.next(_AGAIN_S)
@@ -56,41 +56,41 @@ class SameOffsetsCopier(Copier):
                     self.problem = None
 
     async def _write_in_order(self, client: MoveClient, chunks: list[Chunk]) -> None:
-        await self._note_losses(chunks)
+        await self._record_losses(chunks)
         writing = [asyncio.create_task(self._write_one(client, chunk)) for chunk in chunks]
         try:
             await asyncio.gather(*writing)
         finally:
             for task in writing:
                 task.cancel()
-        notes = []
+        entries = []
         for chunk in chunks:
-            first = min(self.starts[chunk.place], chunk.position)
+            first = min(self.starts[chunk.partition], chunk.position)
             ranges = [CopiedRange(first, first, chunk.position - first)]
-            notes.append(entry(self._context.name, *chunk.place, [ranges], chunk.position))
-        progress = keyed_batch(notes, time.time_ns() // 1_000_000)
+            entries.append(entry(self._context.name, *chunk.partition, [ranges], chunk.position))
+        progress = keyed_batch(entries, time.time_ns() // 1_000_000)
         await _produce(client, TopicPartition(PROGRESS_TOPIC, self._slot), progress)
         for chunk in chunks:
-            self._positions[chunk.place] = chunk.position
-            self._noted.add(chunk.place)
-            self._counts.left[chunk.place] = chunk.end - chunk.position
+            self._positions[chunk.partition] = chunk.position
+            self._checkpointed.add(chunk.partition)
+            self._counts.left[chunk.partition] = chunk.end - chunk.position
 
     async def _write_one(self, client: MoveClient, chunk: Chunk) -> None:
         for batch in chunk.batches:
-            stored = await _produce(client, chunk.place, batch.data)
+            stored = await _produce(client, chunk.partition, batch.data)
             wanted = batch.sources[0][0]
             if stored > wanted:
-                raise UnavailableError(f"{chunk.place} gives records other offsets: it is not a copy yet")
-            self._counts.records[chunk.place.topic] += batch.record_count
-            self._counts.bytes[chunk.place.topic] += len(batch.data)
+                raise UnavailableError(f"{chunk.partition} gives records other offsets: it is not a copy yet")
+            self._counts.records[chunk.partition.topic] += batch.record_count
+            self._counts.bytes[chunk.partition.topic] += len(batch.data)
 
 
-async def _produce(client: MoveClient, place: TopicPartition, batch: bytes | bytearray) -> int:
+async def _produce(client: MoveClient, partition: TopicPartition, batch: bytes | bytearray) -> int:
     """Write one batch. Returns its first offset. Raises ClientError, MoveError."""
-    result = await client.produce(place, batch)
+    result = await client.produce(partition, batch)
     reason = BrokerError(result.error_code, result.error_message)
     if result.error_code in REFUSED:
-        raise PartitionError(place, f"{client.address} refuses records: {reason}")
+        raise PartitionError(partition, f"{client.address} refuses records: {reason}")
     if result.error_code:
-        raise UnavailableError(f"cannot write to {place}: {reason}")
+        raise UnavailableError(f"cannot write to {partition}: {reason}")
     return result.base_offset

@@ -1,8 +1,8 @@
 """Suspends the timestamp rules of topics while a move copies to them.
 
 With ``LogAppendTime`` the copies would lose their timestamps, and limits on timestamps would refuse old records. Only
-topics that the move has created are changed: others may have producers that rely on the rules. A note has the values to
-restore, and is written first, so the next run restores them after a crash.
+topics that the move has created are changed: others may have producers that rely on the rules. A state record has the
+values to restore, and is written first, so the next run restores them after a crash.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.move.checkpoints.topic import notes_of, read_notes, write_notes
+from corral.move.checkpoints.topic import read_state, state_of, write_state
 from corral.move.inventory import change_settings, read_topics
 from corral.move.topic_settings import NO_TIME_RULES, time_rules
 
@@ -29,9 +29,9 @@ _TIME_RULES: Final = "time-rules"
 log = logging.getLogger("corral.move")
 
 
-def suspended_rules(notes: Mapping[tuple[str, ...], Any], move: str) -> dict[str, dict[str, str | None]]:
+def suspended_rules(state: Mapping[tuple[str, ...], Any], move: str) -> dict[str, dict[str, str | None]]:
     """The settings to restore for each topic that a move has created. None stands for the broker's default."""
-    return {topic: rules for (topic,), rules in notes_of(notes, _TIME_RULES, move).items()}
+    return {topic: rules for (topic,), rules in state_of(state, _TIME_RULES, move).items()}
 
 
 class TimeRules:
@@ -46,25 +46,25 @@ class TimeRules:
         """Topics whose settings this user may not change."""
 
     async def claim(self, client: MoveClient, topics: Iterable[str]) -> None:
-        """Note that the move is about to create these topics."""
-        await write_notes(client, {(_TIME_RULES, self._move, topic): {} for topic in topics})
+        """Record that the move is about to create these topics."""
+        await write_state(client, {(_TIME_RULES, self._move, topic): {} for topic in topics})
 
     async def suspend(self, client: MoveClient, plan: Plan, changed: Mapping[str, Collection[str]]) -> None:
         """Suspend the rules that are in force. ``changed`` has the settings that were copied since the plan."""
-        notes, _ = await read_notes(client)
-        noted = suspended_rules(notes, self._move)
-        ours = (noted.keys() & plan.topics.keys()) - plan.obstacles.keys() - self._forbidden
+        state, _ = await read_state(client)
+        suspended = suspended_rules(state, self._move)
+        ours = (suspended.keys() & plan.topics.keys()) - plan.obstacles.keys() - self._forbidden
         outdated = ours & {*plan.new, *changed}
         topics = plan.existing | await asyncio.to_thread(read_topics, self._target, outdated)
         for name in sorted(ours & topics.keys()):
             in_force = time_rules(topics[name].all_settings)
-            rules = {key: value for key, value in noted[name].items() if key not in changed.get(name, ())}
+            rules = {key: value for key, value in suspended[name].items() if key not in changed.get(name, ())}
             rules |= {key: topics[name].settings.get(key) for key in in_force}
-            if rules != noted[name]:
-                await write_notes(client, {(_TIME_RULES, self._move, name): rules})
+            if rules != suspended[name]:
+                await write_state(client, {(_TIME_RULES, self._move, name): rules})
             if in_force and not await asyncio.to_thread(self._lift, name, in_force):
                 self._forbidden.add(name)
-                await write_notes(client, {(_TIME_RULES, self._move, name): noted[name]})
+                await write_state(client, {(_TIME_RULES, self._move, name): suspended[name]})
         self.topics.clear()
         self.topics.update(ours - self._forbidden)
 
@@ -82,8 +82,8 @@ class TimeRules:
 
     async def restore(self, client: MoveClient) -> None:
         """Put the rules in force again."""
-        notes, _ = await read_notes(client)
-        for name, rules in suspended_rules(notes, self._move).items():
+        state, _ = await read_state(client)
+        for name, rules in suspended_rules(state, self._move).items():
             if rules and name in self.topics:
                 await asyncio.to_thread(change_settings, self._target, name, rules)
-                await write_notes(client, {(_TIME_RULES, self._move, name): {}})
+                await write_state(client, {(_TIME_RULES, self._move, name): {}})

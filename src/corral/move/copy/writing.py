@@ -94,7 +94,7 @@ class Writer:
         self._keeps_times = keeps_times
         self._client = MoveClient(target)
         self._coordination = MoveClient(target)
-        """Answers of the coordinator must not wait behind large requests."""
+        """Responses of the coordinator must not wait behind large requests."""
         self._address = target.bootstrap_servers
         self._id = transactional_id
         self.producer_id = -1
@@ -107,8 +107,8 @@ class Writer:
     async def open(self) -> None:
         """End what an earlier writer with this id has left. Raises ClientError, MoveError."""
         request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS)
-        answer = await self._ask_coordinator(request, InitProducerIdResponse, lambda response: response.error_code)
-        self.producer_id, self._epoch = answer.producer_id, answer.producer_epoch
+        producer = await self._ask_coordinator(request, InitProducerIdResponse, lambda response: response.error_code)
+        self.producer_id, self._epoch = producer.producer_id, producer.producer_epoch
 
     def close(self) -> None:
         """End the connections. The broker aborts a transaction that is still open."""
@@ -123,9 +123,9 @@ class Writer:
         # A request takes one batch for each partition.
         for turn in range(max(map(len, batches.values()), default=0)):
             requests: defaultdict[int, list[tuple[TopicPartition, Copied]]] = defaultdict(list)
-            for place, found in batches.items():
+            for partition, found in batches.items():
                 if turn < len(found):
-                    requests[await self._client.leader_id(place)].append((place, found[turn]))
+                    requests[await self._client.leader_id(partition)].append((partition, found[turn]))
             for leader, parts in requests.items():
                 # On one connection, the requests of the tasks go out in the order in which the tasks are made.
                 self._send(await self._client.broker(leader), parts)
@@ -136,45 +136,47 @@ class Writer:
         """Send batches to a broker, in several requests if they are large."""
         size = 0
         request: list[tuple[TopicPartition, Copied]] = []
-        for place, batch in parts:
+        for partition, batch in parts:
             if request and size + len(batch.data) > _REQUEST_BYTES:
                 self._sent.append(asyncio.create_task(self._produce(leader, request)))
                 request, size = [], 0
-            request.append((place, batch))
+            request.append((partition, batch))
             size += len(batch.data)
-            sequence = self._sequences[place]
+            sequence = self._sequences[partition]
             stamp(batch.data, self.producer_id, self._epoch, sequence)
-            self._sequences[place] = (sequence + batch.record_count) % _SEQUENCE_END
+            self._sequences[partition] = (sequence + batch.record_count) % _SEQUENCE_END
         self._sent.append(asyncio.create_task(self._produce(leader, request)))
 
     async def _produce(
         self, leader: BrokerConnection, parts: list[tuple[TopicPartition, Copied]]
     ) -> list[tuple[TopicPartition, CopiedRange]]:
         topics: dict[str, TopicProduceData] = {}
-        for (topic, partition), batch in parts:
+        for (topic, index), batch in parts:
             data = topics.setdefault(topic, TopicProduceData(name=topic))
-            data.partition_data.append(PartitionProduceData(index=partition, records=memoryview(batch.data)))
+            data.partition_data.append(PartitionProduceData(index=index, records=memoryview(batch.data)))
         request = ProduceRequest(
             transactional_id=self._id,
             acks=_ALL_REPLICAS,
             timeout_ms=int(TIMEOUT_S * 1000),
             topic_data=list(topics.values()),
         )
-        answer = await leader.request(request, ProduceResponse)
-        found = {(topic.name, each.index): each for topic in answer.responses for each in topic.partition_responses}
+        response = await leader.request(request, ProduceResponse)
+        found = {(topic.name, each.index): each for topic in response.responses for each in topic.partition_responses}
         copied: list[tuple[TopicPartition, CopiedRange]] = []
-        for place, batch in parts:
-            result = found[place]
+        for partition, batch in parts:
+            result = found[partition]
             is_replaced = not result.error_code and result.log_append_time_ms >= 0
-            if place.topic in self._keeps_times and (is_replaced or result.error_code == ErrorCode.INVALID_TIMESTAMP):
-                raise TimeRuleError(place, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
+            if partition.topic in self._keeps_times and (
+                is_replaced or result.error_code == ErrorCode.INVALID_TIMESTAMP
+            ):
+                raise TimeRuleError(partition, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
             if result.error_code in REFUSED:
                 reason = str(BrokerError(result.error_code, result.error_message))
                 if result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
                     reason += "; raise max.message.bytes of the topic there"
-                raise PartitionError(place, f"{self._address} refuses records: {reason}")
+                raise PartitionError(partition, f"{self._address} refuses records: {reason}")
             self._check(result.error_code, result.error_message)
-            copied.extend((place, each) for each in batch.ranges(result.base_offset))
+            copied.extend((partition, each) for each in batch.ranges(result.base_offset))
         return copied
 
     async def flush(self) -> dict[TopicPartition, list[CopiedRange]]:
@@ -183,8 +185,8 @@ class Writer:
         sent, self._sent = self._sent, []
         try:
             for found in await asyncio.gather(*sent):
-                for place, copied_range in found:
-                    copied[place].append(copied_range)
+                for partition, copied_range in found:
+                    copied[partition].append(copied_range)
         finally:
             for task in sent:
                 task.cancel()
@@ -198,11 +200,11 @@ class Writer:
         await self._ask_coordinator(request, EndTxnResponse, lambda response: response.error_code)
         self._added.clear()
 
-    async def _add(self, places: set[TopicPartition]) -> None:
+    async def _add(self, partitions: set[TopicPartition]) -> None:
         """Make partitions part of the open transaction."""
-        if not places:
+        if not partitions:
             return
-        topics = by_topic(sorted(places))
+        topics = by_topic(sorted(partitions))
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._id,
             v3_and_below_producer_id=self.producer_id,
@@ -210,17 +212,17 @@ class Writer:
             v3_and_below_topics=[AddPartitionsToTxnTopic(name=name, partitions=each) for name, each in topics.items()],
         )
 
-        def error_of(answer: AddPartitionsToTxnResponse) -> int:
+        def error_of(response: AddPartitionsToTxnResponse) -> int:
             codes = [
                 each.partition_error_code
-                for topic in answer.results_by_topic_v3_and_below
+                for topic in response.results_by_topic_v3_and_below
                 for each in topic.results_by_partition
             ]
             # The others are then not attempted.
             return next((code for code in codes if code and code != ErrorCode.OPERATION_NOT_ATTEMPTED), 0)
 
         await self._ask_coordinator(request, AddPartitionsToTxnResponse, error_of)
-        self._added |= places
+        self._added |= partitions
 
     async def _ask_coordinator(self, request: Message, response_type: type[A], error_of: Callable[[A], int]) -> A:
         """Ask the coordinator until it is ready: the transaction before may not be complete yet."""

@@ -87,12 +87,12 @@ class PlainConsumer:
         self._committed.close()
         self._uncommitted.close()
 
-    def offsets(self, place: TopicPartition) -> tuple[range, range]:
+    def offsets(self, partition: TopicPartition) -> tuple[range, range]:
         """The offsets that can be read now, and those that an open transaction still hides after the wait."""
-        _, high_watermark = self._watermarks(self._uncommitted, place)
+        _, high_watermark = self._watermarks(self._uncommitted, partition)
         deadline_s = time.monotonic() + self._wait_s
         while True:
-            first, stable = self._watermarks(self._committed, place)
+            first, stable = self._watermarks(self._committed, partition)
             if stable >= high_watermark:
                 return range(first, high_watermark), range(0)
             if time.monotonic() >= deadline_s:
@@ -101,15 +101,15 @@ class PlainConsumer:
                 return range(first, stable), range(stable, high_watermark)
             time.sleep(_POLL_S)
 
-    def _watermarks(self, consumer: Consumer, place: TopicPartition) -> tuple[int, int]:
+    def _watermarks(self, consumer: Consumer, partition: TopicPartition) -> tuple[int, int]:
         import confluent_kafka
 
-        watermarks: Any = consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*place), TIMEOUT_S)
+        watermarks: Any = consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*partition), TIMEOUT_S)
         if watermarks is None or min(watermarks) < 0:
-            raise PartitionError(place, f"{self._endpoint.bootstrap_servers} does not tell the offsets")
+            raise PartitionError(partition, f"{self._endpoint.bootstrap_servers} does not tell the offsets")
         return watermarks[0], watermarks[1]
 
-    def records(self, place: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Consumed]:
+    def records(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Consumed]:
         """The committed records at these offsets. It ends only when the consumer has reached the last offset."""
         import confluent_kafka
         from confluent_kafka import KafkaError
@@ -117,7 +117,7 @@ class PlainConsumer:
         position, stop = offsets.start, offsets.stop
         if position >= stop:
             return
-        self._committed.assign([confluent_kafka.TopicPartition(*place, position)])
+        self._committed.assign([confluent_kafka.TopicPartition(*partition, position)])
         moved_s = time.monotonic()
         while position < stop:
             before = position
@@ -136,22 +136,24 @@ class PlainConsumer:
                     # The event counts only for the offset that it names.
                     position = max(position, offset)
                 elif error is not None and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
-                    raise PartitionError(place, f"cannot read from {self._endpoint.bootstrap_servers}: {error.str()}")
+                    raise PartitionError(
+                        partition, f"cannot read from {self._endpoint.bootstrap_servers}: {error.str()}"
+                    )
             if position > before:
                 moved_s = time.monotonic()
             elif time.monotonic() - moved_s > (COMPACTED_STALL_S if is_compacted else STALL_S):
-                if is_compacted and not self._has_record(place, range(position, stop)):
+                if is_compacted and not self._has_record(partition, range(position, stop)):
                     return
                 raise PartitionError(
-                    place, f"{self._endpoint.bootstrap_servers} does not send offsets {position} to {stop - 1}"
+                    partition, f"{self._endpoint.bootstrap_servers} does not send offsets {position} to {stop - 1}"
                 )
 
-    def _has_record(self, place: TopicPartition, offsets: range) -> bool:
+    def _has_record(self, partition: TopicPartition, offsets: range) -> bool:
         """Whether the broker's time index finds the first or the newest record at these offsets."""
 
         def offset_of(timestamp: int) -> int:
-            results = with_client(self._endpoint, lambda client: list_offsets(client, [place], timestamp))
-            return results.complete()[place]
+            results = with_client(self._endpoint, lambda client: list_offsets(client, [partition], timestamp))
+            return results.complete()[partition]
 
         if offset_of(0) in offsets:
             return True

@@ -49,14 +49,14 @@ def verify_topics(
 
 
 def _verify(
-    ours: PlainConsumer, theirs: PlainConsumer, topic: Topic, copy: Topic | None, partition: int, *, needs_order: bool
+    ours: PlainConsumer, theirs: PlainConsumer, topic: Topic, copy: Topic | None, index: int, *, needs_order: bool
 ) -> Verdict:
-    place = TopicPartition(topic.name, partition)
-    offsets, hidden = ours.offsets(place)
-    exists = copy is not None and partition < copy.partitions
-    copied, hidden_there = theirs.offsets(place) if exists else (range(0), range(0))
-    read_source = partial(ours.records, place, offsets, is_compacted=topic.is_compacted)
-    read_target = partial(theirs.records, place, copied, is_compacted=copy is not None and copy.is_compacted)
+    partition = TopicPartition(topic.name, index)
+    offsets, hidden = ours.offsets(partition)
+    exists = copy is not None and index < copy.partitions
+    copied, hidden_there = theirs.offsets(partition) if exists else (range(0), range(0))
+    read_source = partial(ours.records, partition, offsets, is_compacted=topic.is_compacted)
+    read_target = partial(theirs.records, partition, copied, is_compacted=copy is not None and copy.is_compacted)
     if topic.is_compacted:
         result = compare_keys(read_source, read_target)
     else:
@@ -77,7 +77,7 @@ def _verify(
     if result.missing and copy is not None and copy.all_settings.get("message.timestamp.type") == "LogAppendTime":
         remarks.append("the target may have replaced timestamps (message.timestamp.type)")
     counts = f"{result.records} and {result.records - result.missing_count + result.duplicates} records"
-    head = f"{topic.name}-{partition}: {'DIFFERENT' if faults else 'the same'}, {counts}"
+    head = f"{topic.name}-{index}: {'DIFFERENT' if faults else 'the same'}, {counts}"
     return Verdict(not faults, "; ".join([head, *faults, *remarks]))
 
 

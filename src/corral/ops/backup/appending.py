@@ -37,10 +37,10 @@ class Appender:
     So the partition's end offset tells how many records an interrupted restore has written.
     """
 
-    def __init__(self, target: ClientProperties, place: TopicPartition, max_bytes: int) -> None:
+    def __init__(self, target: ClientProperties, partition: TopicPartition, max_bytes: int) -> None:
         self._client = MoveClient(target)
-        self._place = place
-        self._name = f"{place} at {target.bootstrap_servers}"
+        self._partition = partition
+        self._name = f"{partition} at {target.bootstrap_servers}"
         self._max_bytes = max_bytes
         self._producer: InitProducerIdResponse | None = None
         self._sequence = 0
@@ -58,7 +58,7 @@ class Appender:
         count = 0
         last: Copied | None = None
         async with self._client:
-            self._end = present = await self._client.retry(lambda: self._client.offset(self._place, LATEST))
+            self._end = present = await self._client.retry(lambda: self._client.offset(self._partition, LATEST))
             for stored in objects:
                 data = await asyncio.to_thread(load_batches, archive, stored)
                 batches = prepare_batches(stored, data, self._max_bytes)
@@ -82,10 +82,10 @@ class Appender:
 
     async def _check_last(self, batch: Copied | None, offset: int) -> None:
         """Raise BackupError if the record at an offset is not the first of a batch, as an earlier restore wrote it."""
-        if batch is None or offset < await self._client.offset(self._place, EARLIEST):
+        if batch is None or offset < await self._client.offset(self._partition, EARLIEST):
             return
         expected = next(read_records(bytes(batch.data)))
-        async for _, record in walk(self._client, *self._place, offset, offset + 1):
+        async for _, record in walk(self._client, *self._partition, offset, offset + 1):
             if (record.key, record.value) != (expected.key, expected.value):
                 raise BackupError(
                     f"{self._name} has other records than the backup: delete the topic, and restore again"
@@ -110,8 +110,8 @@ class Appender:
     async def _send(self, window: Sequence[Copied]) -> None:
         """Send batches at once. After a retriable error all are sent again, and the broker drops those that it has."""
         # With a connection, the requests go out in the order of the batches.
-        await self._client.broker(await self._client.leader_id(self._place))
-        sending = [self._client.produce(self._place, batch.data) for batch in window]
+        await self._client.broker(await self._client.leader_id(self._partition))
+        sending = [self._client.produce(self._partition, batch.data) for batch in window]
         offset = self._end
         for batch, result in zip(window, await asyncio.gather(*sending, return_exceptions=True), strict=True):
             if isinstance(result, BaseException):

@@ -58,7 +58,10 @@ class Plan:
             group.name: {
                 "kind": group.kind,
                 "settings": dict(group.settings),
-                "offsets": [(*place, offset, group.metadata.get(place, "")) for place, offset in group.offsets.items()],
+                "offsets": [
+                    (*partition, offset, group.metadata.get(partition, ""))
+                    for partition, offset in group.offsets.items()
+                ],
             }
             for group in self.groups
         }
@@ -124,7 +127,7 @@ def make_plan(source: ClientProperties, names: Collection[str], made: str, wait_
             [ends[TopicPartition(name, partition)] for partition in range(topic.partitions)],
             dict(topic.inherited),
             identities.get(name, Identity(None, None)),
-            [(place[1], span.start, span.stop) for place, span in hidden.items() if place[0] == name],
+            [(index, span.start, span.stop) for (of, index), span in hidden.items() if of == name],
         )
         for name, topic in topics.items()
     ]

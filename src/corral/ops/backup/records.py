@@ -43,7 +43,7 @@ class PartitionSaver:
         self._source = source
         self._archive = archive
         self._topic = topic
-        self._place = TopicPartition(topic.name, partition)
+        self._partition = TopicPartition(topic.name, partition)
         self._advance = advance
         self._start, self._end = topic.partitions[partition]
         """The first offset that no object covers, and the end of the plan."""
@@ -64,9 +64,9 @@ class PartitionSaver:
     async def _read(self) -> None:
         """Read to the end. It returns early if a broker fails after some progress, so that the timeout begins again."""
         topic, before = self._topic, self._position
-        options = ReadOptions({self._place: self._end}, {topic.name: topic.identity}, keeps_offsets=True)
+        options = ReadOptions({self._partition: self._end}, {topic.name: topic.identity}, keeps_offsets=True)
         try:
-            async with reading(self._source, {self._place: self._position}, options) as reader:
+            async with reading(self._source, {self._partition: self._position}, options) as reader:
                 while self._position < self._end:
                     for chunk in await reader.next(_WAIT_S):
                         if chunk.deleted:
@@ -84,7 +84,7 @@ class PartitionSaver:
     async def _store(self, suffix: str) -> None:
         """Write an object for the offsets up to the position. The reader goes on meanwhile."""
         if self._start < self._position:
-            name = RecordObject(*self._place, range(self._start, self._position), suffix).name
+            name = RecordObject(*self._partition, range(self._start, self._position), suffix).name
             await asyncio.to_thread(self._put, name, b"".join(self._waiting))
         self._start, self._waiting, self._waiting_bytes = self._position, [], 0
 

@@ -105,11 +105,11 @@ class TopicRestore:
             if first
         ]
         """A message for each partition that will lack records of the backup."""
-        places = {(topic.name, partition) for topic in topics for partition in range(len(topic.partitions))}
+        restored = {(topic.name, partition) for topic in topics for partition in range(len(topic.partitions))}
         self.groups = [
             replace(group, offsets=offsets)
             for group in groups
-            if (offsets := {place: offset for place, offset in group.offsets.items() if place in places})
+            if (offsets := {partition: offset for partition, offset in group.offsets.items() if partition in restored})
         ]
         self.topics: list[RestoredTopic] = []
         self.warnings: list[str] = []
@@ -153,7 +153,11 @@ class TopicRestore:
         refused = []
         for group in self.groups:
             try:
-                commit(self._target, group, {place: translated[place][old] for place, old in group.offsets.items()})
+                commit(
+                    self._target,
+                    group,
+                    {partition: translated[partition][old] for partition, old in group.offsets.items()},
+                )
             except (ClientError, MoveError) as error:
                 if isinstance(error, ClientError) and error.is_retriable:
                     raise
@@ -164,14 +168,14 @@ class TopicRestore:
         """Returns the new offset for each old one that a group has committed."""
         committed: defaultdict[TopicPartition, set[int]] = defaultdict(set)
         for group in self.groups:
-            for place, offset in group.offsets.items():
-                committed[place].add(offset)
+            for partition, offset in group.offsets.items():
+                committed[partition].add(offset)
         turns = asyncio.Semaphore(_PARTITIONS_AT_ONCE)
 
-        async def write(place: TopicPartition, max_bytes: int) -> dict[int, int]:
+        async def write(partition: TopicPartition, max_bytes: int) -> dict[int, int]:
             async with turns:
-                appender = Appender(self._target, place, max_bytes)
-                return await appender.restore(self._archive, self._objects[place], committed[place], advance)
+                appender = Appender(self._target, partition, max_bytes)
+                return await appender.restore(self._archive, self._objects[partition], committed[partition], advance)
 
         limits = {
             TopicPartition(topic.saved.name, partition): batch_limit(topic.effective)

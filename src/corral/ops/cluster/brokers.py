@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.ops.cluster.cluster_files import cluster_configurations
 from corral.ops.cluster.control import ask_all, member_as_json, reason_not_serving, report
 from corral.ops.cluster.members import members_of
-from corral.ops.cluster.report import IF_LOST, NO_BROKER_ANSWERS, Condition, Finding
+from corral.ops.cluster.report import IF_LOST, NO_BROKER_RESPONDS, Condition, Finding
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -48,7 +48,7 @@ def ask_cluster(members: Sequence[Member], healths: Sequence[Health]) -> dict[st
                     continue
                 if isinstance(found, dict) and "findings" in found:
                     return found
-    return NO_BROKER_ANSWERS
+    return NO_BROKER_RESPONDS
 
 
 def describe_members(members: Sequence[Member], healths: Sequence[Health], target: Path) -> dict[str, Any]:

@@ -55,14 +55,14 @@ def await_service(reporter: Reporter, members: Sequence[Member], limit_s: float 
     """Wait until all members serve or have ended, and report their modes. Returns whether all serve."""
     now = time.monotonic()
     deadline = now + (SERVICE_LIMIT_S if limit_s is None else limit_s)
-    answered_at = [now] * len(members)
+    responded_at = [now] * len(members)
     while True:
         found = ask_all(members)
         now = time.monotonic()
         for n, health in enumerate(found):
             if health.status is None or health.status.is_running:
-                answered_at[n] = now
-        waited_for = [n for n, health in enumerate(found) if not health.mode and now - answered_at[n] < SILENCE_S]
+                responded_at[n] = now
+        waited_for = [n for n, health in enumerate(found) if not health.mode and now - responded_at[n] < SILENCE_S]
         if not waited_for or now > deadline:
             break
         time.sleep(max(members[n].poll_s for n in waited_for))

@@ -33,9 +33,9 @@ def _free_ports(host: str, count: int) -> list[int]:
     with contextlib.ExitStack() as held:
         numbers: list[int] = []
         for _ in range(count):
-            family, _, _, _, place = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
+            family, _, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
             holder = held.enter_context(socket.socket(family, socket.SOCK_STREAM))
-            holder.bind(place)
+            holder.bind(address)
             numbers.append(holder.getsockname()[1])
     return numbers
 

@@ -174,7 +174,7 @@ class ClusterReport:
         }
 
 
-NO_BROKER_ANSWERS: Final[dict[str, Any]] = {
+NO_BROKER_RESPONDS: Final[dict[str, Any]] = {
     "condition": Condition.FAILING.name.lower(),
     "findings": [
         Finding(

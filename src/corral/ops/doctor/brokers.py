@@ -118,14 +118,14 @@ def _check_coordination(config: BrokerConfig) -> Iterator[Finding]:
     except ValueError as problem:
         yield error(str(problem), "the broker cannot start", "correct zookeeper.connect")
         return
-    answers = []
+    responses = []
     for address in addresses:
         if config.zookeeper_client.enable:
-            answers.append(asyncio.run(try_session(str(address), properties)))
+            responses.append(asyncio.run(try_session(str(address), properties)))
         else:
-            answers.append(ask_member(str(address), *address))
-    silent = [each for each in answers if not each.fields]
-    if len(silent) == len(answers):
+            responses.append(ask_member(str(address), *address))
+    silent = [each for each in responses if not each.fields]
+    if len(silent) == len(responses):
         yield error(
             f"no server of zookeeper.connect answers: {'; '.join(each.problem for each in silent)}",
             "the broker cannot start, and a running one cannot replace leaders",
@@ -152,7 +152,7 @@ async def _check_registrations(config: BrokerConfig) -> list[Finding]:
 
     found = []
     own_id = broker_id_of(config)
-    own_places = {(each.host, each.port) for each in config.network.advertised_addresses}
+    own_endpoints = {(each.host, each.port) for each in config.network.advertised_addresses}
     try:
         async with metadata_client(config, TIMEOUT_S) as zookeeper:
             names = await zookeeper.get_children("/brokers/ids")
@@ -179,9 +179,9 @@ async def _check_registrations(config: BrokerConfig) -> list[Finding]:
                             "run chrony or systemd-timesyncd on all machines",
                         )
                     )
-                places = {(at.host, at.port) for at in Registration.decode(int(name), znode.data).endpoints}
-                if int(name) == own_id and not places & own_places:
-                    others = ", ".join(f"{host}:{port}" for host, port in sorted(places, key=str))
+                endpoints = {(at.host, at.port) for at in Registration.decode(int(name), znode.data).endpoints}
+                if int(name) == own_id and not endpoints & own_endpoints:
+                    others = ", ".join(f"{host}:{port}" for host, port in sorted(endpoints, key=str))
                     found.append(
                         error(
                             f"broker.id={name} belongs to another broker, at {others}",
@@ -228,7 +228,7 @@ def _check_listeners(config: BrokerConfig, path: Path) -> Iterator[Finding]:
 def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Finding]:
     """Whether the addresses that clients get lead to a broker, as far as this machine can tell."""
     for address in config.network.advertised_addresses:
-        place = Address(address.host, address.port)
+        advertised = Address(address.host, address.port)
         try:
             socket.getaddrinfo(address.host, address.port)
             if is_running:
@@ -236,11 +236,11 @@ def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Fin
         except socket.gaierror:
             problem = f"{address.host} is not a known host"
         except OSError as failure:
-            problem = f"{place}: {failure.strerror or failure}"
+            problem = f"{advertised}: {failure.strerror or failure}"
         else:
             continue
         yield warning(
-            f"clients are told to connect to {place}, which does not work from here: {problem}",
+            f"clients are told to connect to {advertised}, which does not work from here: {problem}",
             "clients reach the broker first, and then wait in vain",
             "set advertised.listeners to a name and port that all clients and brokers can reach",
         )

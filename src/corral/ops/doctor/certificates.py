@@ -42,16 +42,16 @@ def check_certificates(settings: TlsSettings, hosts: Iterable[str]) -> Iterator[
     except (ConfigError, ValueError) as problem:
         yield error(str(problem), "the server cannot start with TLS", "correct the file or the setting")
         return
-    place = f"{store.setting}={store.path}"
+    location = f"{store.setting}={store.path}"
     now = datetime.datetime.now(datetime.UTC)
     for number, each in enumerate(chain):
-        yield from _check_dates(each, now, f"the certificate {'' if not number else 'of an authority '}in {place}")
+        yield from _check_dates(each, now, f"the certificate {'' if not number else 'of an authority '}in {location}")
     if chain:
-        yield from _check_names(chain[0], hosts, place)
+        yield from _check_names(chain[0], hosts, location)
     if chain and trusted is not None and not _reaches(chain, trusted):
         trust_path = settings.trust_store.path if settings.trust_store is not None else None
         yield warning(
-            f"the chain in {place} does not lead to a certificate in {trust_path}",
+            f"the chain in {location} does not lead to a certificate in {trust_path}",
             "servers and clients that use this trust store refuse the certificate",
             "add the missing certificates of authorities to the key store, or the authority to the trust store",
         )
@@ -68,7 +68,7 @@ def _check_dates(certificate: Certificate, now: datetime.datetime, what: str) ->
         yield warning(f"{what} expires in {(end - now).days} days", "then clients refuse to connect", renew)
 
 
-def _check_names(certificate: Certificate, hosts: Iterable[str], place: str) -> Iterator[Finding]:
+def _check_names(certificate: Certificate, hosts: Iterable[str], location: str) -> Iterator[Finding]:
     from cryptography import x509
 
     try:
@@ -80,7 +80,7 @@ def _check_names(certificate: Certificate, hosts: Iterable[str], place: str) -> 
         wildcard = f"*.{host.partition('.')[2]}"
         if host.lower() not in {name.lower() for name in known} and wildcard not in known:
             yield warning(
-                f"the certificate in {place} is not for {host}; it is for {', '.join(sorted(known)) or 'no host'}",
+                f"the certificate in {location} is not for {host}; it is for {', '.join(sorted(known)) or 'no host'}",
                 f"clients that connect to {host} and check names refuse the certificate",
                 f"get a certificate with {host} as a subject alternative name",
             )
@@ -92,7 +92,7 @@ def _reaches(chain: list[Certificate], trusted: list[Certificate]) -> bool:
 
 
 def certificate_of(host: str, port: int, timeout_s: float) -> Certificate | None:
-    """The certificate that a server shows; None without TLS, or without an answer. It need not be trusted."""
+    """The certificate that a server shows; None without TLS, or without a response. It need not be trusted."""
     from cryptography import x509
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -113,6 +113,6 @@ def check_shown_certificate(host: str, port: int, timeout_s: float) -> Iterator[
     """The certificate of a server somewhere else."""
     found = certificate_of(host, port, timeout_s)
     if found is not None:
-        place = f"{host}:{port}"
-        yield from _check_dates(found, datetime.datetime.now(datetime.UTC), f"the certificate of {place}")
-        yield from _check_names(found, [host], place)
+        location = f"{host}:{port}"
+        yield from _check_dates(found, datetime.datetime.now(datetime.UTC), f"the certificate of {location}")
+        yield from _check_names(found, [host], location)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 PROBE_S: Final = 2.0
-"""How long to wait for an answer."""
+"""How long to wait for a response."""
 READ_ONLY: Final = "read-only"
 """The mode of a member without a leader that serves clients that only read."""
 

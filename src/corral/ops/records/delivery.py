@@ -49,7 +49,7 @@ class Delivery:
         self._codec = Codec[compression.upper()]
         self._partitioner = partitioner
         self._first_error: str | None = None
-        self._answered_s = self._polled_s = time.monotonic()
+        self._responded_s = self._polled_s = time.monotonic()
         self.written = 0
         self.failed = 0
         """Records that were sent, and refused or not acknowledged."""
@@ -104,8 +104,8 @@ class Delivery:
         if partition is not None and partition >= self.partition_count:
             raise DeliveryError(f"{self._topic} has no partition {partition}; it has {self.partition_count}")
 
-    def send(self, place: str, record: NewRecord) -> None:
-        """Queue a record. ``place`` names it in messages."""
+    def send(self, location: str, record: NewRecord) -> None:
+        """Queue a record. ``location`` names it in messages."""
         key, value, headers, timestamp, partition = record
         size = len(key or b"") + len(value or b"")
         is_exotic = timestamp == 0
@@ -113,20 +113,20 @@ class Delivery:
             size += len(name) * 4 + len(content or b"") + _HEADER_OVERHEAD
             is_exotic = is_exotic or not name.isprintable()
         if is_exotic:
-            self._send_exactly(place, record)
+            self._send_exactly(location, record)
             return
         # A record that may be too large goes alone, so that nothing after it is written if it is refused.
         is_alone = size > self._batch_bytes
         if is_alone:
             self.flush()
-        options: dict[str, Any] = {"on_delivery": functools.partial(self._delivered, place)}
+        options: dict[str, Any] = {"on_delivery": functools.partial(self._delivered, location)}
         if headers:
             options["headers"] = list(headers)
         if partition is not None:
             options["partition"] = partition
         if timestamp is not None:
             options["timestamp"] = timestamp
-        self._queue(place, record, options)
+        self._queue(location, record, options)
         if is_alone:
             self.flush()
         if (now_s := time.monotonic()) > self._polled_s + _POLL_S:
@@ -135,24 +135,24 @@ class Delivery:
         if self._first_error is not None:
             raise DeliveryError(self._first_error)
 
-    def _queue(self, place: str, record: NewRecord, options: dict[str, Any]) -> None:
+    def _queue(self, location: str, record: NewRecord, options: dict[str, Any]) -> None:
         from confluent_kafka import KafkaException
 
         while True:
             try:
                 self._producer.produce(self._topic, record.value, record.key, **options)
             except KafkaException as error:
-                raise DeliveryError(self._first_error or f"{place}: {explain(error.args[0])}") from None
+                raise DeliveryError(self._first_error or f"{location}: {explain(error.args[0])}") from None
             except BufferError:
                 if len(self._producer) == 0:
                     raise DeliveryError(
-                        f"{place} is larger than the producer's queue; raise it with -X queue.buffering.max.kbytes"
+                        f"{location} is larger than the producer's queue; raise it with -X queue.buffering.max.kbytes"
                     ) from None
                 self._wait()
             else:
                 return
 
-    def _send_exactly(self, place: str, record: NewRecord) -> None:
+    def _send_exactly(self, location: str, record: NewRecord) -> None:
         """For what librdkafka would change; see :mod:`corral.kafka.admin.single_records`."""
         self.flush()
         key, value, headers, timestamp, partition = record
@@ -163,7 +163,7 @@ class Delivery:
             target = TopicPartition(self._topic, partition)
             self._session.call(produce_record, target, Record(0, moment, key, value, headers), self._codec)
         except ClientError as error:
-            raise DeliveryError(f"{place}: {error}") from None
+            raise DeliveryError(f"{location}: {error}") from None
         self.written += 1
 
     def partition_for(self, key: bytes) -> int:
@@ -172,7 +172,7 @@ class Delivery:
             return zlib.crc32(key) % self.partition_count
         return partition_for_key(key, self.partition_count)
 
-    def _delivered(self, place: str, error: KafkaError | None, message: Message) -> None:
+    def _delivered(self, location: str, error: KafkaError | None, message: Message) -> None:
         if error is None:
             self.written += 1
             return
@@ -181,15 +181,15 @@ class Delivery:
             hint = self._size_hint if error.name() == "MSG_SIZE_TOO_LARGE" else ""
             if error.name() == "INVALID_RECORD" and message.key() is None:
                 hint = "; a compacted topic needs keys: see --key, --key-separator and --key-field"
-            self._first_error = f"{place}: {explain(error)}{hint}"
+            self._first_error = f"{location}: {explain(error)}{hint}"
 
     def _wait(self) -> None:
         now_s = time.monotonic()
         # A pause since the last call was a wait for input.
-        if self._producer.poll(_POLL_S) or now_s > self._answered_s + _SILENCE_S + 1:
-            self._answered_s = now_s
-        elif now_s > self._answered_s + _SILENCE_S:
-            self._answered_s = now_s
+        if self._producer.poll(_POLL_S) or now_s > self._responded_s + _SILENCE_S + 1:
+            self._responded_s = now_s
+        elif now_s > self._responded_s + _SILENCE_S:
+            self._responded_s = now_s
             self._session.notify(f"Warning: no broker has acknowledged a record for {_SILENCE_S:g} s; still trying")
 
     def drain(self) -> None:

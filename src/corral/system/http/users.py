@@ -35,7 +35,7 @@ class Role(enum.IntEnum):
     OPERATOR = 2
     """Changes znodes, topics and groups."""
     ADMIN = 3
-    """Also snapshots, restore, members, access rights and the sessions of others."""
+    """Also snapshots, restore, members, ACLs and the sessions of others."""
 
 
 @dataclass(frozen=True, slots=True)

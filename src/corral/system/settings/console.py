@@ -34,7 +34,7 @@ class ConsoleSettings:
     key: Path | None = setting("console.key", File(), None)  # noqa: RUF009 - a declaration
     """The private key of the certificate, in PEM."""
     timeline: str | None = setting("console.timeline", Text("a folder or an address"), None)
-    """Where the data sets of ``corral timeline`` are: their folder, or the address of their server."""
+    """Where the datasources of ``corral timeline`` are: their folder, or the address of their server."""
 
     client_configuration: Path | None = setting("console.clientConfiguration", File(), None)  # noqa: RUF009 - a declaration
     """How a console beside a service connects to the coordination service: settings of a Java client."""

@@ -202,7 +202,7 @@ async def view(program: BrokerProgram) -> ClusterView:
     )
 
 
-async def coordinator_place(program: BrokerProgram, topic: str, key: str) -> TopicPartition:
+async def find_coordinator_partition(program: BrokerProgram, topic: str, key: str) -> TopicPartition:
     """The partition whose leader coordinates a group or transactional id. Creates its topic if it is missing."""
     broker = _broker(program)
     if not broker.metadata.partition_count(topic):

@@ -52,19 +52,19 @@ class FailingBroker(Broker):
         await super().start()
         self.socket_server.intercept(self._dispatch, lambda: bool(self.failures.get(_PRODUCE)))
 
-    def _dispatch(self, answer: PendingResponse, data: memoryview, start: int, end: int) -> None:
+    def _dispatch(self, pending: PendingResponse, data: memoryview, start: int, end: int) -> None:
         failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= HEADER_BYTES else None
-        if not failures or answer.connection.listener == self._spared:
-            self.dispatcher.handle(answer, data, start, end)
+        if not failures or pending.connection.listener == self._spared:
+            self.dispatcher.handle(pending, data, start, end)
             return
         failure = failures.popleft()
         if failure.error is not None:
             response = refusal(data[start:end], failure.error)
             if response is not None:
-                answer.send((response,))
+                pending.send((response,))
                 return
         if not failure.is_ignored:
-            answer.connection.abort()
+            pending.connection.abort()
 
 
 class BrokerProgram(Services):

@@ -32,9 +32,9 @@ class Failure(NamedTuple):
     """What happens to a request instead of what it asks for."""
 
     error: ErrorCode | None = None
-    """The answer; None: there is no answer."""
+    """The response; None: there is no response."""
     is_ignored: bool = False
-    """Without an answer: whether the connection stays open."""
+    """Without a response: whether the connection stays open."""
 
 
 def planned_failure(

@@ -55,13 +55,13 @@ class Layout:
 
 
 class RecordReader:
-    """Has a method for each format. They raise InputError and SchemaError about :attr:`place`."""
+    """Has a method for each format. They raise InputError and SchemaError about :attr:`location`."""
 
     def __init__(self, source: InputFile, layout: Layout, encoders: Encoders) -> None:
         self._source = source
         self._layout = layout
         self._encoders = encoders
-        self.place = "the input"
+        self.location = "the input"
         """Where the current record begins, for messages."""
 
     def read_lines(self) -> Iterator[NewRecord]:
@@ -69,7 +69,7 @@ class RecordReader:
         layout, encode = self._layout, self._encoders.encode_text
         separator, unit = layout.key_separator, "line" if layout.delimiter is None else "record"
         for number, line in enumerate(self._split(), 1):
-            self.place = f"{unit} {number}"
+            self.location = f"{unit} {number}"
             key = None
             if separator and separator in line:
                 key, _, line = line.partition(separator)
@@ -129,7 +129,7 @@ class RecordReader:
         depth = number = 0
         for number, line in enumerate(self._source.lines(""), 1):
             if not pending and line[0] == "{" and (whole := read_line(line)) is not None:
-                self.place = f"line {number}"
+                self.location = f"line {number}"
                 yield whole
                 continue
             pending.append(line)
@@ -146,18 +146,18 @@ class RecordReader:
         first = last_number - len(lines) + 1
         end = 0
         while (start := skip_space(text, end)) < len(text):
-            self.place = place = f"line {first + text.count(chr(10), 0, start)}"
+            self.location = location = f"line {first + text.count(chr(10), 0, start)}"
             try:
                 end = value_end(text, start)
             except json.JSONDecodeError as error:
-                self.place = f"line {first + error.lineno - 1}"
-                begun = f" of the document from {place}" if place != self.place else ""
+                self.location = f"line {first + error.lineno - 1}"
+                begun = f" of the document from {location}" if location != self.location else ""
                 raise InputError(f"it is not JSON: {error.msg}, column {error.colno}{begun}") from None
             if text[start] != "[":
                 yield on_one_line(text[start:end])
                 continue
             for index, element in enumerate(elements(text[start:end]), 1):
-                self.place = f"element {index} of the array in {place}"
+                self.location = f"element {index} of the array in {location}"
                 yield on_one_line(element)
 
     def _key_of_json(self, text: str) -> str | None:
@@ -219,7 +219,7 @@ class RecordReader:
         has_spaces = header.count(f"{separator} ") == header.count(separator) > 0
         reader = csv.reader(itertools.chain(head, lines), delimiter=separator, skipinitialspace=has_spaces, strict=True)
         while True:
-            self.place = f"line {reader.line_num + 1}"
+            self.location = f"line {reader.line_num + 1}"
             try:
                 row = next(reader, None)
             except csv.Error as error:
@@ -234,11 +234,11 @@ class RecordReader:
         container = AvroReader(self._source.binary)
         own = None if self._encoders.is_value_schema_given else self._encoders.adopt(container.schema_file)
         for number, (data, value) in enumerate(container, 1):
-            self.place = f"record {number}"
+            self.location = f"record {number}"
             key = self._key_of_json(to_json(value)) if self._layout.key_field else None
             encoded = self._encoders.encode_value(to_plain(value)) if own is None else own.prefix + data
             yield NewRecord(self._encoders.encode_text("key", key), encoded)
-            self.place = f"record {number + 1}"
+            self.location = f"record {number + 1}"
 
     def read_protobuf(self) -> Iterator[NewRecord]:
         """Each message follows its length as a varint, as Java's ``writeDelimitedTo`` writes it."""
@@ -246,7 +246,7 @@ class RecordReader:
         if encoder is not None and encoder.schema.kind != "Protobuf":
             raise InputError(f"the schema is {encoder.schema.kind}, not Protobuf")
         for number in itertools.count(1):
-            self.place = f"message {number}"
+            self.location = f"message {number}"
             if not stream.peek(1):
                 return
             size = _read_size(stream)

@@ -214,12 +214,12 @@ def _send_all(
 ) -> None:
     try:
         for count, record in enumerate(getattr(reader, f"read_{form}")(), 1):
-            delivery.send(reader.place, complete(record))
+            delivery.send(reader.location, complete(record))
             if count % _PROGRESS_EVERY == 0:
                 advance(_PROGRESS_EVERY)
     except (InputError, SchemaError, UnicodeError) as error:
         delivery.flush()
-        raise DeliveryError(f"{reader.place}: {error}") from None
+        raise DeliveryError(f"{reader.location}: {error}") from None
     except DeliveryError:
         delivery.drain()
         raise

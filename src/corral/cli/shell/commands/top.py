@@ -97,20 +97,20 @@ async def take_sample(address: Address) -> Sample:
     try:
         sample.figures = parse_figures(await send_word(address, "mntr", _TIMEOUT_S))
         if not sample.figures:
-            answer = await send_word(address, "srvr", _TIMEOUT_S)
-            sample.figures = parse_figures(answer)
+            response = await send_word(address, "srvr", _TIMEOUT_S)
+            sample.figures = parse_figures(response)
             if not sample.figures:
-                sample.problem = answer.strip().partition("\n")[0] or "no answer"
+                sample.problem = response.strip().partition("\n")[0] or "no answer"
         sample.connections = parse_connections(await send_word(address, "cons", _TIMEOUT_S))
     except OSError as error:
         sample.problem = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
     return sample
 
 
-def parse_figures(answer: str) -> dict[str, str]:
-    """The figures in an answer to ``mntr`` or ``srvr``, by the names of ``mntr``. Empty if it is another text."""
+def parse_figures(response: str) -> dict[str, str]:
+    """The figures in a response to ``mntr`` or ``srvr``, by the names of ``mntr``. Empty if it is another text."""
     found: dict[str, str] = {}
-    for line in answer.splitlines():
+    for line in response.splitlines():
         key, tab, value = line.partition("\t")
         if tab and key.startswith("zk_"):
             found[key.removeprefix("zk_")] = value.strip()
@@ -123,12 +123,12 @@ def parse_figures(answer: str) -> dict[str, str]:
     return found
 
 
-def parse_connections(answer: str) -> list[Connection] | None:
-    """The connections in an answer to ``cons``; None if the server refuses it."""
-    if "is not executed because it is not in the whitelist" in answer:
+def parse_connections(response: str) -> list[Connection] | None:
+    """The connections in a response to ``cons``; None if the server refuses it."""
+    if "is not executed because it is not in the whitelist" in response:
         return None
     found: list[Connection] = []
-    for line in answer.splitlines():
+    for line in response.splitlines():
         match = _CONNECTION.fullmatch(line.rstrip())
         if match is None:
             continue

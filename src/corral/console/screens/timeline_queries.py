@@ -1,4 +1,4 @@
-"""The questions of the timeline's page, in SQL as every client of the data sets can ask them."""
+"""The queries of the timeline's page, in SQL as every client of the datasources can send them."""
 
 from __future__ import annotations
 
@@ -59,8 +59,8 @@ class Measure(NamedTuple):
     """The granularity of the stored values, if it is known."""
 
 
-class DataSet(NamedTuple):
-    """What a page has to know of a data set."""
+class Datasource(NamedTuple):
+    """What a page has to know of a datasource."""
 
     measures: list[Measure]
     dimensions: list[str]
@@ -73,7 +73,7 @@ class DataSet(NamedTuple):
         for measure in self.measures:
             if key in {None, "", measure.key}:
                 return measure
-        raise ConsoleError(f"the data set has no measure {key!r}")
+        raise ConsoleError(f"the datasource has no measure {key!r}")
 
 
 class _Buckets(NamedTuple):
@@ -89,8 +89,8 @@ def _text(value: object) -> str:
     return "'" + str(value).replace("'", "''") + "'"
 
 
-def describe(source: Source, name: str) -> DataSet:
-    """The measures, the dimensions and the times of a data set."""
+def describe(source: Source, name: str) -> Datasource:
+    """The measures, the dimensions and the times of a datasource."""
     query = {"dataSource": name, "intervals": [str(EVER)]}
     analyses = {"merge": True, "analysisTypes": ["aggregators", "querygranularity"]}
     described = source.ask({"queryType": "segmentMetadata", **query, **analyses})
@@ -98,7 +98,7 @@ def describe(source: Source, name: str) -> DataSet:
     result = times[0]["result"] if times else {}
     first, last = (parse_instant(result[bound]) if bound in result else None for bound in ("minTime", "maxTime"))
     if not described:
-        return DataSet([_ROWS], [], last, first)
+        return Datasource([_ROWS], [], last, first)
     columns = described[0]["columns"]
     aggregators = described[0].get("aggregators") or {}
     step = described[0].get("queryGranularity")
@@ -115,7 +115,7 @@ def describe(source: Source, name: str) -> DataSet:
         dimensions.append(column)
         if each["type"] != "STRING":
             measures.append(Measure(f"sum:{column}", f"{column}, sum", f"SUM({_name(column)})", is_sum=True))
-    return DataSet([*measures, _ROWS], dimensions, last, first)
+    return Datasource([*measures, _ROWS], dimensions, last, first)
 
 
 _ROWS: Final = Measure("rows", "stored rows", "COUNT(*)", is_sum=True)
@@ -139,7 +139,7 @@ def _measures(column: str, aggregator: str) -> Iterable[Measure]:
         yield Measure(f"distinct:{column}", f"{column}, distinct", f"APPROX_COUNT_DISTINCT({name})", is_sum=True)
 
 
-def _read_interval(source: Source, name: str, data: DataSet, text: str, measure: Measure) -> _Buckets:
+def _read_interval(source: Source, name: str, data: Datasource, text: str, measure: Measure) -> _Buckets:
     """``start/end``, a period before the end of the data, or everything; and the buckets that suit it."""
     if data.first_ms is None or data.last_ms is None:
         return _Buckets(Interval(0, 0), _BUCKETS[0])
@@ -190,10 +190,12 @@ def _find_step(source: Source, name: str, interval: Interval) -> int:
     return max((_length(period) for period in steps if not found["result"].get(period)), default=1)
 
 
-def answer(source: Source, name: str, data: DataSet, text: str, measure: Measure, split: str | None) -> dict[str, Any]:
+def answer(
+    source: Source, name: str, data: Datasource, text: str, measure: Measure, split: str | None
+) -> dict[str, Any]:
     """What the page shows: lines, a table, and the statements that they come from."""
     if split is not None and split not in data.dimensions:
-        raise ConsoleError(f"the data set has no dimension {split!r}")
+        raise ConsoleError(f"the datasource has no dimension {split!r}")
     interval, period = _read_interval(source, name, data, text, measure)
     start, end = (format_instant(each)[:-1].replace("T", " ").removesuffix(".000") for each in interval)
     condition = f"FROM {_name(name)}\nWHERE __time >= TIMESTAMP '{start}' AND __time < TIMESTAMP '{end}'"
@@ -242,7 +244,7 @@ def _times(points: dict[tuple[int, Any], Any], period: str) -> list[int]:
 
 
 def _milliseconds(value: object) -> int:
-    """A TIMESTAMP in an answer: a datetime in UTC from a folder, and text from a server."""
+    """A TIMESTAMP in a response: a datetime in UTC from a folder, and text from a server."""
     if isinstance(value, datetime):
         return round((value - to_datetime(0).replace(tzinfo=None)).total_seconds() * 1000)
     return parse_instant(value)

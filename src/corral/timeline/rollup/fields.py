@@ -139,7 +139,7 @@ class FieldTable:
     ) -> None:
         """Only the ``typed`` fields get their exact kind, which needs a second parse.
 
-        The ``listed`` ones get it for arrays only. All other values are strings.
+        The ``listed`` ones get it for arrays and objects only. All other values are strings.
         """
         self._given = given
         self._connection = connection
@@ -176,7 +176,8 @@ class FieldTable:
                     types.append(written)
                     sources.append((value, f"types[{len(types)}]"))
                 else:
-                    sources.append((value, f"CASE WHEN starts_with({value}, '[') THEN json_type(value, {written}) END"))
+                    may_be_nested = f"starts_with({value}, '[') OR starts_with({value}, '{{')"
+                    sources.append((value, f"CASE WHEN {may_be_nested} THEN json_type(value, {written}) END"))
             if name in kafka:
                 written = text(_json_path((name,)))
                 sources.append((f"json_extract_string(kafka, {written})", f"json_type(kafka, {written})"))

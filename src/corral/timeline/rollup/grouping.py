@@ -98,6 +98,15 @@ def _decimal_sum(value: str) -> str:
     return f"CASE WHEN {is_exact} THEN CAST(CAST(sum({decimal}) AS VARCHAR) AS DOUBLE) ELSE fsum({value}) END"
 
 
+def count_sketch_rows(connection: duckdb.DuckDBPyConnection, table: str, columns: Sequence[Column]) -> int:
+    """The number of rows with a sketch. With a sketch step most rows have none."""
+    has_sketch = " OR ".join(f"{quote(each.name)} IS NOT NULL" for each in columns if each.merge is Merge.STATE)
+    if not has_sketch:
+        return 0
+    [(rows,)] = connection.execute(f"SELECT count(*) FROM {table} WHERE {has_sketch}").fetchall()
+    return int(rows)
+
+
 def merge_rows(
     connection: duckdb.DuckDBPyConnection, table: str, columns: Sequence[Column], given: Specification
 ) -> None:
@@ -106,11 +115,8 @@ def merge_rows(
         return
     sketch_step = given.sketch_step
     execute = connection.execute
-    parts = 1
-    if any(column.merge is Merge.STATE for column in columns):
-        [(rows,)] = execute(f"SELECT count(*) FROM {table}").fetchall()
-        # DuckDB needs up to 50 kB for each sketch that it merges, and does not count them as its memory.
-        parts = rows // _SKETCHES_AT_ONCE + 1
+    # DuckDB needs up to 50 kB for each sketch that it merges, and does not count them as its memory.
+    parts = count_sketch_rows(connection, table, columns) // _SKETCHES_AT_ONCE + 1
     create_pending_table(connection, "merged", columns, given)
     time = TIME if sketch_step is None else sketch_step.floor(TIME, Literals({}))
     keys = ", ".join(

@@ -43,9 +43,9 @@ def time_of(measure: int) -> str:
     return f" time {measure}"
 
 
-def time_from(field: Field, time: TimeField) -> str:
-    """SQL for the time that a record states."""
-    read = read_time(field.text, time.format, time.zone)
+def time_from(field: Field, time: TimeField, *, is_quick: bool = False) -> str:
+    """SQL for the time that a record states. With ``is_quick`` the rarer forms may give null."""
+    read = read_time(field.text, time.format, time.zone, is_quick=is_quick)
     if time.missing is None:
         return read
     is_number = time.missing.lstrip("-").isdecimal() and len(time.missing) > 4

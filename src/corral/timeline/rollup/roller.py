@@ -22,7 +22,7 @@ from corral.timeline.rollup.fields import (
     names_read,
     paths_of,
 )
-from corral.timeline.rollup.grouping import create_pending_table, first_or_last, group, merge_rows
+from corral.timeline.rollup.grouping import count_sketch_rows, create_pending_table, first_or_last, group, merge_rows
 from corral.timeline.rollup.missing import update_report
 from corral.timeline.rollup.records import MOMENT, Records, dimension_of, input_of, time_from, time_of
 from corral.timeline.segments import list_intervals
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 _PROBLEMS_MAX: Final = 1000
 """Of one batch, with their reasons. All are counted."""
 _SKETCHES_AT_ONCE: Final = 25_000
-"""Records. Each may need a sketch of its own, which takes 16 kB."""
+"""Groups. Each has a sketch of its own, which takes 16 kB."""
 _PLAIN: Final = (Function.COUNT, Function.SUM, Function.MIN, Function.MAX)
 _ROW: Final = " row"
 """The column with the number of a record. A field cannot have this name by accident."""
@@ -94,6 +94,8 @@ class Roller:
         self._retracted: set[tuple[int, int]] = set()
         """The intervals of the files from which doubles were retracted since the last commit."""
         self._recomputed: set[tuple[int, int]] = set()
+        self._is_quick = not specification.transforms
+        """Until a record fails, only the common forms of times are tried: the others take 20 ms to plan."""
         self._dimensions = Dimensions(specification)
         self._in_expressions = {*names_in_transforms(specification), *names_in_filters(specification)}
         self._names = names_read(specification)
@@ -157,6 +159,10 @@ class Roller:
             f"WHEN problem IS NULL THEN {_Outcome.STORED} ELSE {_Outcome.STORED_WITH_ERROR} END"
         )
         execute(f"CREATE OR REPLACE TEMP TABLE records AS SELECT *, {outcome} AS outcome FROM ({records})")
+        unparseable = f"SELECT 1 FROM records WHERE outcome = {_Outcome.UNPARSEABLE} LIMIT 1"
+        if self._is_quick and execute(unparseable).fetchall():
+            self._is_quick = False
+            return self._add_loaded(now_ms)
         counted = "records"
         is_used = f"outcome IN ({_Outcome.STORED}, {_Outcome.STORED_WITH_ERROR})"
         names = [f"{dimension_of(index)} AS {quote(name)}" for index, name in enumerate(dimensions)]
@@ -166,7 +172,7 @@ class Roller:
         else:
             # The names of the time and of the inputs of measures begin with a space.
             selected = ", ".join([TIME, f"record AS {quote(_ROW)}", "COLUMNS('^ ')", *names])
-            for part in self._divide_records():
+            for part in self._divide_records(len(dimensions)):
                 execute(
                     f"CREATE OR REPLACE TEMP VIEW used AS SELECT {selected} FROM records WHERE {is_used} AND {part}"
                 )
@@ -185,12 +191,15 @@ class Roller:
             left = [row[0] for row in rows]
         return Counts(processed, 0, partly, thrown, wrong), problems, left
 
-    def _divide_records(self) -> list[str]:
+    def _divide_records(self, dimensions: int) -> list[str]:
         """Conditions for the parts of a batch that are aggregated at once."""
         if not self.has_sketches:
             return ["true"]
-        [(count,)] = self._connection.execute("SELECT count(*) FROM records").fetchall()
-        return [f"record // {_SKETCHES_AT_ONCE} = {part}" for part in range(count // _SKETCHES_AT_ONCE + 1)]
+        keys = [TIME, *map(dimension_of, range(dimensions))] if self._given.is_rolled_up else ["record"]
+        key_hash = f"hash({', '.join(keys)})"
+        [(groups,)] = self._connection.execute(f"SELECT approx_count_distinct({key_hash}) FROM records").fetchall()
+        parts = groups // _SKETCHES_AT_ONCE + 1
+        return ["true"] if parts == 1 else [f"{key_hash} % {parts} = {part}" for part in range(parts)]
 
     def _select_records(self) -> tuple[str, list[str]]:
         """The SELECT for the batch, and the names of its dimensions. Columns are added and widened on the way."""
@@ -199,12 +208,15 @@ class Roller:
         found = [name for names in spellings.values() for name in names]
         paths = {name: paths_of(given, name) for name in [*self._names, *found]}
         typed = [column.name for column in given.dimensions if column.is_auto or column.type is ColumnType.JSON]
-        typed += [*self._in_expressions, *found]
-        dimensions_named = [column.name for column in given.dimensions]
-        table = FieldTable(given, self._connection, paths, typed=typed, listed=dimensions_named, kafka=self._kafka)
+        # No value can widen a column of strings, except in Druid's auto columns.
+        strings = {column.name for column in self.columns if column.type is ColumnType.STRING and given.is_short}
+        typed += [name for column, names in spellings.items() if column not in strings for name in names]
+        typed += self._in_expressions
+        listed = [*(column.name for column in given.dimensions), *found]
+        table = FieldTable(given, self._connection, paths, typed=typed, listed=listed, kafka=self._kafka)
         table.add_transforms([each for each in given.transforms if each.name == given.time.field != TIME])
         time_field = table.fields[given.time.field]
-        table.time = Value(time_from(time_field, given.time), ValueType.TIME)
+        table.time = Value(time_from(time_field, given.time, is_quick=self._is_quick), ValueType.TIME)
         table.add_transforms([each for each in given.transforms if each.name != given.time.field or each.name == TIME])
         optional = {TIME, given.time.field} if given.time.missing is not None else {TIME}
         expected = [name for name in self._names if name not in optional]
@@ -350,6 +362,11 @@ class Roller:
         """The number of rows that are not stored yet."""
         [(rows,)] = self._connection.execute("SELECT count(*) FROM pending").fetchall()
         return int(rows)
+
+    @property
+    def pending_sketches(self) -> int:
+        """The number of pending rows that have a sketch."""
+        return count_sketch_rows(self._connection, "pending", self.columns)
 
     def merge_pending(self) -> None:
         """Make one row of those with equal times and dimensions."""

@@ -37,19 +37,21 @@ _FULL_TIME: Final = r"[12]\d{3}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?"
 _WITH_REGION: Final = r"'^(\d{4}-[\d-]+[T ][\d:.]+) ([A-Za-z]+/[\w/+-]+)$'"
 
 
-def read_time(text: str, format_: str, zone: str | None) -> str:
+def read_time(text: str, format_: str, zone: str | None, *, is_quick: bool = False) -> str:
     """SQL for the TIMESTAMP in UTC that a text contains, or null.
 
     Args:
         text: SQL for the text.
         format_: One of Druid's formats, ``days``, ``guess``, or a pattern of Joda's.
         zone: Name of the zone of texts without an offset; None for UTC.
+        is_quick: Whether the rarer forms may give null.
     """
     if format_ in _MICROSECONDS:
         return _of_number(text, format_, zone)
     if format_ not in ("auto", "iso", "guess"):
         return _if_digits(text, parse_time(text, to_strftime(format_), zone))
-    return f"coalesce({_read_common_forms(text, format_, zone)}, {_read_any_form(text, format_, zone)})"
+    common = _read_common_forms(text, format_, zone)
+    return common if is_quick else f"coalesce({common}, {_read_any_form(text, format_, zone)})"
 
 
 def _read_common_forms(text: str, format_: str, zone: str | None) -> str:

@@ -284,7 +284,6 @@ class Task:
     def _work(self, run: _Run, share: Share, current_share: Callable[[], Share]) -> bool:
         data_set, connection, roller, reader, progress = run
         given = self.specification
-        rows_max = _PENDING_SKETCHES if roller.has_sketches else _PENDING_ROWS
         progress.offsets, progress.identities = reader.offsets(), dict(reader.identities)
         stored = data_set.manifest
         upkeep = Upkeep(data_set, given, self._stopped)
@@ -321,7 +320,7 @@ class Task:
                 now_s = time.monotonic()
                 if progress.is_empty and set(reader.gaps) <= set(data_set.manifest.report.drift):
                     stored_s = now_s
-                elif is_done or now_s - stored_s >= self._limits.commit_s or self._is_full(roller, rows_max):
+                elif is_done or now_s - stored_s >= self._limits.commit_s or self._is_full(roller):
                     self._store(run)
                     stored_s = time.monotonic()
                 if share.position == 0 and (is_done or now_s - self._upkeep_s >= _UPKEEP_S):
@@ -345,12 +344,12 @@ class Task:
             )
 
     @staticmethod
-    def _is_full(roller: Roller, rows_max: int) -> bool:
+    def _is_full(roller: Roller) -> bool:
         """Whether many rows are pending, also after those were merged that belong together."""
-        if roller.pending <= rows_max:
+        if roller.pending <= _PENDING_ROWS and roller.pending_sketches <= _PENDING_SKETCHES:
             return False
         roller.merge_pending()
-        return roller.pending > rows_max // 2
+        return roller.pending > _PENDING_ROWS // 2 or roller.pending_sketches > _PENDING_SKETCHES // 2
 
     def _add(self, run: _Run, messages: Sequence[Message]) -> None:
         now_ms = self._clock.wall_ms()

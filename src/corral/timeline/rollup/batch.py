@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import threading
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from corral.timeline.changes import TRUNCATION, limit_truncation, read_images
@@ -59,6 +61,8 @@ class Problem(NamedTuple):
 class Loaded(NamedTuple):
     """What became of a batch."""
 
+    table: str
+    """The name of the table with its records."""
     empty: int
     """Messages without a value."""
     size: int
@@ -67,7 +71,7 @@ class Loaded(NamedTuple):
 
 
 class Loader:
-    """Puts messages into the table ``messages``: a row for each record.
+    """Puts messages into a new table: a row for each record.
 
     Its columns are the position of the ``message``, the ``value`` and the ``kafka`` fields as JSON, and the ``weight``,
     ``row_key`` and ``row_schema`` of a :class:`~corral.timeline.changes.Image`, with its ``topic_partition`` and
@@ -87,7 +91,9 @@ class Loader:
     ) -> None:
         """``kafka_fields`` are those of the envelope that are needed; ``used_columns`` those of a table."""
         self._used_columns = used_columns
-        self._connection = connection
+        self._cursor = connection.cursor()
+        self._lock = threading.Lock()
+        self._numbers = count()
         self._decoder = decoder
         self._envelope = envelope
         self._kafka_fields = kafka_fields
@@ -95,28 +101,28 @@ class Loader:
         self._reads_changes = reads_changes
 
     def load(self, messages: Sequence[Message]) -> Loaded:
-        """Replace the table by these messages. JSON text is taken as it is: DuckDB finds out whether it can be read."""
+        """Any thread may call this. JSON text is taken as it is: DuckDB finds out whether it can be read."""
         values = [message.value() for message in messages]
         positions: Sequence[int] = range(len(values))
         size = sum(map(len, filter(None, values)))
         if self._reads_changes:
-            return Loaded(0, size, self.decode(messages, positions))
+            return self.decode(messages, positions)._replace(size=size)
         if None in values:
             positions = [position for position, value in enumerate(values) if value is not None]
             values = [value for value in values if value is not None]
         empty = len(messages) - len(values)
         if self._decoder is not decode_json:
-            return Loaded(empty, size, self.decode(messages, positions))
+            return self.decode(messages, positions)._replace(empty=empty, size=size)
         texts = [
             # Only the damaged messages take the way through Python: two parsers could read the others differently.
             _join_if_text(piece) or _SEPARATOR.join([_join_if_text([value]) or "" for value in piece])
             for piece in _divide(values)
         ]
-        self._fill(messages, texts, positions, {} if not empty else {"message": positions})
-        return Loaded(empty, size, [])
+        table = self._fill(messages, texts, positions, {} if not empty else {"message": positions})
+        return Loaded(table, empty, size, [])
 
-    def decode(self, messages: Sequence[Message], positions: Sequence[int]) -> list[Problem]:
-        """Replace the table by the records of some messages. A message can have several, or none that can be read.
+    def decode(self, messages: Sequence[Message], positions: Sequence[int]) -> Loaded:
+        """Load the records of some messages. A message can have several, or none that can be read.
 
         Raises TimelineError at a message that the task must not pass.
         """
@@ -154,8 +160,7 @@ class Loader:
                 "topic_partition": (messages[position].partition() for position in places),
                 "sent_ms": (messages[position].timestamp()[1] for position in places),
             }
-        self._fill(messages, pieces, places, columns)
-        return problems
+        return Loaded(self._fill(messages, pieces, places, columns), 0, 0, problems)
 
     def _fill(
         self,
@@ -163,7 +168,7 @@ class Loader:
         pieces: list[str],
         positions: Sequence[int],
         columns: dict[str, Iterable[object]],
-    ) -> None:
+    ) -> str:
         """Values travel as joined texts, which is much faster than a list. Missing columns get their defaults."""
         if self._kafka_fields:
             columns["kafka"] = (self._kafka_text(messages[position]) for position in positions)
@@ -174,17 +179,20 @@ class Loader:
         joined = ", ".join(f"unnest(${number}::VARCHAR[]) AS {name}" for number, name in enumerate(texts, 1))
         split = ", ".join(f"unnest(string_split({name}, chr({ord(_SEPARATOR)}))) AS {name}" for name in texts)
         selected = {name: name if name in texts else default for name, default in _DEFAULTS.items()}
-        self._connection.execute(
-            "CREATE OR REPLACE TEMP TABLE messages AS SELECT row_number() OVER () - 1 AS record, "
+        select = (
+            "SELECT row_number() OVER () - 1 AS record, "
             f"TRY_CAST({selected['message']} AS INTEGER) AS message, value, "
             f"CAST({selected['kafka']} AS VARCHAR) AS kafka, "
             f"TRY_CAST({selected['weight']} AS INTEGER) AS weight, {selected['row_key']} AS row_key, "
             f"{selected['row_schema']} AS row_schema, "
             f"CAST({selected['topic_partition']} AS INTEGER) AS topic_partition, "
             f"CAST({selected['sent_ms']} AS BIGINT) AS sent_ms "
-            f"FROM (SELECT {split} FROM (SELECT {joined}))",
-            list(texts.values()),
+            f"FROM (SELECT {split} FROM (SELECT {joined}))"
         )
+        with self._lock:
+            table = f"loaded{next(self._numbers)}"
+            self._cursor.execute(f"CREATE TABLE {table} AS {select}", list(texts.values()))
+        return table
 
     def _kafka_text(self, message: Message) -> str:
         """The fields that Kafka adds, as JSON."""

@@ -11,7 +11,7 @@ from corral.timeline.decoding import make_decoder
 from corral.timeline.expressions.scope import Value, ValueType
 from corral.timeline.manifest import FieldReport
 from corral.timeline.rollup import row_state
-from corral.timeline.rollup.batch import Loader, Message, Problem, stop_before
+from corral.timeline.rollup.batch import Loaded, Loader, Message, Problem, stop_before
 from corral.timeline.rollup.discovery import Dimensions
 from corral.timeline.rollup.drift import find_drift, fingerprint
 from corral.timeline.rollup.fields import (
@@ -102,7 +102,7 @@ class Roller:
         envelope = specification.envelope
         self._kafka = {name for name in self._names if envelope and envelope.has(name)} | {*self._dimensions.from_kafka}
         key_format = None if envelope is None else envelope.key_format
-        self._loader = Loader(
+        self.loader = Loader(
             connection,
             make_decoder(specification.format),
             envelope,
@@ -115,9 +115,10 @@ class Roller:
         create_pending_table(connection, "pending", self.columns, specification)
         self.row_state = row_state.RowState(connection, self.columns) if specification.reads_changes else None
 
-    def add(self, messages: Sequence[Message], now_ms: int) -> Rolled:
-        """Add messages to the pending rows."""
-        loaded = self._loader.load(messages)
+    def add(self, messages: Sequence[Message], now_ms: int, loaded: Loaded | None = None) -> Rolled:
+        """Add messages to the pending rows. Another thread may have ``loaded`` them with :attr:`loader`."""
+        loaded = loaded or self.loader.load(messages)
+        self._take(loaded)
         counts, problems, unreadable = self._add_loaded(now_ms)
         if self.row_state is not None and counts.processedWithError and not self._given.allows_gaps:
             raise self._describe_unusable_value(messages)
@@ -125,16 +126,21 @@ class Roller:
         failed = len(loaded.problems)
         if unreadable:
             # Few: several objects in one message, or none. Python also knows the reason.
-            wrong = self._loader.decode(messages, unreadable)
+            decoded = self.loader.decode(messages, unreadable)
+            self._take(decoded)
             more, more_problems, unreadable = self._add_loaded(now_ms)
-            wrong += [Problem(position, "not JSON that can be read") for position in unreadable]
+            wrong = decoded.problems + [Problem(position, "not JSON that can be read") for position in unreadable]
             counts = counts.plus(more)
             problems += wrong + more_problems
             failed += len(wrong)
+        self._connection.execute("DROP TABLE messages; DROP TABLE fields; DROP TABLE records")
         return Rolled(
             counts.plus(Counts(processedBytes=loaded.size, thrownAway=loaded.empty, unparseable=failed)),
             problems[:_PROBLEMS_MAX],
         )
+
+    def _take(self, loaded: Loaded) -> None:
+        self._connection.execute(f"DROP TABLE IF EXISTS messages; ALTER TABLE {loaded.table} RENAME TO messages")
 
     def _describe_unusable_value(self, messages: Sequence[Message]) -> TimelineError:
         [(position, problem)] = self._connection.execute(

@@ -28,7 +28,7 @@ from corral.timeline.sketch_format import current_format, find_conflict
 from corral.timeline.specification.short import reads_changes, stored_retention
 from corral.timeline.storage import checked_name
 from corral.timeline.tasks.progress import Progress
-from corral.timeline.tasks.reader import Reader, Rebind
+from corral.timeline.tasks.reader import Gathered, Reader, Rebind
 from corral.timeline.tasks.sharing import EVERYTHING, NOTHING, Share, joining
 from corral.timeline.tasks.unlogged_changes import describe_refill
 from corral.timeline.tasks.upkeep import Upkeep
@@ -46,16 +46,16 @@ if TYPE_CHECKING:
     from corral.timeline.columns import Column
     from corral.timeline.iceberg.link import Link
     from corral.timeline.manifest import Manifest
-    from corral.timeline.rollup.batch import Problem
+    from corral.timeline.rollup.batch import Loaded, Problem
     from corral.timeline.specification.model import Specification
     from corral.timeline.writer import Offsets, Writer
 
 log = logging.getLogger("corral.timeline")
 
-_BATCH_RECORDS: Final = 80_000
+_BATCH_RECORDS: Final = 72_000
 _BATCH_BYTES: Final = 32 << 20
 _BATCH_S: Final = 1.0
-_PENDING_ROWS: Final = 300_000
+_PENDING_ROWS: Final = 240_000
 _PENDING_SKETCHES: Final = 50_000
 """Rows that wait in memory, if they have sketches, which are larger."""
 _UPKEEP_S: Final = 30.0
@@ -292,23 +292,17 @@ class Task:
         # A commit also renews the warnings about change records.
         if is_new or (given.reads_changes and progress.offsets):
             self._store(run)
-        gather = partial(
-            reader.gather,
-            records=_BATCH_RECORDS,
-            size=_BATCH_BYTES,
-            seconds=min(_BATCH_S, self._limits.commit_s),
-            until_end=not self._follows,
-        )
+        gather = partial(self._gather, run)
         stored_s = time.monotonic()
         self.state = "RUNNING"
         with ThreadPoolExecutor(1, "timeline-reader") as ahead:
             coming = ahead.submit(gather)
             while not self._stopped.is_set() and (current_share() == share or not data_set.manifest.offsets):
-                gathered = coming.result()
-                # The next records are read while DuckDB works on these.
+                gathered, loaded = coming.result()
+                # The next records are read and decoded while DuckDB works on these.
                 coming = ahead.submit(gather)
-                if gathered.messages:
-                    self._add(run, gathered.messages)
+                if loaded is not None:
+                    self._add(run, gathered.messages, loaded)
                 if roller.is_truncated:
                     self._check_truncation(gathered.offsets, data_set.manifest.offsets)
                 progress.offsets, progress.identities = gathered.offsets, gathered.identities
@@ -333,6 +327,13 @@ class Task:
                 self._store(run)
         return self._stopped.is_set()
 
+    def _gather(self, run: _Run) -> tuple[Gathered, Loaded | None]:
+        seconds = min(_BATCH_S, self._limits.commit_s)
+        gathered = run.reader.gather(
+            records=_BATCH_RECORDS, size=_BATCH_BYTES, seconds=seconds, until_end=not self._follows
+        )
+        return gathered, run.roller.loader.load(gathered.messages) if gathered.messages else None
+
     def _check_truncation(self, *offsets: Offsets) -> None:
         """Raise TimelineError unless all rows are those of the truncated table, and in order with the truncation."""
         partitions = {(topic, number) for each in offsets for topic in each for number in each[topic]}
@@ -351,9 +352,9 @@ class Task:
         roller.merge_pending()
         return roller.pending > _PENDING_ROWS // 2 or roller.pending_sketches > _PENDING_SKETCHES // 2
 
-    def _add(self, run: _Run, messages: Sequence[Message]) -> None:
+    def _add(self, run: _Run, messages: Sequence[Message], loaded: Loaded) -> None:
         now_ms = self._clock.wall_ms()
-        rolled = run.roller.add(messages, now_ms)
+        rolled = run.roller.add(messages, now_ms, loaded)
         run.progress.counts = run.progress.counts.plus(rolled.counts)
         self.counts = self.counts.plus(rolled.counts)
         self._failures += [self._failure(messages[each.message], each, now_ms) for each in rolled.problems]

@@ -1,4 +1,4 @@
-"""Rows that go without a delete: the timeline retracts them, or stops with the cause."""
+"""Rows that change without row events: the timeline follows, or stops with the cause."""
 
 from __future__ import annotations
 
@@ -89,14 +89,17 @@ class Flow:
         ("emptied", "TRUNCATE orders", "truncates = true"),
         ("renamed", "RENAME TABLE orders TO earlier", "truncates = true"),
         ("replaced", "CREATE OR REPLACE TABLE orders (id INT PRIMARY KEY)", "truncates = true"),
+        ("swapped", "RENAME TABLE orders TO _orders_del, _orders_gho TO orders", "an online schema change"),
+        ("rounded", "ALTER TABLE orders MODIFY amount DECIMAL(5)", "the values of rounded.orders.amount"),
         ("dropped", "DROP DATABASE dropped", "the database dropped was dropped"),
     ],
 )
 def test_by_default_the_task_stops_with_the_cause(servers, tmp_path, name, statement, cause):
     flow = Flow(servers, tmp_path, name)
     with flow.task:
-        flow.change("TRUNCATE orders")
+        flow.change("TRUNCATE orders", "CREATE TABLE _orders_gho LIKE orders")
         flow.order(1, 10)
+        flow.change("ALTER TABLE orders MODIFY amount BIGINT, ADD unread INT DEFAULT 1")
         assert flow.total() == "10"
         flow.change(statement)
         assert cause in flow.total()
@@ -146,3 +149,108 @@ def test_truncations_and_renames_are_retracted_among_several_partitions(servers,
         wait_until(lambda: flow.total() == "35")
         flow.change("ALTER TABLE orders DROP PRIMARY KEY", insert("orders", 1, 1), "TRUNCATE orders")
         assert "among 3 topic partitions" in flow.total()
+
+
+def test_the_sum_follows_the_table_through_schema_changes(servers, tmp_path):
+    flow = Flow(servers, tmp_path, "altered", truncates=True)
+    with flow.task:
+        flow.change("INSERT INTO orders (id, amount) VALUES (1, 1000), (2, 5), (3, 5)")
+        for *statements, total in (
+            ("SET sql_mode = ''", "ALTER TABLE orders MODIFY amount TINYINT", 137),
+            ("ALTER TABLE orders DROP amount, ADD amount INT DEFAULT 7", "UPDATE orders SET amount = 1 LIMIT 1", 15),
+            ("ALTER TABLE orders DROP PRIMARY KEY, ADD PRIMARY KEY (id, at)", "UPDATE orders SET amount = 2", 6),
+            ("ALTER TABLE orders DROP PRIMARY KEY", "UPDATE orders SET amount = id + 1", 9),
+            ("ALTER TABLE orders MODIFY amount INT AS (id * 2) STORED", 12),
+            (
+                "CREATE TABLE _orders_new SELECT id, at, 50 AS amount FROM orders WHERE id < 3",
+                "RENAME TABLE orders TO _orders_old, _orders_new TO orders",
+                100,
+            ),
+        ):
+            flow.change(*statements)
+            assert flow.source.run("SELECT SUM(amount) FROM altered.orders") == ((total,),)
+            wait_until(lambda total=total: flow.total() == str(total))
+    # The snapshot of a table without a key must not count its rows again.
+    flow.task.snapshots = ["altered.orders"]
+    with flow.task:
+        flow.change("INSERT INTO orders (id, at, amount) VALUES (9, NOW(), 1)")
+        assert flow.total() == "101"
+
+
+ALTERATIONS = [
+    # The column v, its value, the change, and the keys of the notices after the table's topic.
+    ("INT", 1, "ADD INDEX (v), COMMENT 'DROP v', ALTER v SET DEFAULT 2, ENGINE = InnoDB", []),
+    ("INT", 1, "ADD w TEXT, ADD COLUMN (x INT DEFAULT NULL, y DATE NULL), ADD UNIQUE KEY (v)", []),
+    ("INT UNSIGNED", 1, "MODIFY v BIGINT COMMENT 'a, b' FIRST, MODIFY id BIGINT NOT NULL AUTO_INCREMENT", []),
+    ("BIGINT", 1, "STRICT CHANGE COLUMN v `v` SMALLINT UNSIGNED NOT NULL", []),
+    ("DECIMAL(5, 2)", 1.25, "MODIFY v NUMERIC(9, 3)", []),
+    ("CHAR(5) CHARSET latin1", "'é'", "MODIFY v VARCHAR(5)", []),
+    ("VARCHAR(300)", "'é'", "MODIFY v TEXT COLLATE utf8mb4_bin", []),
+    ("TEXT CHARSET latin1", "'é'", "CONVERT TO CHARACTER SET utf8mb4", []),
+    ("BLOB", "'é'", "MODIFY v LONGBLOB", []),
+    ("JSON", "'1'", "MODIFY v JSON COMMENT ''", []),
+    ("DOUBLE", 1.5, "MODIFY v DOUBLE COMMENT ''", []),
+    ("BIT(3)", 1, "MODIFY v BIT(3) COMMENT ''", []),
+    ("ENUM('a', 'b''c')", "'a'", "MODIFY v ENUM('z', 'b''c', 'a')", []),
+    ("DATETIME", "NOW()", "MODIFY v DATETIME(3)", []),
+    ("INT", 1000, "MODIFY v TINYINT", [":v"]),
+    ("INT", -1, "MODIFY v BIGINT UNSIGNED", [":v"]),
+    ("INT", "NULL", "MODIFY v INT NOT NULL", [":v"]),
+    ("DECIMAL(5, 2)", 1.25, "STRICT MODIFY v DECIMAL(9, 1)", [":v"]),
+    ("DOUBLE", 1.25, "STRICT MODIFY v DOUBLE(5, 1)", [":v"]),
+    ("VARCHAR(9)", "'abc'", "MODIFY v VARCHAR(2)", [":v"]),
+    ("VARCHAR(9)", "'a '", "STRICT MODIFY v CHAR(9)", [":v"]),
+    ("VARCHAR(9)", "'👍'", "CONVERT TO CHARACTER SET latin1", [":v"]),
+    ("VARCHAR(9)", "'👍'", "MODIFY v VARCHAR(9) CHARACTER SET latin1", [":v"]),
+    ("BINARY(2)", "'a'", "STRICT MODIFY v BINARY(3)", [":v"]),
+    ("ENUM('a', 'b')", "'b'", "MODIFY v ENUM('a')", [":v"]),
+    ("SET('a', 'b')", "'a,b'", "STRICT MODIFY v SET('b', 'a')", [":v"]),
+    ("DATETIME(3)", "NOW(3)", "STRICT MODIFY v DATETIME", [":v"]),
+    ("DATETIME", "NOW()", "STRICT MODIFY v DATETIME(6)", [":v"]),
+    ("INT", 1, "ADD a INT NOT NULL, ADD (b INT DEFAULT 1, c INT AS (v), d INT)", [":a", ":b", ":c"]),
+    ("INT, g INT AS (v + 1)", 1000, "MODIFY v TINYINT", [":g", ":v"]),
+    ("INT", 1, "DROP v", [":v"]),
+    ("INT", 1, "RENAME COLUMN v TO w", [":v", ":w"]),
+    ("INT", 1, "MODIFY id CHAR(9)", [""]),
+    ("INT", 1, "REORGANIZE PARTITION a INTO (PARTITION a VALUES IN (2))", [""]),
+]
+
+
+def test_only_alterations_that_may_change_values_give_notices(servers, tmp_path):
+    """The types come from the snapshot or from the binlog, and must outlast a restart."""
+    flow = Flow(servers, tmp_path, "judged")
+    tables = {f"{way}{number}": case for way in ("read", "logged") for number, case in enumerate(ALTERATIONS)}
+    inserts = {"r": [], "l": []}
+    for table, (column, value, change, _) in tables.items():
+        partitions = "PARTITION BY LIST (id) (PARTITION a VALUES IN (1, 2))" * ("PARTITION" in change)
+        flow.source.run(f"CREATE TABLE judged.{table} (id INT AUTO_INCREMENT PRIMARY KEY, v {column}) {partitions}")
+        inserts[table[0]].append(f"INSERT INTO judged.{table} (v) VALUES ({value})")
+    flow.source.run(*inserts["r"])
+    with flow.task:
+        flow.change(*inserts["l"])
+    for table, (_, _, change, _) in tables.items():
+        mode = "STRICT_TRANS_TABLES" * change.startswith("STRICT")
+        flow.source.run(f"SET sql_mode = '{mode}'", f"ALTER TABLE judged.{table} {change.removeprefix('STRICT')}")
+    with flow.task:
+        flow.change()
+    keys = set()
+    settings = {"bootstrap.servers": flow.broker.address, "group.id": "notices", "enable.partition.eof": True}
+    with closing(Consumer(settings)) as consumer:
+        consumer.assign([TopicPartition("crm.judged.unlogged", 0, 0)])
+        while not (message := consumer.poll(60)).error():
+            keys.add(message.key().decode().removeprefix("crm.judged.judged."))
+    assert keys == {table + key for table, (*_, expected) in tables.items() for key in expected}
+
+
+def test_a_changed_filter_and_a_skip_give_notices(servers, tmp_path):
+    flow = Flow(servers, tmp_path, "filtered")
+    with flow.task:
+        flow.order(1, 10)
+    selection = replace(flow.task.settings.selection, where={"filtered.orders": "amount < 5"})
+    flow.task.settings = replace(flow.task.settings, selection=selection)
+    with flow.task:
+        flow.change()
+    assert "the filter of filtered.orders has changed" in flow.total()
+    with flow.task.skipping():
+        flow.order(2, 1)
+    assert "has left out changes of filtered.orders" in flow.total()

@@ -97,6 +97,8 @@ class Column:
     is_nullable: bool = True
     is_point: bool = False
     """Whether its type is POINT, and not another GEOMETRY."""
+    full_type: str = ""
+    """In the snapshot, whose ``metadata`` lacks most sizes: the type as in a definition."""
 
     @property
     def bits(self) -> int:

@@ -214,7 +214,8 @@ class _Follower:
             self.skips = False
 
     def _take_notice(self, message: Any) -> None:
-        topic, cause = ((each or b"").decode(errors="replace") for each in (message.key(), message.value()))
+        key, cause = ((each or b"").decode(errors="replace") for each in (message.key(), message.value()))
+        topic = key.partition(":")[0]
         source = self._settings.source_topics
         assert source is not None
         table = table_of_topic(source.prefix, topic)

@@ -101,6 +101,9 @@ class Pipeline:
         source.check_log(self.read_from)
         self._log_kept_s = source.log_kept_s()
         sink.start(self._position, is_new=start is None and stored.position is None)
+        if start and stored.position and start.has_gtids and stored.position.has_gtids:
+            for name in () if self._has(stored.position, start.gtids) else source.tables(settings.selection):
+                sink.note_skipped(name)
         if start is not None or not sink.is_recovering:
             self._reach(None)
             sink.commit()
@@ -134,7 +137,15 @@ class Pipeline:
     def _restart_snapshots(self) -> None:
         where = self._settings.selection.where
         if (self._requested or self._where != where) and not self._sink.is_recovering:
+            before = replace(self._settings.selection, where=self._where).condition
             for name in self._requested_tables:
+                schema = self._source.schema(name)
+                if before(name) != self._condition(name):
+                    self._sink.note_gap(name, f"the filter of {name} has changed", self._position)
+                elif schema is not None and not schema.record_key:
+                    self._sink.note_gap(
+                        name, f"a snapshot repeats the rows of {name}, which has no key", self._position
+                    )
                 self._sink.restart_snapshot(name)
             self._where = where
             self._reach(None)
@@ -222,7 +233,7 @@ class Pipeline:
         is_selected = self._is_selected(name) and not self._source.is_sequence(name)
         if self._skips:
             if is_selected or sink.has_cascades(event, name):
-                self._skip(f"{event.change.value} in {name}: {event.rows}")
+                self._skip(f"{event.change.value} in {name}: {event.rows}", [name])
             return None
         if event.change is not Change.INSERT:
             sink.follow_cascades(event, name)
@@ -247,13 +258,15 @@ class Pipeline:
     def _apply_statement(self, event: Query) -> None:
         statement = self._statements.read(event)
         if statement is not None and self._skips:
-            self._skip(statement.text)
+            self._skip(statement.text, statement.tables)
         elif statement is not None:
             self._statements.check(statement)
             self._sink.apply_ddl(statement, event, self._tracker.transaction)
 
-    def _skip(self, change: str) -> None:
+    def _skip(self, change: str, tables: list[TableName]) -> None:
         self._is_skipping = True
+        for name in filter(self._is_selected, tables):
+            self._sink.note_skipped(name)
         log.warning("left out of transaction %s: %s", self._tracker.transaction.id, change)
 
     def _has(self, position: Position, gtids: str) -> bool:

@@ -52,6 +52,8 @@ _REMOVES_ROWS: Final = {
         ("IMPORT", "TABLESPACE"),
         ("IMPORT", "PARTITION"),
         ("IGNORE", "TABLE"),
+        ("ENGINE", "BLACKHOLE"),
+        ("=", "BLACKHOLE"),
     ],
 }
 """Keywords with which a statement can remove rows of its table."""
@@ -102,6 +104,9 @@ class Statement:
         if self.action in (Action.TRUNCATE_TABLE, Action.DROP_TABLE, Action.MOVE_PARTITION):
             return self.tables
         pairs = set(pairwise(token.word for token in self.tokens))
+        if pairs >= {("REORGANIZE", "PARTITION"), ("VALUES", "IN")}:
+            # The server drops the rows that no new list has.
+            return self.tables[:1]
         return [] if pairs.isdisjoint(_REMOVES_ROWS.get(self.action, ())) else self.tables[:1]
 
     @property

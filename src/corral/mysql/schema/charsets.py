@@ -38,6 +38,14 @@ class Charsets:
         """``query`` runs a statement at the server, and returns its rows as bytes."""
         self._query = query
         self._decoders: dict[str, Callable[[bytes], str]] = {}
+        self._max_bytes: dict[str, int] = {}
+
+    def max_bytes(self, charset: str) -> int:
+        """The size of the longest character. For an unknown character set, that of any."""
+        if not self._max_bytes:
+            rows = self._query("SELECT character_set_name, maxlen FROM information_schema.character_sets")
+            self._max_bytes = {"utf8": 3} | {name.decode(): int(size) for name, size in rows}
+        return self._max_bytes.get(charset, 4)
 
     def decode(self, data: bytes, charset: str) -> str:
         """The text of a string. A character that Unicode lacks is ``?``, as in the server's results."""

@@ -62,6 +62,8 @@ class TableColumn:
     depends_on_time_zone: bool = False
     """Whether it is a stored generated column whose value depends on the session that wrote the row."""
     collation: str | None = None
+    is_numbered: bool = False
+    """``AUTO_INCREMENT``"""
 
     @property
     def binary_size(self) -> int | None:
@@ -135,6 +137,7 @@ def read_schema(connection: Connection[Any], name: TableName) -> TableSchema | N
                 is_nullable=row[5] == b"YES",
                 full_type=full_type,
                 collation=row[9] and row[9].decode(),
+                is_numbered="auto_increment" in extra.lower(),
             )
         )
         table_type = row[7]

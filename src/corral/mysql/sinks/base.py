@@ -166,6 +166,14 @@ class Sink(ABC):
     def restart_snapshot(self, name: TableName) -> None:
         """Make a table pending again, on request."""
 
+    def note_gap(self, name: TableName, cause: str, position: Position) -> None:
+        """Called before a new snapshot whose rows do not replace all earlier ones by their keys."""
+        return
+
+    def note_skipped(self, name: TableName) -> None:
+        """Called when a person makes the task leave out changes of a table."""
+        return
+
     def add_tables(self, position: Position) -> None:
         """Called when the run has caught up and no table is pending: the sink may add tables to the snapshot."""
         return

@@ -6,12 +6,15 @@ import logging
 import time
 from abc import abstractmethod
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.findings import some
+from corral.mysql.schema.altered_values import AlteredValues
 from corral.mysql.schema.changes import Action
+from corral.mysql.schema.column_types import write_type
 from corral.mysql.schema.selection import TableName
+from corral.mysql.schema.statement_tokens import names_in
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.sinks.base import Sink
 from corral.mysql.sinks.change_records import Envelopes, RecordEncoder
@@ -19,7 +22,7 @@ from corral.mysql.source.cascades import unlogged_effects
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
 
     from corral.mysql.binlog.events import Query
     from corral.mysql.binlog.positions import Position
@@ -31,6 +34,16 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("corral.replicator")
 
+_NUMBERED: Final = " AUTO_INCREMENT"
+
+
+class SentTypes(NamedTuple):
+    """A table as its last records had it. Only this tells whether DDL keeps the values: the source has moved on."""
+
+    key: list[str]
+    columns: dict[str, str]
+    """The definitions by the names in small letters; empty if consumers have no rows."""
+
 
 class RecordSink(Sink):
     """Turns rows into records. A subclass adds :meth:`write`, ``open``, ``close`` and the commits of :class:`Sink`."""
@@ -41,6 +54,7 @@ class RecordSink(Sink):
         self._server = settings.name if settings.topics is None else settings.topics.prefix
         self._encoders: dict[TableName, tuple[RecordEncoder, TableName]] = {}
         """For the last version of each table, with its name after ``rename``."""
+        self._sent_types: dict[TableName, SentTypes] = {}
         self._warned: set[TableName] = set()
 
     @abstractmethod
@@ -51,11 +65,18 @@ class RecordSink(Sink):
         """Take the record that says that all rows of a table are gone."""
         self.write(table, records, gtid)
 
+    def store_types(self, name: TableName, types: SentTypes) -> None:
+        """Keep them for the next run, if the sink can."""
+
+    def has_records(self, table: TableName) -> bool:
+        """Whether a table may ever have had a record."""
+        return True
+
     def note_dropped_database(self, database: str, cause: str) -> None:
         """Tell consumers, if the sink can, that the rows of all tables of a source database are gone."""
 
-    def note_unlogged(self, table: TableName, cause: str, *, unless_empty: bool = False) -> None:
-        """Tell consumers, if the sink can, that rows of a table may have changed without records.
+    def note_unlogged(self, table: TableName, cause: str, column: str = "", *, unless_empty: bool = False) -> None:
+        """Tell consumers, if the sink can, that rows of a table, or one column, may have changed without records.
 
         With ``unless_empty`` only if the table has had records: a dump begins with DROP TABLE IF EXISTS.
         """
@@ -68,6 +89,8 @@ class RecordSink(Sink):
             before = replace(self._selection, include=include, exclude=exclude)
             for name in self._source.tables(self._selection) if before != self._selection else ():
                 if not before.has(name):
+                    if name in self._sent_types:
+                        self.note_gap(name, f"the task has left out {name} for a time", position)
                     self.restart_snapshot(name)
 
     def wants_rows(self, name: TableName) -> bool:
@@ -94,45 +117,127 @@ class RecordSink(Sink):
     def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
         known = self._encoders.get(name)
         if known is None or known[0].table is not event.table:
-            known = self._encoders[name] = self._encoder(event.table, name), self._selection.target(name)
+            encoder = self._encoder(event.table, name)
+            sent = self._sent_types.get(name)
+            described = self._describe(encoder, name, sent)
+            if sent is not None and sent.columns and sent.key != described.key:
+                self._discard(name, f"{name} has got another primary key", event.header, transaction)
+                if transaction.id and self._settings.truncates:
+                    self.restart_snapshot(name)
+                    if not self.wants_rows(name):
+                        return
+            self._note_types(name, described)
+            known = self._encoders[name] = encoder, self._selection.target(name)
         encoder, target = known
         self.write(target, self._encode(encoder.records(event, transaction), target, encoder), transaction.id or None)
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
-        database = statement.database
-        if (statement.action is Action.DROP_DATABASE or statement.replaces) and self._selection.has_database(database):
+        selection, database = self._selection, statement.database
+        if (statement.action is Action.DROP_DATABASE or statement.replaces) and selection.has_database(database):
             # The binlog does not name the tables, so there are no truncate records.
             log.warning("rows have changed without records: %s", statement.text)
             self.note_dropped_database(database, f"the database {database} was dropped")
-        moves = {} if _is_online_schema_change(statement.moves) else statement.moves
-        emptied = [name for name in (*statement.losing_rows, *moves) if self._selection.has(name)]
-        if emptied and not self._settings.truncates:
-            log.warning("rows have changed without records (set truncates = true to get them): %s", statement.text)
-            for name in emptied:
-                cause = f"TRUNCATE, RENAME or other DDL has removed rows of {name}, and the task lacks truncates = true"
-                self.note_unlogged(self._selection.target(name), cause, unless_empty=True)
-        for name in emptied if self._settings.truncates else ():
-            target = self._selection.target(name)
-            record = Envelopes(self._server, *name).truncate(event.header, transaction)
-            self.write_truncate(target, self._encode([record], target, None), transaction.id)
-            if statement.action in (Action.ALTER_TABLE, Action.MOVE_PARTITION) and name not in moves:
+        moves = statement.moves
+        renewed = list(statement.tables if self._snapshot.pending.keys() & statement.tables else moves.values())
+        removed = dict.fromkeys((*statement.losing_rows, *moves), "TRUNCATE, RENAME or other DDL has removed rows of")
+        if swapped := _find_swapped(moves):
+            # The copy has new columns and converted values, and lacks the rows that break a new unique key.
+            removed = {swapped: "an online schema change has replaced"}
+            renewed = [name for name in renewed if name in self._snapshot.pending]
+        is_altered = statement.action in (Action.ALTER_TABLE, Action.MOVE_PARTITION)
+        name = statement.tables[0] if is_altered else None
+        if name is not None and name not in removed and selection.has(name):
+            if self._follow_alter(name, statement, event):
+                removed[name] = "ALTER TABLE may have changed any row of"
+            elif statement.converts(selection.condition(name)):
+                renewed.append(name)
+        for name in filter(selection.has, removed):
+            self._discard(name, f"{removed[name]} {name}", event.header, transaction, removed)
+            if self._settings.truncates and (name == swapped or (is_altered and name not in moves)):
                 # The log does not tell which rows remain.
-                self.restart_snapshot(name)
-            for other in self._selection.sources(target):
-                # With ``rename``, tables can share a topic. The record removes the rows of all of them.
-                if other not in emptied and self._source.schema(other) is not None:
-                    self.restart_snapshot(other)
-        names = statement.tables
-        if self._snapshot.pending.keys().isdisjoint(names):
-            names = list(moves.values())
-        for name in filter(self._selection.has, names):
+                renewed.append(name)
+        for name in filter(selection.has, renewed):
             self.restart_snapshot(name)
-        for name in filter(self._selection.has, statement.tables[-1:]):
-            if statement.converts(self._selection.condition(name)):
-                self.restart_snapshot(name)
+
+    def _follow_alter(self, name: TableName, statement: Statement, event: Query) -> bool:
+        """Tell of changed values, or send them again. Returns True if all rows must be discarded instead."""
+        selection, sent = self._selection, self._sent_types.get(name)
+        values = AlteredValues(sent and sent.columns, self._source.schema(name), event.session, self._source.charsets)
+        changed = values.find(statement)
+        condition = selection.condition(name)
+        is_refiltered = not changed.isdisjoint(names_in(condition)) or (
+            statement.converts(condition) and statement.has_words("COLLATE", "CONVERT")
+        )
+        key = sent.key if sent else []
+        # Consumers find a row by the text of its key, or else of all its values.
+        changed |= values.reformatted.intersection(key) if key else values.reformatted
+        changed -= selection.hidden_columns(name, changed)
+        if not (changed or is_refiltered) or not self._has_sent(name):
+            return False
+        if is_refiltered or not changed.isdisjoint(key) or (self._settings.truncates and not key):
+            return True
+        if self._settings.truncates:
+            self.restart_snapshot(name)
+            return False
+        labels = selection.column_names(name)
+        for column in sorted(changed):
+            self._tell(name, f"ALTER TABLE may have changed the values of {name}.{column}", labels.get(column, column))
+        return False
+
+    def note_gap(self, name: TableName, cause: str, position: Position) -> None:
+        if self._has_sent(name):
+            self._discard(name, cause, _header_now(), Transaction("", position.file))
+
+    def note_skipped(self, name: TableName) -> None:
+        cause = f"`task skip` or `task rewind` has left out changes of {name}"
+        self.note_unlogged(self._selection.target(name), cause)
+
+    def _has_sent(self, name: TableName) -> bool:
+        """Whether consumers may have rows of a table."""
+        sent = self._sent_types.get(name)
+        return self.has_records(self._selection.target(name)) if sent is None else bool(sent.columns)
+
+    def _discard(
+        self, name: TableName, cause: str, header: Header, transaction: Transaction, also: Collection[TableName] = ()
+    ) -> None:
+        """Tell consumers that they cannot keep the rows of a table. ``also`` are discarded with it."""
+        if not self._settings.truncates:
+            self._tell(name, cause)
+            return
+        target = self._selection.target(name)
+        record = Envelopes(self._server, *name).truncate(header, transaction)
+        self.write_truncate(target, self._encode([record], target, None), transaction.id or None)
+        for other in self._selection.sources(target):
+            self._encoders.pop(other, None)
+            self._note_types(other, SentTypes([], {}))
+            # With ``rename``, tables can share a topic. The record removes the rows of all of them.
+            if other != name and other not in also and self._source.schema(other) is not None:
+                self.restart_snapshot(other)
+
+    def _tell(self, name: TableName, cause: str, column: str = "") -> None:
+        log.warning("rows have changed without records (set truncates = true to get them): %s", cause)
+        cause += ", and the task lacks truncates = true"
+        self.note_unlogged(self._selection.target(name), cause, column, unless_empty=True)
+
+    def _describe(self, encoder: RecordEncoder, name: TableName, before: SentTypes | None) -> SentTypes:
+        table, source, schema = encoder.table, self._source, self._source.cached_schema(name)
+        columns = {}
+        for column in table.columns:
+            lower, now = str(column.name).lower(), schema and schema.column(str(column.name))
+            charset = source.collations.get(column.collation or 0, ("", "utf8mb4"))[1]
+            columns[lower] = write_type(column, charset, source.charsets)
+            # The binlog lacks this, and the source may be ahead of it.
+            if now and now.is_numbered and (before.columns if before else {}).get(lower, _NUMBERED).endswith(_NUMBERED):
+                columns[lower] += _NUMBERED
+        return SentTypes([str(table.columns[index].name).lower() for index in table.primary_key or ()], columns)
+
+    def _note_types(self, name: TableName, types: SentTypes) -> None:
+        if self._sent_types.get(name) != types:
+            self._sent_types[name] = types
+            self.store_types(name, types)
 
     def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
-        event = Rows(Header(int(time.time()), 0, 0, 0, 0, 0), Change.INSERT, table, rows, b"", offset=position.offset)
+        event = Rows(_header_now(), Change.INSERT, table, rows, b"", offset=position.offset)
         self.write_rows(event, name, Transaction("", position.file))
 
     def end_step(self, name: TableName, state: TableState | None) -> None:
@@ -157,11 +262,14 @@ class RecordSink(Sink):
         return records
 
 
-def _is_online_schema_change(moves: Mapping[TableName, TableName]) -> bool:
-    """Whether gh-ost or pt-online-schema-change replaces a table with its copy, which has the same rows."""
-    return len(moves) == 2 and any(
-        new in moves and old.table in (f"_{new.table}_gho", f"_{new.table}_new") for old, new in moves.items()
-    )
+def _header_now() -> Header:
+    return Header(int(time.time()), 0, 0, 0, 0, 0)
+
+
+def _find_swapped(moves: Mapping[TableName, TableName]) -> TableName | None:
+    """The table that gh-ost or pt-online-schema-change replaces with its copy."""
+    copies = (new for old, new in moves.items() if old.table in (f"_{new.table}_gho", f"_{new.table}_new"))
+    return next((name for name in copies if name in moves and len(moves) == 2), None)
 
 
 def tables_to_json(tables: Mapping[TableName, TableState]) -> dict[str, Any]:

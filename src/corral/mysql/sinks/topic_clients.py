@@ -50,7 +50,7 @@ def table_of_topic(prefix: str, topic: str) -> TableName | None:
 
 
 def notices_topic(prefix: str) -> str:
-    """The topic that tells of changes without records. A key there is a table's topic, and a value the cause."""
+    """The topic that tells of changes without records. A key is ``TOPIC`` or ``TOPIC:COLUMN``, a value the cause."""
     return f"{prefix}.unlogged"
 
 

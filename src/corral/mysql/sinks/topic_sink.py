@@ -27,7 +27,7 @@ from corral.mysql.errors import ReplicationError, UnreachableError, check_versio
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
-from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
+from corral.mysql.sinks.records import RecordSink, SentTypes, tables_from_json, tables_to_json
 from corral.mysql.sinks.topic_clients import (
     CLIENT_ID,
     check_topics,
@@ -97,7 +97,7 @@ class TopicSink(RecordSink):
         """The table of each topic."""
         self._topic_names: dict[TableName, str] = {}
         self._noted: set[str] = set()
-        """The topics for which the open transaction has a notice. A consumer may have passed over an earlier one."""
+        """The keys of the notices in the open transaction. A consumer may have passed over an earlier one."""
         self._can_notify: dict[str, bool] = {}
         """For each topic that was due a notice, whether the brokers allow it."""
         self._owner = threading.get_ident()
@@ -221,7 +221,7 @@ class TopicSink(RecordSink):
         The end-of-partition event is not enough: it comes at the first open transaction, also at one of another task.
         """
         found = Checkpoint()
-        self._kept, self._metadata = {}, {}
+        self._kept, self._metadata, self._sent_types = {}, {}, {}
         if end == 0:
             return found
         required = {
@@ -266,6 +266,8 @@ class TopicSink(RecordSink):
             return Checkpoint() if value is None else _checkpoint(value)
         if key == self._metadata_key:
             self._metadata = json.loads(value or b"{}")
+        elif key.startswith(self._metadata_key) and value:
+            self._sent_types[TableName(*json.loads(key[len(self._metadata_key) :]))] = SentTypes(*json.loads(value))
         else:
             self._read_kept(key, value)
         return found
@@ -346,6 +348,17 @@ class TopicSink(RecordSink):
             for partition in range(1, count):
                 write_to(partition)
 
+    def store_types(self, name: TableName, types: SentTypes) -> None:
+        key = self._metadata_key + json.dumps(name).encode()
+        self._produce(self._positions, [(key, json.dumps(types).encode(), None)])
+
+    def has_records(self, table: TableName) -> bool:
+        topic = topic_name(self._prefix, table)
+        with self._explained():
+            return topic in self._tables or run_blocking(
+                KafkaClient(self._properties, CLIENT_ID), lambda client: _has_records(client, topic)
+            )
+
     def note_dropped_database(self, database: str, cause: str) -> None:
         with self._explained():
             self._producer.flush()
@@ -358,31 +371,28 @@ class TopicSink(RecordSink):
         for name in filter(None, names):
             self.note_unlogged(name, cause, unless_empty=True)
 
-    def note_unlogged(self, table: TableName, cause: str, *, unless_empty: bool = False) -> None:
+    def note_unlogged(self, table: TableName, cause: str, column: str = "", *, unless_empty: bool = False) -> None:
         """The notice has a topic of its own, because consumers of the table's topic expect only Debezium's records."""
         topic, notices = topic_name(self._prefix, table), notices_topic(self._prefix)
-        if topic in self._noted or self._can_notify.get(topic) is False:
+        key = f"{topic}:{column}" if column else topic
+        if key in self._noted or self._can_notify.get(topic) is False:
             return
-
-        async def prepare(client: KafkaClient) -> bool:
-            if unless_empty and topic not in self._tables and not await _has_records(client, topic):
-                return False
-            await _create_compacted(client, notices)
-            return True
-
+        if unless_empty and not self.has_records(table):
+            return
         with self._explained():
             try:
-                is_due = topic in self._can_notify or run_blocking(KafkaClient(self._properties, CLIENT_ID), prepare)
+                if topic not in self._can_notify:
+                    client = KafkaClient(self._properties, CLIENT_ID)
+                    run_blocking(client, lambda client: _create_compacted(client, notices))
             except ClientError as error:
                 if error.is_retriable:
                     raise
                 log.warning("consumers cannot be told that %s: %s", cause, error)
                 self._can_notify[topic] = False
                 return
-        if is_due:
-            self._can_notify[topic] = True
-            self._noted.add(topic)
-            self._produce(notices, [(topic.encode(), cause.encode(), None)])
+        self._can_notify[topic] = True
+        self._noted.add(key)
+        self._produce(notices, [(key.encode(), cause.encode(), None)])
 
     def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
         if not self._topics.schemas:

@@ -354,6 +354,7 @@ class TableReader:
                     name=column.name,
                     is_nullable=column.is_nullable,
                     is_point=column.data_type == "point",
+                    full_type=column.full_type,
                     unsigned=column.is_unsigned,
                     collation=BINARY
                     if column.charset is None

@@ -1,0 +1,135 @@
+"""The columns whose values an ALTER TABLE may change. The binlog has no rows for that."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final
+
+from corral.mysql.schema.column_types import charset_name, outer_words, read_type
+from corral.mysql.schema.statement_tokens import read_tokens
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from corral.mysql.binlog.events import Session
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.charsets import Charsets
+    from corral.mysql.schema.column_types import ColumnType
+    from corral.mysql.schema.statement_tokens import Token
+    from corral.mysql.schema.tables import TableSchema
+
+_STRICT: Final = 1 << 21 | 1 << 22
+"""The bits of sql_mode for STRICT_TRANS_TABLES and STRICT_ALL_TABLES."""
+_PADS_CHAR: Final = 1 << 31
+_NOT_COLUMNS: Final = frozenset(
+    {"INDEX", "KEY", "CONSTRAINT", "PRIMARY", "UNIQUE", "FOREIGN", "FULLTEXT", "SPATIAL", "CHECK", "PARTITION", "TO"}
+)
+_NOT_COLUMN_PAIRS: Final = (["VECTOR", "INDEX"], ["VECTOR", "KEY"], ["PERIOD", "FOR"], ["SYSTEM", "VERSIONING"])
+
+
+class AlteredValues:
+    """Judges one statement. A column counts as changed unless it is proven to keep its values."""
+
+    def __init__(
+        self, types: Mapping[str, str] | None, schema: TableSchema | None, session: Session, charsets: Charsets
+    ) -> None:
+        """``types`` has the definitions under which the values were read, by names in small letters; None if unknown.
+
+        A column that it lacks was added later, and has only NULL. ``schema`` is the table as it is now.
+        """
+        self._is_known = types is not None
+        self._old = {name: read_type(read_tokens(text), charsets) for name, text in (types or {}).items()}
+        self._columns = {column.name.lower(): column for column in (schema.columns if schema else ())}
+        self._session = session
+        self._is_strict = bool((session.sql_mode or 0) & _STRICT)
+        self._charsets = charsets
+        self.reformatted: set[str] = set()
+        """The columns whose values only get more digits, as from 1.5 to 1.50."""
+
+    def find(self, statement: Statement) -> set[str]:
+        """The names of the columns in small letters, old and new ones."""
+        if statement.tokens[0].word != "ALTER":
+            return set()
+        tokens = [token for token in statement.tokens if token.start >= statement.mentions[0].end]
+        del tokens[: {"NOWAIT": 1, "WAIT": 2}.get(tokens[0].word, 0) if tokens else 0]
+        changed = {name.lower() for clause in _split(tokens) for name in self._changed_by(clause)}
+        if changed & self._old.keys() or (changed and not self._is_known):
+            changed |= {name for name, column in self._columns.items() if column.is_generated}
+        return changed
+
+    def _changed_by(self, clause: list[Token]) -> Iterator[str]:
+        verb, words = clause[0].word, [token.word for token in clause[1:]]
+        if verb == "CONVERT" and words[0] == "TO":
+            charset = charset_name(clause[3 if words[1] == "CHARSET" else 4].name)
+            yield from (name for name, old in self._old.items() if not self._survives(old, charset))
+            yield from (name for name, column in self._columns.items() if column.charset and not self._is_known)
+        if verb == "ADD" and "PRIMARY" in words and not self._is_strict:
+            named = {token.name.lower() for token in clause}
+            yield from (name for name, old in self._old.items() if old.is_nullable and name in named)
+        if verb not in ("ADD", "DROP", "MODIFY", "CHANGE", "RENAME") or not words:
+            return
+        if words[0] in _NOT_COLUMNS or words[:2] in _NOT_COLUMN_PAIRS or (verb == "RENAME" and words[0] != "COLUMN"):
+            return
+        rest = clause[1:]
+        while rest[0].word in ("COLUMN", "IF", "NOT", "EXISTS"):
+            del rest[0]
+        if verb == "ADD":
+            definitions = _split(rest[1:-1]) if rest[0].word == "(" else [rest]
+            yield from (each[0].name for each in definitions if self._is_filled(each))
+        elif verb == "MODIFY" or (verb == "CHANGE" and rest[0].name == rest[1].name):
+            yield from [] if self._keeps(rest[verb == "CHANGE" :]) else [rest[0].name]
+        elif verb != "DROP":
+            yield from (rest[0].name, rest[1 if verb == "CHANGE" else 2].name)
+        elif not self._is_known or rest[0].name.lower() in self._old:
+            yield rest[0].name
+
+    def _survives(self, old: ColumnType, charset: str) -> bool:
+        """CONVERT TO CHARACTER SET makes room for longer text. Some servers do not convert the members of an ENUM."""
+        if old.charset in ("", "binary"):
+            return True
+        return old.fits_charset(charset, is_strict=self._is_strict) and all(map(str.isascii, old.members))
+
+    def _read(self, definition: Sequence[Token]) -> ColumnType:
+        column = self._columns.get(definition[0].name.lower())
+        # The statement need not name the character set.
+        charset = (column.charset or "binary") if column else ""
+        tokens = list(definition[1:])
+        if tokens[0].word == "JSON" and charset != "binary":
+            tokens[0] = tokens[0]._replace(word="LONGTEXT")  # MariaDB
+        new = read_type(tokens, self._charsets, charset)
+        if new.family == "TIMESTAMP" and not self._session.explicit_defaults_for_timestamp:
+            return new._replace(is_nullable=new.is_nullable and "NULL" in outer_words(definition))
+        return new
+
+    def _is_filled(self, definition: Sequence[Token]) -> bool:
+        """Whether a new column has other values than NULL."""
+        if definition[0].word in _NOT_COLUMNS:
+            return False
+        words = outer_words(definition[1:])
+        has_default = "DEFAULT" in words and ("DEFAULT", "NULL") not in pairwise(token.word for token in definition)
+        return has_default or "AS" in words or not self._read(definition).is_nullable
+
+    def _keeps(self, definition: Sequence[Token]) -> bool:
+        name, new = definition[0].name.lower(), self._read(definition)
+        old = self._old.get(name)
+        if not self._is_known or "AS" in outer_words(definition):
+            return False
+        if old is None:
+            return new.is_nullable
+        if old.scale != new.scale:
+            self.reformatted.add(name)
+        is_padded = old.family == "CHAR" and (self._session.sql_mode or 0) & _PADS_CHAR
+        return new.keeps(old, is_strict=self._is_strict) and not is_padded
+
+
+def _split(tokens: Sequence[Token]) -> list[list[Token]]:
+    """The parts between the commas outside parentheses."""
+    parts: list[list[Token]] = [[]]
+    depth = 0
+    for token in tokens:
+        depth += (token.word == "(") - (token.word == ")")
+        if token.word == "," and not depth:
+            parts.append([])
+        else:
+            parts[-1].append(token)
+    return [part for part in parts if part]

@@ -33,18 +33,25 @@ class Envelopes:
             f',"source":{{"version":"{__version__}","connector":"mysql","name":{json_string(server)},'
             f'"db":{json_string(schema)},"table":{json_string(table)},"sequence":null,"query":null,'
         )
+        self._file, self._quoted_file = "", '""'
+        self._now_ms, self._end = 0, ""
 
     def around_row(self, header: Header, offset: int, transaction: Transaction) -> tuple[str, str]:
         """The text between the images and the row's number, and between that number and the operation."""
         # Slicing is faster than writing each number.
         micros = str(transaction.committed_at_us or header.timestamp * 10**6 or 1000)
-        now = str(time.time_ns())
+        now_ns = time.time_ns()
+        if now_ns // 10**6 != self._now_ms:
+            self._now_ms = now_ns // 10**6
+            self._end = f'}},"transaction":null,"ts_ms":{self._now_ms},"ts_us":{now_ns // 1000},"ts_ns":{now_ns},"op":'
+        if transaction.file != self._file:
+            self._file, self._quoted_file = transaction.file, json_string(transaction.file)
         gtid = f'"{transaction.gtid}"' if transaction.gtid else "null"
         return (
             f'{self._names}"ts_ms":{micros[:-3]},"ts_us":{micros},"ts_ns":{micros}000,'
             f'"snapshot":"{"false" if transaction.id else "true"}","server_id":{header.server_id},"gtid":{gtid},'
-            f'"file":{json_string(transaction.file)},"pos":{offset},"thread":{transaction.thread or "null"},"row":'
-        ), f'}},"transaction":null,"ts_ms":{now[:-6]},"ts_us":{now[:-3]},"ts_ns":{now},"op":'
+            f'"file":{self._quoted_file},"pos":{offset},"thread":{transaction.thread or "null"},"row":'
+        ), self._end
 
     def truncate(self, header: Header, transaction: Transaction) -> Record:
         """The record that says that all rows are gone."""

@@ -59,6 +59,8 @@ _PARTITIONER, _UNVERSIONED_PARTITIONER = JAVA_PARTITIONER, "consistent_random"
 _TIMEOUTS_MS: Final = (900_000, 60_000)
 """For transactions: the most that brokers allow by default, and the clients' default for brokers that allow less."""
 _DELIVERY_MS: Final = 60_000
+_LINGER_MS: Final = 100
+"""Fewer requests cost the brokers less. It delays nothing, because each commit flushes."""
 _TRUNCATED: Final = "__corral.truncated.partition"
 """The header of a truncate record of which each partition has a copy. Its value is the number of the partition."""
 _QUEUED_BYTES: Final = 8 * 1024 * 1024
@@ -134,6 +136,7 @@ class TopicSink(RecordSink):
                 "transaction.timeout.ms": timeout_ms,
                 "delivery.timeout.ms": min(self._timeout_ms, _DELIVERY_MS),
                 "partitioner": self._partitioner,
+                "linger.ms": _LINGER_MS,
             }
             required = {
                 "transactional.id": f"corral-replicator-{self._name}",

@@ -447,6 +447,13 @@ def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
     )
     if source.kind == "mysql-9":
         source.run("SET GLOBAL binlog_row_metadata = MINIMAL")
+    if source.kind == "mysql-5.7":
+        with (
+            Task(source, target, "typed", include=("typed",)) as task,
+            pytest.raises(ReplicationError, match=r"heap\.d may"),
+        ):
+            task.fail()
+        source.run("""UPDATE typed.heap SET d = '{"v1.5": [1, "2020"]}', e = NULL""")
     try:
         with Task(source, target, "typed", include=("typed",)) as task:
             task.catch_up()

@@ -33,7 +33,9 @@ def test_the_source_is_replaced_by_its_replica(kind: str, tmp_path: Path) -> Non
         Database(kind, tmp_path / "target", 8) as target,
     ):
         follow(new, old)
-        old.run("CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)")
+        # A log that is younger than a second cannot be told from one that was reset.
+        old.run("SET timestamp = UNIX_TIMESTAMP() - 1", "CREATE DATABASE shop")
+        old.run("CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)")
         task = Task(old, target, "shop", include=("shop",))
         with task:
             task.catch_up()

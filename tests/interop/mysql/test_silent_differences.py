@@ -18,6 +18,8 @@ from corral.mysql.schema.selection import TableName
 from corral.mysql.settings import Topics, read_task
 from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.source.database import Source
+from corral.mysql.source.log_identity import _creation_time
+from corral.mysql.source.start_position import read_position
 from corral.testing import Broker
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
@@ -146,19 +148,20 @@ def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, othe
             change = f"{column} = REPLACE({column}, '{old}', '{new}')"
             target.run(f"UPDATE corral_replicator.{table} SET {change} WHERE {key} = '{name}'")
 
+    def purge():
+        last = source.run("FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1][0]
+        wait_until(lambda: len(source.run(f"PURGE BINARY LOGS TO '{last}'", "SHOW BINARY LOGS")) == 1, limit_s=LIMIT_S)
+
     source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
     reset_log(source)
     with Task(source, target, name, include=(name,)) as task:
         task.catch_up()
-        source.run(inserts[0])
+        source.run("SET timestamp = UNIX_TIMESTAMP() - 1", inserts[0])
         task.catch_up()
     if is_failover:
         fail_over()
     else:
-        source.run("FLUSH BINARY LOGS")
-        wait_until(
-            lambda: len(source.run("PURGE BINARY LOGS TO 'binlog.000002'", "SHOW BINARY LOGS")) == 1, limit_s=LIMIT_S
-        )
+        purge()
     with task:
         source.run(inserts[1])
         task.catch_up()
@@ -168,6 +171,46 @@ def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, othe
     source.run("SET timestamp = UNIX_TIMESTAMP() + 1", *inserts[2:])
     with task, pytest.raises(ReplicationError, match="as after RESET MASTER"):
         task.fail()
+    # The new log ends exactly at the checkpoint.
+    reset_log(source, "" if is_failover else "TO 50")
+    if is_failover:
+        # As if the reset, too, were in the checkpoint's second.
+        with closing(Source(address(source))) as reader:
+            now_s = _creation_time(address(source), Position("binlog.000001", 4, "", reader.server.identity), 99)
+        identity = f"CONCAT(SUBSTRING_INDEX(identity, '/', 3), '/{now_s}')"
+        target.run(f"UPDATE corral_replicator.binlogs SET identity = {identity} WHERE task = '{name}'")
+        source.run(f"SET timestamp = {now_s}", *(f"DELETE FROM {name}.t LIMIT 1" for _ in range(2)))
+    else:
+        source.run(*(f"DELETE FROM {name}.t LIMIT 1" for _ in range(2)))
+        purge()
+    with task, pytest.raises(ReplicationError, match="has used its GTIDs again") as raised:
+        task.fail()
+    with task.starting_at(read_position(str(raised.value).partition("rewind` to ")[2].partition(", and")[0])):
+        source.run(f"INSERT INTO {name}.t VALUES (9)")
+        wait_for_rows(task, f"SELECT MAX(id) FROM {name}.t", ((9,),))
+
+
+@pytest.mark.parametrize("kind", ["mysql", "mysql_with_gtids"])
+def test_a_backlog_mixes_plain_partial_and_compressed_transactions(request, kind, mariadb):
+    source, name = request.getfixturevalue(kind), f"mixed_{kind}"
+    source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY, j JSON)")
+    with Task(source, mariadb, name, include=(name,)) as task:
+        task.catch_up()
+    statements = [f"USE {name}"]
+    for number in range(40):
+        statements += [
+            f"SET binlog_transaction_compression = {number % 3 == 0}",
+            f"SET binlog_row_value_options = '{'PARTIAL_JSON' * (number % 4 > 0)}'",
+            f"INSERT INTO t VALUES ({number}, JSON_OBJECT('pad', REPEAT('x', 200), 'n', 0, 'l', JSON_ARRAY(1, 2)))",
+            f"UPDATE t SET j = JSON_REMOVE(JSON_SET(j, '$.n', {number}), '$.l[0]') WHERE id >= {number - number % 2}",
+        ]
+    source.run(*statements)
+    assert {"Update_rows_partial", "Transaction_payload"} <= {
+        row[2] for row in source.run(f"SHOW BINLOG EVENTS IN '{source.run('SHOW BINARY LOGS')[-1][0]}'")
+    }
+    select = f"SELECT id, CAST(j AS CHAR) FROM {name}.t ORDER BY id"
+    with task:
+        wait_for_rows(task, select, source.run(select))
 
 
 @pytest.mark.parametrize(

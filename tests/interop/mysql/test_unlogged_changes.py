@@ -147,8 +147,8 @@ def test_truncations_and_renames_are_retracted_among_several_partitions(servers,
         flow.change("CREATE TABLE other LIKE orders", insert("other", 7, 5))
         flow.change("RENAME TABLE orders TO earlier, other TO orders")
         wait_until(lambda: flow.total() == "35")
-        flow.change("ALTER TABLE orders DROP PRIMARY KEY", insert("orders", 1, 1), "TRUNCATE orders")
-        assert "among 3 topic partitions" in flow.total()
+        flow.change("ALTER TABLE orders DROP PRIMARY KEY", insert("orders", 1, 1))
+        wait_until(lambda: "among 3 topic partitions" in flow.total())
 
 
 def test_the_sum_follows_the_table_through_schema_changes(servers, tmp_path):

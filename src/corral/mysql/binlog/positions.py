@@ -32,6 +32,8 @@ class Position:
     """When the server began the file, in seconds since 1970; 0 if unknown. RESET MASTER uses names and GTIDs again."""
     latest_s: int = field(default=0, compare=False)
     """No transaction up to here has a later timestamp; 0 if unknown. It reveals RESET MASTER on other servers, too."""
+    resets: int = field(default=0, compare=False)
+    """How many RESET statements ``server`` had run since its start, when the reader began."""
 
     @classmethod
     def without_gtids(cls, file: str, offset: int, server: str) -> Position:
@@ -62,19 +64,20 @@ class Position:
     @property
     def file_identity(self) -> str:
         """What tells the log from one with the same names; empty if unknown. Sinks store it beside :meth:`to_json`."""
-        return f"{self.server}/{self.file}/{self.file_created}/{self.latest_s}" if self.latest_s else ""
+        return f"{self.server}/{self.file}/{self.file_created}/{self.latest_s}/{self.resets}" if self.latest_s else ""
 
     def with_file_identity(self, identity: str) -> Position:
         """Add a stored :attr:`file_identity`. It is of another file if an older worker has moved the position."""
-        file, *times = identity.rsplit("/", 2)
-        if file != f"{self.server}/{self.file}":
+        file = f"{self.server}/{self.file}/"
+        if not identity.startswith(file):
             return self
-        return replace(self, file_created=int(times[0]), latest_s=int(times[1]))
+        created, latest_s, resets, *_ = *map(int, identity.removeprefix(file).split("/")), 0
+        return replace(self, file_created=created, latest_s=latest_s, resets=resets)
 
     def to_json(self) -> str:
         """The position as text."""
         fields = asdict(self)
-        del fields["latest_s"]
+        del fields["latest_s"], fields["resets"]
         if self.has_gtids or not self.file_created:
             # Older workers refuse another field. They cannot run tasks without GTIDs anyway.
             del fields["file_created"]

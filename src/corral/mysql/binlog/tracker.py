@@ -46,7 +46,7 @@ class Tracker:
         self._gtids = parse_position(start.gtids, is_mariadb=server.is_mariadb) if start.has_gtids else None
         self._file, self._offset = start.file, start.offset
         self._file_created = start.file_created if start.server == server.identity else 0
-        self._latest_s = start.latest_s
+        self._latest_s, self._resets = start.latest_s, start.resets
         self._stands_alone = False
         self.transaction = Transaction("", start.file)
         """The one that has begun last."""
@@ -57,7 +57,9 @@ class Tracker:
     def position(self) -> Position:
         """The end of the last event that was followed. Valid between transactions."""
         gtids = f"{self._file}:{self._offset}" if self._gtids is None else str(self._gtids)
-        return Position(self._file, self._offset, gtids, self._server, "", self._file_created, self._latest_s)
+        return Position(
+            self._file, self._offset, gtids, self._server, "", self._file_created, self._latest_s, self._resets
+        )
 
     def follow(self, event: Event) -> bool:
         """Note an event. Returns whether it ends a transaction. Raises ReplicationError."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.mysql.binlog.json_documents import MARK, Number, TypedJson, parse_json, write_json
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
+from corral.mysql.findings import Finding
 from corral.mysql.servers import quoted, text_literal
 
 if TYPE_CHECKING:
@@ -20,10 +21,13 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Table
+    from corral.mysql.schema.selection import Selection
+    from corral.mysql.schema.tables import TableSchema
     from corral.mysql.source.database import Source, TableReader
 
-_DATE_OR_TIME: Final = r"\d{4}-\d\d-\d\d(?: \d\d:\d\d:\d\d\.\d{6})?|-?\d+:\d\d:\d\d\.\d{6}"
-_MAY_HAVE_TYPES: Final = re.compile(rf'"(?:{_DATE_OR_TIME})"|(?:^|[ \[])-?\d+\.\d')
+_DATE_OR_TIME: Final = "[0-9]{4}-[0-9]{2}-[0-9]{2}( [0-9:]{8}[.][0-9]{6})?|-?[0-9]+:[0-9]{2}:[0-9]{2}[.][0-9]{6}"
+_MAY_HAVE_TYPES: Final = re.compile(f'"({_DATE_OR_TIME})"|(^|[ [])-?[0-9]+[.][0-9]')
+"""In a syntax that MySQL 5.7 reads, too."""
 _MAY_BE_DATE: Final = re.compile(_DATE_OR_TIME)
 _TYPES: Final = {"DATE": "DATE", "TIME": "TIME", "DATETIME": "DATETIME", "TIMESTAMP": "DATETIME", "DECIMAL": "DECIMAL"}
 _ROWS_PER_QUERY: Final = 200
@@ -66,6 +70,27 @@ def _mark(parent: Any, key: int | str, name: str) -> bool:
     if fits:
         parent[key] = f"{MARK}{_TYPES[name]} {value}"
     return fits
+
+
+def can_list_types(source: Source) -> bool:
+    """MySQL 5.7 lacks JSON_TABLE."""
+    return source.server.number >= (8, 0, 14)
+
+
+def check_json_types(source: Source, schema: TableSchema, selection: Selection) -> Iterator[Finding]:
+    """Whether the snapshot of a table could lose types. That may read the whole table."""
+    if schema.key or can_list_types(source):
+        return
+    columns = [column.name for column in schema.columns if column.kind is Kind.JSON and not column.is_generated]
+    for column in sorted(set(columns) - selection.hidden_columns(schema.name, columns)):
+        condition = f"CAST({quoted(column)} AS CHAR) REGEXP {text_literal(_MAY_HAVE_TYPES.pattern)}"
+        if source.query(f"SELECT 1 FROM {quoted(*schema.name)} WHERE {condition} LIMIT 1"):
+            yield Finding(
+                True,
+                f"{schema.name}.{column} may have dates or decimals inside JSON, whose types MySQL 5.7 cannot tell in a"
+                " table without a key",
+                "add a primary key, hide the column, or exclude the table",
+            )
 
 
 def types_expression(column: str) -> str:

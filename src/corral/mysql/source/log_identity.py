@@ -17,6 +17,7 @@ from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.binlog.tracker import log_was_reset
+from corral.mysql.errors import ReplicationError
 
 if TYPE_CHECKING:
     from corral.mysql.servers import Address
@@ -28,13 +29,16 @@ _NOT_IN_LOG: Final = 1236
 def identify_log(source: Source, address: Address, position: Position, replica_id: int) -> Position:
     """Check a position, and add what lets the next run check it. Raises ReplicationError."""
     now_s = float(source.query("SELECT UNIX_TIMESTAMP(SYSDATE(6))")[0][0])
-    created = position.file_created
+    status = dict(source.query("SHOW GLOBAL STATUS WHERE variable_name IN ('Com_reset', 'Uptime')"))
+    created, resets = position.file_created, int(status[b"Com_reset"])
+    is_in_doubt = False
     if position.server != source.server.identity:
         # After a failover the files are others, but replicas keep the timestamps of statements.
         is_mariadb = source.server.is_mariadb
         is_known = position.latest_s and position.has_gtids and source.has_gtids
         last = parse_position(position.gtids, is_mariadb=is_mariadb).last_ids() if is_known else []
         is_reset = any(_timestamp(source, address, gtid, replica_id) > position.latest_s for gtid in last)
+        is_in_doubt = bool(last) and (_begins_at(source, position) or _is_young(source, address, position, replica_id))
     elif position.file in source.log_files():
         created = _creation_time(address, position, replica_id)
         if created == int(now_s):
@@ -44,9 +48,35 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
         is_reset = position.file_created not in (0, created)
     else:
         is_reset = bool(created) and not _was_purged(source, position)
+        has_restarted = int(now_s) - int(status[b"Uptime"]) > position.latest_s
+        is_in_doubt = bool(created) and (has_restarted or resets != position.resets) and _begins_at(source, position)
     if is_reset:
         raise log_was_reset(position.file)
-    return replace(position, file_created=created, latest_s=max(position.latest_s, int(now_s)))
+    if is_in_doubt:
+        raise ReplicationError(
+            "the source's log does not show whether it continues the one that was read, or has used its GTIDs again"
+            f" after RESET MASTER: continue with `task rewind` to {position.gtids}, and if there was a reset, run"
+            " 'corral replicator verify --repair' or take new snapshots"
+        )
+    return replace(position, file_created=created, latest_s=max(position.latest_s, int(now_s)), resets=resets)
+
+
+def _begins_at(source: Source, position: Position) -> bool:
+    """Whether the source has purged exactly the transactions of a position, so that none of them can be checked."""
+    if not (position.gtids and position.has_gtids and source.has_gtids):
+        return False
+    is_mariadb, purged = source.server.is_mariadb, Position("", 0, source.purged_gtids())
+    return purged.has(position.gtids, is_mariadb=is_mariadb) and position.has(purged.gtids, is_mariadb=is_mariadb)
+
+
+def _is_young(source: Source, address: Address, position: Position, replica_id: int) -> bool:
+    """Whether the log and its first transaction are from the second of a position, in which timestamps tell nothing."""
+    oldest = Position(next(iter(source.log_files())), 4, "", source.server.identity)
+    if _creation_time(address, oldest, replica_id) < position.latest_s:
+        return False
+    last = parse_position(position.gtids, is_mariadb=source.server.is_mariadb).last_ids()
+    first = (gtid.rstrip("0123456789") + "1" for gtid in last)
+    return any(_timestamp(source, address, gtid, replica_id) >= position.latest_s for gtid in first)
 
 
 def _creation_time(address: Address, position: Position, replica_id: int) -> int:

@@ -25,7 +25,14 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.binlog.tables import Kind
-from corral.mysql.source.json_types import types_expression, with_json_types, with_listed_types
+from corral.mysql.findings import raise_for_errors
+from corral.mysql.source.json_types import (
+    can_list_types,
+    check_json_types,
+    types_expression,
+    with_json_types,
+    with_listed_types,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -232,8 +239,9 @@ class Snapshot:
             return SnapshotStep(name, self._source.log_end(), TableState(Phase.COPYING), definition)
         if not schema.key:
             log.warning("%s has no key, so its snapshot is one step that cannot be resumed", name)
-        # MySQL 5.7 lacks JSON_TABLE, and MariaDB has no types inside JSON.
-        lists_types = self.reads_json_types and not schema.key and self._source.server.number >= (8, 0, 14)
+        if self.reads_json_types:
+            raise_for_errors(check_json_types(self._source, schema, self._selection))
+        lists_types = self.reads_json_types and not schema.key and can_list_types(self._source)
         columns = schema.columns if lists_types else ()
         documents = [column.name for column in columns if column.kind is Kind.JSON and not column.is_generated]
         types = list(map(types_expression, documents))

@@ -137,9 +137,7 @@ class MetadataCopy:
             refused = (await create_acls(self._target, bindings)).split()[1]
         self._items += [Item(_describe(binding), str(refused.get(binding, ""))) for binding in bindings]
         if refused:
-            self._errors.append(
-                f"ACLs that the target has refused: {len(refused)}. Its users may have other permissions"
-            )
+            self._errors.append(f"ACLs that the target has refused: {len(refused)}. Its users may have other access")
 
 
 def _describe(binding: AclBinding) -> str:

@@ -130,14 +130,9 @@ def read_settled_ends(
     deadline_s = time.monotonic() + wait_s
     while True:
         stable = read_ends(endpoint, topics)
-        hidden = {
-            partition: span for partition, (_, end) in written.items() if (span := range(stable[partition][1], end))
-        }
+        hidden = {each: span for each, (_, end) in written.items() if (span := range(stable[each][1], end))}
         if not hidden or time.monotonic() >= deadline_s:
-            ends = {
-                partition: (first, max(first, min(end, stable[partition][1])))
-                for partition, (first, end) in written.items()
-            }
+            ends = {each: (first, max(first, min(end, stable[each][1]))) for each, (first, end) in written.items()}
             return ends, hidden
         time.sleep(_POLL_S)
 

@@ -60,10 +60,9 @@ def _missing(source: ClientProperties, target: ClientProperties, names: Sequence
     copied = read_ends(target, read_topics(target, names).values())
     return sorted(
         {
-            partition[0]
-            for partition, (first, end) in ends.items()
-            if end < written[partition][1]
-            or find_other(source, partition, max(first, copied.get(partition, (0, 0))[1]), end, lambda _: False)
-            is not None
+            each.topic
+            for each, (first, end) in ends.items()
+            if end < written[each][1]
+            or find_other(source, each, max(first, copied.get(each, (0, 0))[1]), end, lambda _: False) is not None
         }
     )

@@ -125,15 +125,9 @@ class Worker:
 
     def left(self) -> int | None:
         """About how many records this worker has yet to copy. None: it does not know yet."""
-        partitions = [
-            partition for copier in self._copiers.values() for partition in copier.starts.keys() - copier.failed.keys()
-        ]
+        copying = [each for copier in self._copiers.values() for each in copier.starts.keys() - copier.failed.keys()]
         known = self.counts.left
-        return (
-            sum(known[partition] for partition in partitions)
-            if partitions and all(partition in known for partition in partitions)
-            else None
-        )
+        return sum(known[each] for each in copying) if copying and all(each in known for each in copying) else None
 
     def missing(self) -> list[str]:
         """After :meth:`run`: a message for everything that it should have copied and has not."""
@@ -352,18 +346,13 @@ class Worker:
             if partition.topic not in plan.obstacles:
                 slot = slot_of(*partition)
                 # The first offset moves on with retention, which changes nothing for a copier.
-                partitions[slot][partition] = self._partitions[slot].get(
-                    partition, max(first, self._copied_ends.get(partition, 0))
-                )
+                start = max(first, self._copied_ends.get(partition, 0))
+                partitions[slot][partition] = self._partitions[slot].get(partition, start)
         for partition, left in list(self.counts.left.items()):
             if partition not in plan.ends and self.counts.left.pop(partition) > 0:
                 self._unread.append(f"{partition} was deleted at the source with {left} offsets left to copy")
                 log.error("%s", self._unread[-1])
-        self._failures = {
-            partition: reason
-            for partition, reason in self._failures.items()
-            if partition in partitions[slot_of(*partition)]
-        }
+        self._failures = {each: reason for each, reason in self._failures.items() if each in partitions[slot_of(*each)]}
         if partitions != self._partitions:
             log.info("partitions to copy: %d", sum(map(len, partitions.values())))
         self._partitions = partitions

@@ -9,3 +9,8 @@ class Reporter(NamedTuple):
 
     info: Callable[[str], None]
     error: Callable[[str], None]
+
+
+def counted(count: int, noun: str) -> str:
+    """A number with a noun that has a regular plural."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"

@@ -15,6 +15,7 @@ from corral.client.session.addresses import parse_hosts
 from corral.jute.paths import ZOOKEEPER
 from corral.kafka.security.znode_acls import BROKER_TREES, broker_acl, read_acls, walk_acls, world_permissions
 from corral.ops.errors import OpsError
+from corral.ops.reporter import counted
 
 if TYPE_CHECKING:
     from corral.client.results import AccessList
@@ -174,8 +175,9 @@ async def _migrate(migration: Migration, policy: Policy, paths: Sequence[str], *
 async def _report(migration: Migration, policy: Policy) -> None:
     """Report what was done, and what is still open."""
     verb = "opened" if policy.is_opening else "closed"
-    noun = "znode" if migration.changed == 1 else "znodes"
-    migration.reporter.info(f"{migration.changed} {noun} {'would be ' if migration.is_dry_run else ''}{verb}.")
+    migration.reporter.info(
+        f"{counted(migration.changed, 'znode')} {'would be ' if migration.is_dry_run else ''}{verb}."
+    )
     if migration.refused:
         migration.reporter.error(
             f"Error: no permission for {_some(sorted(migration.refused))}. Run the command again with "

@@ -1,8 +1,9 @@
-"""A short view of data, for one line."""
+"""Short views of data and of times, for one line."""
 
 from __future__ import annotations
 
 import json
+import time
 from typing import Final
 
 from corral.client import NULL
@@ -30,3 +31,11 @@ def preview(data: bytes, start: int = 0) -> str:
     if len(text) > _CHARACTERS_MAX or start + len(piece) < len(data):
         return f"{json.dumps(text[:_CHARACTERS_MAX], ensure_ascii=False)}... ({len(data)} bytes)"
     return json.dumps(text, ensure_ascii=False)
+
+
+def java_time(time_ms: int) -> str:
+    """A local time in the format of Java's ``Date``: ``Sat Nov 22 05:01:02 UTC 2025``."""
+    try:
+        return time.strftime("%a %b %d %H:%M:%S %Z %Y", time.localtime(time_ms // 1000))
+    except (OverflowError, ValueError, OSError):
+        return f"{time_ms} ms"

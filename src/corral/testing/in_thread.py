@@ -11,6 +11,7 @@ import os
 import queue
 import threading
 from concurrent.futures import Future
+from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, TypeVarTuple
 
 from corral.system import program
@@ -155,11 +156,8 @@ class ThreadBackend:
     def _run(self, make: Callable[[], Program], address: str, started: Future[None]) -> None:
         """Run in the thread."""
         try:
-            loop = new_event_loop()
-            try:
+            with closing(new_event_loop()) as loop:
                 loop.run_until_complete(self._serve(make, address, started))
-            finally:
-                loop.close()
         except BaseException as error:
             if not started.done():
                 started.set_exception(error)

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
-from click.core import ParameterSource
 
+from corral.cli.combinations import given_options
 from corral.cli.messaging.cluster import cluster_options, explain_errors
 from corral.cli.move.clusters import wait_option
 from corral.cli.options import client_configuration_option, parse_settings
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 _INCOMPLETE: Final = 3
 """The exit status when everything possible was done, and something is missing."""
 
+_BROKER_OPTIONS: Final = "--bootstrap-server --command-config"
 _ERRORS: Final = (BackupError, MoveError, StoreError)
 _COORDINATION: Final = click.option(
     "--coordination",
@@ -39,14 +40,6 @@ _COORDINATION: Final = click.option(
     metavar="HOST:PORT,…[/PATH]",
     help="The coordination service, or the part of it below a znode.",
 )
-
-
-def _wants_topics() -> bool:
-    """Whether the command line or the environment names brokers."""
-    context = click.get_current_context()
-    return any(
-        context.get_parameter_source(name) not in (ParameterSource.DEFAULT, None) for name in ("servers", "properties")
-    )
 
 
 def _endpoint(cluster: Cluster) -> ClientProperties:
@@ -87,7 +80,7 @@ def backup(
     again and checked. If a backup is interrupted, the same command goes on with it. The exit status is 3 if the backup
     can be restored but lacks something, which is then named.
     """
-    has_topics = _wants_topics()
+    has_topics = bool(given_options(_BROKER_OPTIONS, or_in_environment=True))
     if not has_topics and coordination is None:
         raise click.UsageError("name what to save: --zookeeper HOST:PORT, --bootstrap-server HOST:PORT, or both")
     service = None if coordination is None else Service(coordination, client_configuration)
@@ -165,7 +158,8 @@ def restore(
         plan = Plan.decode(archive.get(PLAN))
         if unknown := sorted(set(topics) - {topic.name for topic in plan.topics}):
             raise click.ClickException(f"the backup has no topic {', '.join(unknown)}")
-        chosen = [topic for topic in plan.topics if not topics or topic.name in topics] if _wants_topics() else []
+        has_brokers = given_options(_BROKER_OPTIONS, or_in_environment=True)
+        chosen = [topic for topic in plan.topics if not topics or topic.name in topics] if has_brokers else []
         znodes = SavedZnodes(archive.get(ZNODES)) if coordination is not None and plan.has_znodes else None
         if not chosen and znodes is None:
             raise click.UsageError("nothing to restore: name the services with --zookeeper and --bootstrap-server")

@@ -141,8 +141,8 @@ def init_remotely(
     base_port: int | None,
     remote: Remote,
     *,
-    kraft: bool = False,
-    secure: bool = False,
+    kraft: bool,
+    secure: bool,
 ) -> None:
     """Write the configurations to several machines, and a file with the list of them here."""
     names = [each.strip() for each in hosts.split(",")]
@@ -221,11 +221,8 @@ def restart(target: Path, patience_s: float, remote: Remote) -> None:
     The next broker is only restarted once all replicas of all partitions are in sync again.
     """
     servers, brokers = servers_and_brokers(target, remote)
-    sys.exit(
-        0
-        if restart_brokers(TERMINAL, brokers, patience_s) and (not servers or restart_in_turn(TERMINAL, servers))
-        else 1
-    )
+    is_complete = restart_brokers(TERMINAL, brokers, patience_s)
+    sys.exit(0 if is_complete and (not servers or restart_in_turn(TERMINAL, servers)) else 1)
 
 
 @cluster.command()

@@ -15,6 +15,7 @@ from corral.ops.cluster_names import configurations_in, find_addresses, is_host_
 from corral.ops.doctor.coordination import worst_first
 from corral.ops.doctor.findings import Finding, Level
 from corral.ops.doctor.targets import examine
+from corral.ops.reporter import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -91,5 +92,5 @@ def _members(name: str) -> list[str]:
 def _summary(name: str, found: Iterable[Finding]) -> str:
     levels = [each.level for each in found]
     counts = [(levels.count(level), level.name.lower()) for level in (Level.ERROR, Level.WARNING)]
-    texts = [f"{count} {noun}{'' if count == 1 else 's'}" for count, noun in counts if count]
+    texts = [counted(count, noun) for count, noun in counts if count]
     return f"{name}: {' and '.join(texts) or 'nothing is wrong'}"

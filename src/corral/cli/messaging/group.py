@@ -15,6 +15,7 @@ from corral.kafka.admin import groups as admin
 from corral.kafka.admin.group_offsets import HAS_MEMBERS, GroupOffset, alter_group_offsets, fetch_group_offsets
 from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.protocol.partitions import LATEST
+from corral.ops.reporter import counted
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
@@ -60,9 +61,7 @@ def describe(cluster: Cluster, groups: tuple[str, ...], by_member: bool, as_json
             rows = [(name, state, coordinator, *row) for row in rows]
             print_rows(("GROUP", "STATE", "COORDINATOR", *columns), rows, as_json=True)
             continue
-        click.echo(
-            f"{name}: {state}, {members} member{'' if members == 1 else 's'}, coordinated by broker {coordinator}"
-        )
+        click.echo(f"{name}: {state}, {counted(members, 'member')}, coordinated by broker {coordinator}")
         print_rows(columns, rows, as_json=False)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -64,7 +65,7 @@ class PositionType(click.ParamType[Position]):
         if re.fullmatch(r"[+-]\d+", text) and text[0] in self._signs:
             return Position(text, distance=int(text))
         if age := _AGE.fullmatch(text):
-            return Position(text, time_ms=max(0, _now_ms() - int(age[1]) * _UNIT_MS[age[2]]))
+            return Position(text, time_ms=max(0, time.time_ns() // 1_000_000 - int(age[1]) * _UNIT_MS[age[2]]))
         try:
             moment_ms = int(datetime.fromisoformat(text).timestamp() * 1000)
         except (ValueError, OverflowError):
@@ -92,10 +93,6 @@ class DurationType(click.ParamType[int]):
         if duration is None or not 0 < int(duration[1]) * _UNIT_MS[duration[2]] < 1 << 63:
             self.fail(f"{value!r} is not a duration such as 30s, 15m, 12h or 7d", param, ctx)
         return int(duration[1]) * _UNIT_MS[duration[2]]
-
-
-def _now_ms() -> int:
-    return int(datetime.now().astimezone().timestamp() * 1000)
 
 
 def find_offsets(

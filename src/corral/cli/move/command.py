@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from corral.kafka.client.properties import ClientProperties
-    from corral.move.estimate import Estimate
 
 _SHOW_S: Final = 1.0
 _MINUTE_S: Final = 60
@@ -76,12 +75,13 @@ def plan(
         for topic, new in found.new.items()
     }
     estimate = make_estimate(source, {partition: first for partition, (first, _) in found.ends.items()})
+    sizes = {name: size if as_json else in_words(size) for name, size in estimate.sizes.items()}
     rows = [
         (
             topic.name,
             topic.partitions,
             found.records(topic.name),
-            estimate.sizes.get(topic.name) if as_json else _size(estimate.sizes.get(topic.name)),
+            sizes.get(topic.name),
             "new" if topic.name in found.new else "exists",
         )
         for topic in found.topics.values()
@@ -108,7 +108,10 @@ def plan(
         raise click.exceptions.Exit(1 if found.obstacles else 0)
     print_rows(("TOPIC", "PARTITIONS", "RECORDS AT MOST", "SIZE", "AT THE TARGET"), rows, as_json=False)
     if seconds is not None:
-        click.echo(_duration(seconds, estimate))
+        speed = in_words(int(estimate.bytes_per_s))
+        click.echo(
+            f"Copying takes at least {in_time(seconds)}: a short trial has read {speed} a second from the source."
+        )
     for topic, settings in inherited.items():
         if settings:
             values = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))
@@ -118,16 +121,6 @@ def plan(
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
     click.echo(_NOT_COPIED)
     _report(found.warnings, found.obstacles.values())
-
-
-def _size(size: int | None) -> str | None:
-    return None if size is None else in_words(size)
-
-
-def _duration(seconds: float, estimate: Estimate) -> str:
-    text = in_time(seconds)
-    speed = in_words(int(estimate.bytes_per_s))
-    return f"Copying takes at least {text}: a short trial has read {speed} a second from the source."
 
 
 def in_time(seconds: float) -> str:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import base64
-import time
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.client import NULL
 from corral.jute.primitives import hex64
+from corral.subtrees.preview import java_time
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -23,9 +23,9 @@ def stat_lines(stat: Stat) -> list[str]:
     """The eleven lines of a znode's metadata."""
     return [
         f"cZxid = {hex64(stat.czxid)}",
-        f"ctime = {_java_date(stat.ctime)}",
+        f"ctime = {java_time(stat.ctime)}",
         f"mZxid = {hex64(stat.mzxid)}",
-        f"mtime = {_java_date(stat.mtime)}",
+        f"mtime = {java_time(stat.mtime)}",
         f"pZxid = {hex64(stat.pzxid)}",
         f"cversion = {stat.cversion}",
         f"dataVersion = {stat.version}",
@@ -94,8 +94,3 @@ def bracketed(items: Iterable[str]) -> str:
 
 def _printable(row: bytes) -> str:
     return "".join(chr(byte) if 0x20 <= byte < 0x7F else "." for byte in row)
-
-
-def _java_date(time_ms: int) -> str:
-    """A time as java.util.Date prints it, in local time."""
-    return time.strftime("%a %b %d %H:%M:%S %Z %Y", time.localtime(time_ms // 1000))

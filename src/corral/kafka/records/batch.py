@@ -141,11 +141,16 @@ def as_copy(batch: bytes | memoryview) -> bytearray:
     Records and offsets stay as they are.
     """
     copy = bytearray(batch)
-    attributes = BatchHeader.at(copy).attributes & ~TRANSACTIONAL
-    _ATTRIBUTES.pack_into(copy, CRC_START, attributes)
-    _PRODUCER.pack_into(copy, _PRODUCER_POSITION, NO_PRODUCER, -1, -1)
-    _CRC.pack_into(copy, _CRC_POSITION, checksum(copy))
+    set_producer(copy, NO_PRODUCER, -1, -1, transactional=False)
     return copy
+
+
+def set_producer(batch: bytearray, producer_id: int, epoch: int, sequence: int, *, transactional: bool) -> None:
+    """Change whose batch it is, and with that its checksum."""
+    (attributes,) = _ATTRIBUTES.unpack_from(batch, CRC_START)
+    _ATTRIBUTES.pack_into(batch, CRC_START, attributes & ~TRANSACTIONAL | (TRANSACTIONAL if transactional else 0))
+    _PRODUCER.pack_into(batch, _PRODUCER_POSITION, producer_id, epoch, sequence)
+    _CRC.pack_into(batch, _CRC_POSITION, checksum(batch))
 
 
 def read_records(

@@ -8,7 +8,6 @@ target's size limit are split.
 
 from __future__ import annotations
 
-import struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.primitives import ProtocolError
@@ -22,6 +21,7 @@ from corral.kafka.records.batch import (
     build_batch,
     checksum,
     read_records,
+    set_producer,
 )
 from corral.kafka.records.compression import Codec
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
@@ -38,13 +38,6 @@ _FEW_RECORDS: Final = 100
 _JOINED_BYTES: Final = 256 << 10
 _JOINED_RECORDS: Final = 5000
 _REBUILT: Final = LOG_APPEND_TIME | HAS_DELETE_HORIZON
-
-_ATTRIBUTES: Final = struct.Struct(">h")
-_PRODUCER: Final = struct.Struct(">qhi")
-_CRC: Final = struct.Struct(">I")
-_ATTRIBUTES_AT: Final = 21
-_PRODUCER_AT: Final = 43
-_CRC_AT: Final = 17
 
 
 class Copied(NamedTuple):
@@ -206,12 +199,7 @@ def _fit(
 
 def stamp(batch: bytearray, producer_id: int, epoch: int, sequence: int, *, transactional: bool = True) -> None:
     """Make a batch one of an idempotent producer, and by default of its transaction."""
-    (attributes,) = _ATTRIBUTES.unpack_from(batch, _ATTRIBUTES_AT)
-    _ATTRIBUTES.pack_into(
-        batch, _ATTRIBUTES_AT, attributes | TRANSACTIONAL if transactional else attributes & ~TRANSACTIONAL
-    )
-    _PRODUCER.pack_into(batch, _PRODUCER_AT, producer_id, epoch, sequence)
+    set_producer(batch, producer_id, epoch, sequence, transactional=transactional)
     # Base offset and leader epoch are the target's, and not part of the checksum.
     batch[:8] = bytes(8)
     batch[12:16] = b"\xff\xff\xff\xff"
-    _CRC.pack_into(batch, _CRC_AT, checksum(batch))

@@ -171,10 +171,8 @@ class Copier:
             done = maps_of(entries, context.name)
             # If the source has deleted the records at a checkpoint, the reader finds and reports that.
             self._positions = {
-                partition: max(done[partition].copied_until, context.copied_ends.get(partition, 0))
-                if partition in done
-                else first
-                for partition, first in wanted.items()
+                each: max(done[each].copied_until, context.copied_ends.get(each, 0)) if each in done else first
+                for each, first in wanted.items()
             }
             self._checkpointed = done.keys() & wanted.keys()
             async with reading(context.source, self._positions, self._read_options()) as reader:
@@ -220,8 +218,7 @@ class Copier:
     def _is_done(self) -> bool:
         until = self._until
         return until is not None and all(
-            position >= until[partition] and partition in self._checkpointed
-            for partition, position in self._positions.items()
+            position >= until[each] and each in self._checkpointed for each, position in self._positions.items()
         )
 
     async def _write(self, writer: Writer, reader: Reader, checkpoints: CheckpointWriter, chunks: list[Chunk]) -> None:

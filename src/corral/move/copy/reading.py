@@ -151,11 +151,7 @@ class Reader:
             # After the response, so that the records in it are known to be of the right topic.
             news = [partition for partition, data in results.items() if data.records or data.error_code]
             await self._check_identities(leader, news)
-            chunks = [
-                chunk
-                for partition, data in results.items()
-                if (chunk := await self._take(leader, partition, data, size))
-            ]
+            chunks = [chunk for each, data in results.items() if (chunk := await self._take(leader, each, data, size))]
             if not chunks:
                 await asyncio.sleep(PAUSE_S)
                 continue
@@ -163,11 +159,7 @@ class Reader:
             served = {chunk.partition for chunk in chunks}
             partitions.sort(key=served.__contains__)
             if until is not None:
-                partitions = [
-                    partition
-                    for partition in partitions
-                    if partition not in served or self._positions[partition] < until[partition]
-                ]
+                partitions = [each for each in partitions if each not in served or self._positions[each] < until[each]]
             await self._options.pace.spend(size)
             await self._chunks.put(chunks)
 

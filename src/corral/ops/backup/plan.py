@@ -58,10 +58,7 @@ class Plan:
             group.name: {
                 "kind": group.kind,
                 "settings": dict(group.settings),
-                "offsets": [
-                    (*partition, offset, group.metadata.get(partition, ""))
-                    for partition, offset in group.offsets.items()
-                ],
+                "offsets": [(*each, offset, group.metadata.get(each, "")) for each, offset in group.offsets.items()],
             }
             for group in self.groups
         }

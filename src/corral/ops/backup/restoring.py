@@ -153,11 +153,7 @@ class TopicRestore:
         refused = []
         for group in self.groups:
             try:
-                commit(
-                    self._target,
-                    group,
-                    {partition: translated[partition][old] for partition, old in group.offsets.items()},
-                )
+                commit(self._target, group, {each: translated[each][old] for each, old in group.offsets.items()})
             except (ClientError, MoveError) as error:
                 if isinstance(error, ClientError) and error.is_retriable:
                     raise

@@ -7,6 +7,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from corral.ops.reporter import counted
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
@@ -108,7 +110,7 @@ class ClusterReport:
             found.append(
                 Finding(
                     Condition.DEGRADED,
-                    f"broker {broker} is missing, with {_plural(copies, 'replica')}",
+                    f"broker {broker} is missing, with {counted(copies, 'replica')}",
                     f"start it; {IF_LOST}",
                     broker,
                 )
@@ -116,7 +118,7 @@ class ClusterReport:
         slow = Counter(broker for each in self.under_replicated for broker in each.missing if broker not in missing)
         for broker, copies in sorted(slow.items()):
             problem = (
-                f"broker {broker} runs, but {_plural(copies, 'replica')} there"
+                f"broker {broker} runs, but {counted(copies, 'replica')} there"
                 f" {'is' if copies == 1 else 'are'} not in sync"
             )
             remedy = "wait if it has just started; else look for errors of its disks and network in its log"
@@ -203,11 +205,7 @@ def _names(states: Sequence[PartitionState]) -> str:
 
 
 def _count(states: Sequence[PartitionState]) -> str:
-    return f"{_plural(len(states), 'partition')} {'is' if len(states) == 1 else 'are'}"
-
-
-def _plural(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"
+    return f"{counted(len(states), 'partition')} {'is' if len(states) == 1 else 'are'}"
 
 
 def _brokers(ids: Iterable[int]) -> str:

@@ -12,6 +12,7 @@ from typing import Any, Final
 from corral.jute.primitives import Reader, decode_text
 from corral.jute.records import Acl, StatPersisted
 from corral.subtrees.paths import parent_of
+from corral.subtrees.preview import java_time
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import SnapshotFile, parse_snapshot
 from corral.zookeeper.storage.snapshot import SnapshotReader, Trailer
@@ -125,14 +126,6 @@ def node_lines(path: str, node: Node, with_data: bytes | None) -> list[str]:
 def padded_hex(value: int) -> str:
     """A hexadecimal number with at least 16 characters, which include ``0x``."""
     return f"0x{value & MASK_64:014x}"
-
-
-def java_time(time_ms: int) -> str:
-    """A local time in the format of Java's ``Date``: ``Sat Nov 22 05:01:02 UTC 2025``."""
-    try:
-        return time.strftime("%a %b %d %H:%M:%S %Z %Y", time.localtime(time_ms // 1000))
-    except (OverflowError, ValueError, OSError):
-        return f"{time_ms} ms"
 
 
 def summarize(snapshot: Snapshot) -> dict[str, Any]:

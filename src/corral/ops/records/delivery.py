@@ -17,7 +17,7 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record
 from corral.kafka.records.compression import Codec
 from corral.kafka.records.partitioner import partition_for_key
-from corral.ops.records.session import counted
+from corral.ops.reporter import counted
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError, Message
@@ -207,7 +207,7 @@ class Delivery:
     def summary(self) -> str:
         """What has been written, for a message about a failure."""
         pending = len(self._producer)
-        parts = [f"{counted(self.written)} written" if self.written else "nothing was written"]
+        parts = [f"{counted(self.written, 'record')} written" if self.written else "nothing was written"]
         if self._first_error is not None and self.failed > 1:
             parts.append(f"{self.failed} failed")
         if pending:

@@ -29,8 +29,3 @@ class Session(Protocol):
 
     def notify(self, text: str) -> None:
         """Show a line that is not part of the output."""
-
-
-def counted(records: int) -> str:
-    """A number of records, with the noun."""
-    return f"{records} record{'' if records == 1 else 's'}"

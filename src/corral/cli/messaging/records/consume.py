@@ -29,7 +29,7 @@ from corral.cli.progress import progress
 from corral.cli.vocabulary import TermOption
 from corral.ops.errors import OpsError
 from corral.ops.records.reading import WAIT_S, Reading
-from corral.ops.records.session import counted
+from corral.ops.reporter import counted
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
@@ -186,7 +186,7 @@ def consume(
     except OSError as error:
         raise click.ClickException(f"cannot write the output: {error.strerror}") from None
     except (click.ClickException, OpsError) as error:
-        raise click.ClickException(f"{error}; {counted(reading.count)} printed") from None
+        raise click.ClickException(f"{error}; {counted(reading.count, 'record')} printed") from None
     finally:
         reading.close()
     if isinstance(formatter, CsvFormatter) and reading.count and formatter.unseen_columns:

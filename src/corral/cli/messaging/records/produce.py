@@ -22,7 +22,7 @@ from corral.cli.progress import progress
 from corral.cli.vocabulary import TermOption
 from corral.kafka.records.json_lines import NewRecord
 from corral.ops.records.delivery import PARTITIONERS, Delivery, DeliveryError
-from corral.ops.records.session import counted
+from corral.ops.reporter import counted
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
@@ -206,7 +206,7 @@ def produce(
         summary = "nothing was written" if delivery is None else delivery.summary()
         raise click.ClickException(f"{str(error) or 'interrupted'}; {summary}") from None
     if not quiet:
-        click.echo(f"{counted(delivery.written)} written to {name}", err=True)
+        click.echo(f"{counted(delivery.written, 'record')} written to {name}", err=True)
 
 
 def _send_all(

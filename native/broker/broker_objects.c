@@ -204,7 +204,7 @@ int append_taken(PyObject *list, PyObject *item) {
 }
 
 int discard_key(PyObject *dict, PyObject *key) {
-    int is_there = PyDict_Contains(dict, key);
+    int is_there = PyDict_GET_SIZE(dict) ? PyDict_Contains(dict, key) : 0;
     return is_there > 0 ? PyDict_DelItem(dict, key) : is_there;
 }
 

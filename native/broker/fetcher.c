@@ -148,6 +148,14 @@ static Outcome append_fetched(PyObject *log, PyObject *records) {
     return outcome;
 }
 
+static int note_lag(PyObject *lags, PyObject *key, int64_t lag) {
+    if (lag <= 0) return discard_key(lags, key);
+    PyObject *number = INT(lag);
+    int status = number ? PyDict_SetItem(lags, key, number) : -1;
+    Py_XDECREF(number);
+    return status;
+}
+
 /* `Fetcher._handle`, for records that simply continue the log. */
 static Outcome replicate(PyObject *fetcher, PyObject *key, PyObject *partition, PyObject *fetched) {
     PyObject *log = SLOT(partition, in_partition.log);
@@ -163,11 +171,9 @@ static Outcome replicate(PyObject *fetcher, PyObject *key, PyObject *partition, 
     if (int_of(high_watermark) > int_in(log, in_log.high_watermark) &&
         raise_high_watermark(partition, high_watermark) < 0)
         return RAISED;
-    PyObject *lag = INT(leaders_watermark > end ? leaders_watermark - end : 0);
-    bool has_failed = !lag || PyDict_SetItem(SLOT(fetcher, in_fetcher.lags), key, lag) < 0 ||
+    bool has_failed = note_lag(SLOT(fetcher, in_fetcher.lags), key, leaders_watermark - end) < 0 ||
                       (end != old_end && PyDict_SetItem(SLOT(fetcher, in_fetcher.changed), key, Py_None) < 0) ||
                       discard_key(SLOT(fetcher, in_fetcher.partition_backoffs), key) < 0;
-    Py_XDECREF(lag);
     return has_failed ? RAISED : HANDLED;
 }
 

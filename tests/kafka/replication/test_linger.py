@@ -39,7 +39,7 @@ class Load:
         client.write(frame_of(request_of(batch(b"v")), 9) * count)
 
     def stream(self) -> int:
-        """Send 40 requests. Returns the number of Fetch requests. It ends within a period, with one pending."""
+        """Send 40 requests. Returns the number of Fetch requests. It ends within a period, with some pending."""
         self.leader.requests.clear()
         self.loop.run(-self.cluster.clock.now_ms % PERIOD_MS + 1)
         for number in range(39):
@@ -64,7 +64,7 @@ def load(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Load]:
 
 
 def test_followers_linger_until_the_machine_has_enough_cpu(load: Load) -> None:
-    assert load.stream() <= 2 * 21
+    assert load.stream() <= 2 * (200 // PERIOD_MS + 2)
     assert not load.is_replicated
     load.loop.run(PERIOD_MS)
     assert len(load.streaming.responses()) == 40

@@ -117,7 +117,7 @@ class Fetcher:
         self._partition_backoffs: dict[PartitionKey, Backoff] = {}
         """The last pause of partitions with errors."""
         self.lags: dict[PartitionKey, int] = {}
-        """How many records of its leader each partition lacked after the last answer."""
+        """How many records of its leader each partition lacked after the last response, if any."""
         self._changed: dict[PartitionKey, None] = {}
         """Partitions whose positions the leader does not know yet."""
         self._forgotten: dict[PartitionKey, bytes] = {}
@@ -315,7 +315,10 @@ class Fetcher:
                     if partition_log.acknowledged_end < partition_log.end_offset:
                         self._unwritten += 1
                         partition.when_written(partition_log.end_offset, self._written)
-                self.lags[key] = max(result.high_watermark - partition_log.end_offset, 0)
+                if result.high_watermark > partition_log.end_offset:
+                    self.lags[key] = result.high_watermark - partition_log.end_offset
+                else:
+                    self.lags.pop(key, None)
                 self._partition_backoffs.pop(key, None)
                 if self._quota.is_limited and len(result.records):
                     self._charge(partition, len(result.records), result.high_watermark)

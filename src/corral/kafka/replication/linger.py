@@ -1,8 +1,8 @@
-"""Serves followers every 10 ms instead of at once, while the machine is short of CPU.
+"""Serves followers every 15 ms instead of at once, while the machine is short of CPU.
 
 Each round of replication costs several requests on several brokers, however few records it carries. If all followers
 get the records of a period together, the high watermark moves once, and so producers and consumers are served once.
-That takes less time than the brokers would otherwise wait for a CPU.
+On a saturated machine, that saves about as much waiting for a CPU as it adds.
 
 Only producers that pipeline their requests start it. It must not slow down those who wait for one write before they
 begin the next, so each such write interrupts it.
@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-PERIOD_MS: Final = 10
+PERIOD_MS: Final = 15
+"""A producer with ``linger.ms=5``, the default of Kafka 4, stays below its limit of requests in flight."""
 RESPONSE_BYTES_MAX: Final = 64 << 10
 """A follower that can get more is catching up, or the cost of its requests does not matter."""
 _SAMPLE_S: Final = 0.25

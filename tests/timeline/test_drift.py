@@ -54,6 +54,12 @@ def test_a_notice_about_a_column_concerns_only_those_that_read_it():
     assert len(describe_gaps(causes, ["p.d.t"], columns_read(short(**GIVEN, dimensions="all")))) == 2
 
 
+def test_a_sum_with_too_many_digits_for_a_double_is_reported(tmp_path):
+    measures = {"amount": "sum(amount)"}
+    assert "15 digits" in warnings_after(tmp_path, row(1, amount=2**64 - 1), measures=measures)
+    assert not warnings_after(tmp_path, row(1, amount="10.50"), measures=measures)
+
+
 def test_a_count_below_zero_is_reported(tmp_path):
     insert = Sent(b'{"op": "c", "after": {"amount": 1}}')
     delete = Sent(b'{"op": "d", "before": {"amount": 1}}')

@@ -138,6 +138,12 @@ def test_refusals(database, sql, problem):
         ask(database, sql)
 
 
+@pytest.mark.parametrize(("start", "warnings"), [("12:00", 0), ("12:02", 1)])
+def test_an_interval_that_divides_a_sketch_has_a_warning(database, start, warnings):
+    sql = f"SELECT COUNT(DISTINCT users) FROM clicks WHERE __time >= '2026-01-01T{start}'"
+    assert len(prepare(database, sql, now_ms=0).warnings) == warnings
+
+
 def test_native_queries(database):
     def native(kind, **query):
         return json.loads("".join(answer(database, {"queryType": kind, "dataSource": "clicks"} | query)))

@@ -34,10 +34,11 @@ def unit_of(segment: Segment) -> str:
 def list_intervals(connection: duckdb.DuckDBPyConnection, source: str, unit: str) -> list[tuple[int, int]]:
     """The start and the end, in milliseconds, of each ``unit`` of time in which a table has rows."""
     starts = f"SELECT DISTINCT date_trunc('{unit}', {TIME}::TIMESTAMP) AS start FROM {source}"
-    return connection.execute(
+    intervals: list[tuple[int, int]] = connection.execute(
         f"SELECT epoch_ms(start), epoch_ms(start + INTERVAL '1 {unit}') FROM ({starts}) "
         "WHERE start IS NOT NULL ORDER BY start"
     ).fetchall()
+    return intervals
 
 
 def write_segments(

@@ -21,6 +21,23 @@ _SAMPLES: Final = "SELECT TIMESTAMP '2024-01-01' + to_seconds(n * 32413) AS samp
 """Times all over a year and over the hours of a day."""
 
 
+def find_partial_step(manifest: Manifest, interval_ms: tuple[int | None, int | None]) -> str | None:
+    """A warning if an end of the interval lies within a step of the sketches."""
+    given = manifest.specification
+    if given.get("sketch_step") is None or not given.get("rollup", True):
+        return None
+    step = Granularity(read_stored_length(given["sketch_step"]), parse_zone(given.get("step_zone")))
+    times = manifest.times()
+    if times is None or all(
+        end is None or not times[0] < end < times[1] or step.start(end) == end for end in interval_ms
+    ):
+        return None
+    return (
+        f"{manifest.name} has distinct counts and quantiles for steps of {given['sketch_step']}: "
+        "at the ends of the interval, a step counts wholly or not at all"
+    )
+
+
 def find_refusal(
     manifest: Manifest,
     time: str,

@@ -1,6 +1,6 @@
 """Finds signs that a datasource of change records differs from its table, although no record says so.
 
-Each sign is a warning that ends by itself. A stop would also keep out the snapshot that corrects the rows.
+Each sign is a warning, because a stop would also keep out the snapshot that corrects the rows.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 _DECIDING: Final = ("time", "step", "step_zone", "dimensions", "measures", "where", "fields")
 """The parts of a specification that decide what a row adds."""
+_EXACT_CENTS_MAX: Final = 1e13
 _UNTIL_SNAPSHOT: Final = "until the topic has a new snapshot of the table"
 _NEGATIVE: Final = (
     "a count is below zero, so the topic lacks changes or has repeated some, and the figures differ from the table's: "
@@ -50,6 +51,10 @@ def find_drift(
 ) -> Iterator[str]:
     """The warnings for the ``kept`` files of a datasource together with the rows in ``pending``."""
     yield from _compare_schemas(connection, given)
+    for measure in given.measures:
+        is_large = f"SELECT 1 FROM {row_state.TABLE} HAVING sum(abs({quote(measure.name)})) >= {_EXACT_CENTS_MAX}"
+        if measure.type is ColumnType.DOUBLE and connection.execute(is_large).fetchall():
+            yield f"the sums of {measure.name} are rounded to 15 digits; for whole numbers, `as long` is exact"
     if state.is_incomplete:
         if any(measure.type is ColumnType.DOUBLE for measure in given.measures):
             yield _ROUNDED

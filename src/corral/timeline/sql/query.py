@@ -12,7 +12,7 @@ from corral.timeline.columns import quote
 from corral.timeline.expressions.multi_value import REFUSAL, Explosion, is_multi_value, or_null
 from corral.timeline.expressions.scope import Value, ValueType, column_value
 from corral.timeline.expressions.values import ARRAYS, SKETCHES, as_result, cast, estimated
-from corral.timeline.sketch_steps import find_refusal
+from corral.timeline.sketch_steps import find_partial_step, find_refusal
 from corral.timeline.sql.errors import PlanError, UnsupportedError
 from corral.timeline.sql.expressions import Expressions, same_type
 from corral.timeline.sql.functions import ordered, window_definition
@@ -42,6 +42,7 @@ class Queries:
         self._shows_estimates = shows_estimates
         self.readings: list[Reading] = []
         """The data sets that the statement reads, once for each place."""
+        self.warnings: list[str] = []
         self._catalog = catalog
         self._settings = settings
         self._evaluate = evaluate
@@ -207,6 +208,7 @@ class Queries:
                     refusal = find_refusal(reading.manifest, time, keys, interval, self._evaluate)
                     if refusal is not None:
                         raise UnsupportedError(refusal)
+                    self.warnings += filter(None, [find_partial_step(reading.manifest, interval)])
 
     def _items(self, node: exp.Select, expressions: Expressions) -> tuple[dict[str, Value], dict[str, Reading]]:
         """The results by name, and those that are the time of a data set."""

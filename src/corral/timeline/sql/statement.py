@@ -32,7 +32,7 @@ class Statement(NamedTuple):
     settings: Settings
     query_id: str
     warnings: Sequence[str] = ()
-    """Why the result may differ from Druid's, or from the source table of a datasource."""
+    """Why the result may differ from Druid's, or from the source of a datasource."""
 
 
 def prepare(
@@ -73,7 +73,7 @@ def prepare(
     if settings.outer_limit is not None:
         translated = f"SELECT * FROM ({translated}) LIMIT {settings.outer_limit}"
     drift = [f"{each.manifest.name}: {sign}" for each in queries.readings for sign in each.manifest.report.drift]
-    warnings = list(dict.fromkeys([*find_differences(last), *drift]))
+    warnings = list(dict.fromkeys([*find_differences(last), *queries.warnings, *drift]))
     return Statement(translated, tables, list(query.columns.values()), settings, query_id, warnings)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import shutil
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from functools import partial
@@ -355,6 +356,9 @@ class Task:
     def _add(self, run: _Run, messages: Sequence[Message], loaded: Loaded) -> None:
         now_ms = self._clock.wall_ms()
         rolled = run.roller.add(messages, now_ms, loaded)
+        if rolled.problems and self._follows and not (self.counts.unparseable or self.counts.processedWithError):
+            reason = rolled.problems[0].reason
+            log.warning("%s: a record cannot be used: %s; `corral timeline errors` lists all", self.name, reason)
         run.progress.counts = run.progress.counts.plus(rolled.counts)
         self.counts = self.counts.plus(rolled.counts)
         self._failures += [self._failure(messages[each.message], each, now_ms) for each in rolled.problems]
@@ -395,8 +399,11 @@ class Task:
         elif progress.offsets:
             path = data_set.work_directory / data_set.new_file_name(row_state.SUFFIX)
             fields["state_files"] = roller.row_state.checkpoint(path, is_caught_up=progress.is_caught_up)
-        report = roller.report._replace(drift=(*roller.report.drift, *reader.gaps))
-        update = partial(progress.apply, report=report)
+        drift = [*roller.report.drift, *reader.gaps]
+        counts = Counter(data_set.manifest.counters) + Counter(progress.counts._asdict())
+        if given.reads_changes and (counts["unparseable"] or counts["processedWithError"]):
+            drift.append("not all change records could be used: `corral timeline errors` has the reasons")
+        update = partial(progress.apply, report=roller.report._replace(drift=tuple(drift)))
         replaced = [segment.file for segment in data_set.manifest.segments if roller.replaces(segment)]
         data_set.commit(written, replaced, update=update, sketch_format=current_format(), **fields)
         progress.mark_committed()

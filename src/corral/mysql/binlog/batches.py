@@ -16,6 +16,7 @@ from corral.mysql.binlog.decoder import (
     CRC_RESIDUE,
     DAMAGE,
     GTID,
+    HEADER,
     MARIADB_GTID,
     QUERY,
     ROWS,
@@ -34,10 +35,13 @@ if TYPE_CHECKING:
 
 STARTS: Final = frozenset({GTID, ANONYMOUS_GTID, MARIADB_GTID})
 """The types of the events with which a batch can begin."""
-_PACKET: Final = struct.Struct("<IBIBIIIH")
-"""The size and the sequence number of a packet, its status, and the header of its event."""
-_MYSQL_START: Final = struct.Struct("<20x16sQ")
-_MARIADB_START: Final = struct.Struct("<19xQIB")
+_PACKET: Final = struct.Struct("<HBxB4xB4xI")
+"""The size of a packet in two parts, its status, and the type and the size of its event."""
+_POSITION: Final = struct.Struct("<13xI")
+_MYSQL_START: Final = struct.Struct("<I16x16sQ")
+_COMMITTED_AT: Final = struct.Struct("<60xQ")
+"""Its first byte belongs to the field before."""
+_MARIADB_START: Final = struct.Struct("<IxI10xQIB")
 _THREAD: Final = struct.Struct("<19xI")
 _NOT_ORDINARY: Final = 0x01 | 0x40 | 0x80
 """MariaDB's flags for a statement without a transaction, and for the two phases of XA."""
@@ -65,52 +69,56 @@ class BatchDecoder(Decoder):
         transaction: Transaction | None = None
         changes: list[Rows] = []
         origin, next_number, prefix, needs_begin = None, 0, "", False
+        last_map = b""
         while at + 24 <= end:
-            packet, status, timestamp, kind, server_id, size, position, flags = unpack(data, at)
+            packet, high, status, kind, size = unpack(data, at)
             start = at + 5
             at = start + size
-            if status or at > end or size > _LARGE_EVENT or packet & 0xFFFFFF != size + 1:
+            if status or high or at > end or size > _LARGE_EVENT or packet != size + 1:
                 return
             event = data[start:at]
             if checksum_size and crc32(event) != CRC_RESIDUE:
                 return
-            size_without_checksum = size - checksum_size
+            size -= checksum_size
             if transaction is None:
                 gtid = committed_at_us = None
                 if kind == MARIADB_GTID:
-                    number, domain, properties = _MARIADB_START.unpack_from(event)
+                    timestamp, server_id, number, domain, properties = _MARIADB_START.unpack_from(event)
                     if properties & _NOT_ORDINARY or (transactions and (domain, number) != (origin, next_number)):
                         return
                     gtid, origin, next_number = f"{domain}-{server_id}-{number}", domain, number + 1
                 elif kind == GTID:
-                    uuid, number = _MYSQL_START.unpack_from(event)
+                    timestamp, uuid, number = _MYSQL_START.unpack_from(event)
                     if not transactions:
                         prefix, origin = f"{server_uuid(uuid)}:", uuid
                     elif number != next_number or uuid != origin:
                         return
                     gtid, next_number = f"{prefix}{number}", number + 1
-                elif kind != ANONYMOUS_GTID or by_gtids:
+                elif kind == ANONYMOUS_GTID and not by_gtids:
+                    timestamp = _MYSQL_START.unpack_from(event)[0]
+                else:
                     return
                 needs_begin = kind != MARIADB_GTID
-                if needs_begin and size_without_checksum >= 68:
-                    committed_at_us = int.from_bytes(event[61:68], "little") & (1 << 55) - 1
+                if needs_begin and size >= 68:
+                    committed_at_us = _COMMITTED_AT.unpack_from(event)[0] >> 8 & (1 << 55) - 1
                 if timestamp > batch.latest_s:
                     batch.latest_s = timestamp
-                name = gtid if by_gtids and gtid else f"{file}:{position}"
+                name = gtid if by_gtids and gtid else f"{file}:{_POSITION.unpack_from(event)[0]}"
                 transaction, changes = Transaction(name, file, gtid, committed_at_us), []
             elif needs_begin:
-                if kind != QUERY or not event.endswith(b"\0BEGIN", 0, size_without_checksum):
+                if kind != QUERY or not event.endswith(b"\0BEGIN", 0, size):
                     return
                 (transaction.thread,), needs_begin = _THREAD.unpack_from(event), False
             elif kind == TABLE_MAP:
-                self._map_table(event[:size_without_checksum])
+                if (table_map := event[19:size]) != last_map:
+                    last_map = table_map
+                    self._map_table(event[:size])
             elif kind == XID:
                 transactions.append((transaction, changes))
-                transaction, batch.offset = None, position
+                transaction, (batch.offset,) = None, _POSITION.unpack_from(event)
                 yield at
             elif kind in ROWS:
-                header = new_tuple(Header, (timestamp, kind, server_id, size, position, flags))
-                if (rows := self._rows(header, event[:size_without_checksum])) is not None:
+                if (rows := self._rows(new_tuple(Header, HEADER.unpack_from(event)), event[:size])) is not None:
                     changes.append(rows)
             elif kind not in _STATEMENT_TEXTS:
                 return

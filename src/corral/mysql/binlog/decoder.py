@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 FILE_MAGIC: Final = b"\xfebin"
 """The first bytes of a file. Events follow."""
 
-_HEADER: Final = struct.Struct("<IBIIIH")
+HEADER: Final = struct.Struct("<IBIIIH")
 _new_tuple: Final = tuple.__new__
 CRC_RESIDUE: Final = 0x2144DF1C
 """The CRC-32 of any data that ends with its own."""
@@ -109,7 +109,7 @@ class Decoder:
         Raises CorruptEventError and UnsupportedEventError.
         """
         try:
-            fields = _HEADER.unpack_from(data)
+            fields = HEADER.unpack_from(data)
             _, kind, _, size, position, _ = fields
             if size != len(data):
                 raise CorruptEventError(f"an event of {size} bytes has {len(data)} bytes")
@@ -234,7 +234,7 @@ class Decoder:
     def decode_again(self, table: bytes, data: bytes) -> Rows:
         """An event that was kept: ``event.table.body`` and ``event.data``."""
         self._tables[data[19:25]] = self._table(table)
-        event = self._rows(Header._make(_HEADER.unpack_from(data)), data)
+        event = self._rows(Header._make(HEADER.unpack_from(data)), data)
         assert event is not None
         return event
 
@@ -292,8 +292,8 @@ class Decoder:
         events = []
         at = 0
         while at < len(content):
-            header = Header._make(_HEADER.unpack_from(content, at))
-            if header.size < _HEADER.size or at + header.size > len(content):
+            header = Header._make(HEADER.unpack_from(content, at))
+            if header.size < HEADER.size or at + header.size > len(content):
                 raise CorruptEventError("a compressed transaction is damaged: an event has a wrong size")
             event = self._event(header._replace(position=whole.position), content[at : at + header.size])
             if isinstance(event, Rows):

@@ -71,10 +71,10 @@ def readers_of(kind: str, digits: int) -> tuple[Callable[[bytes, int], str], int
 
     if kind == "datetime":
         bits, one, end = 8 * size, 100**size, 1 + digits
-        mask = (1 << bits) - 1
+        mask, from_bytes = (1 << bits) - 1, int.from_bytes
 
         def read_datetime(data: bytes, position: int) -> str:
-            value = int.from_bytes(data[position : position + 5 + size])
+            value = from_bytes(data[position : position + 5 + size])
             whole = value >> bits
             day, minute = _day(whole >> 17 & 0x3FFFFF), _HOURS_AND_MINUTES[whole >> 6 & 2047]
             if not digits:

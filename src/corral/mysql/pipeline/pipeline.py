@@ -176,14 +176,14 @@ class Pipeline:
 
     def handle_batch(self, batch: Batch, has_more: Callable[[], bool]) -> None:
         """As :meth:`handle`, if :attr:`takes_batches`."""
-        sink, pending = self._sink, self._snapshot.pending
+        sink, pending, insert = self._sink, self._snapshot.pending, Change.INSERT
         sink.filter_batch(batch)
         direct: dict[Table, TableName | None] = {}
         """The tables whose rows go to the sink as they are. That holds until a cascade makes a table pending."""
         for transaction, events in batch.transactions:
             for event in events:
                 name = direct.get(event.table)
-                if name is None or pending or (event.change is not Change.INSERT and self._is_parent(name)):
+                if name is None or pending or (event.change is not insert and self._is_parent(name)):
                     direct[event.table] = self._apply_rows(event, transaction)
                 else:
                     self._changed_rows += len(event.rows)

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 Record: TypeAlias = "tuple[bytes | None, bytes | None, list[tuple[str, Any]] | None]"
 """Key, value and headers. A table without a primary key has no key, and a tombstone has no value."""
+_INSERT, _UPDATE = Change.INSERT, Change.UPDATE
+"""Looking up a member of an enum is slow."""
 
 
 class Envelopes:
@@ -31,26 +33,32 @@ class Envelopes:
         """``server`` is Debezium's logical name of the source."""
         self._names = (
             f',"source":{{"version":"{__version__}","connector":"mysql","name":{json_string(server)},'
-            f'"db":{json_string(schema)},"table":{json_string(table)},"sequence":null,"query":null,'
+            f'"db":{json_string(schema)},"table":{json_string(table)},"sequence":null,"query":null,"ts_ms":'
         )
-        self._file, self._quoted_file = "", '""'
+        self._origin: tuple[object, ...] = ()
+        self._origin_text = "", ""
         self._now_ms, self._end = 0, ""
 
     def around_row(self, header: Header, offset: int, transaction: Transaction) -> tuple[str, str]:
         """The text between the images and the row's number, and between that number and the operation."""
+        now_ns = time.time_ns()
+        if (now_ms := now_ns // 10**6) != self._now_ms:
+            self._now_ms = now_ms
+            self._end = f'}},"transaction":null,"ts_ms":{now_ms},"ts_us":{now_ns // 1000},"ts_ns":{now_ns},"op":'
+        origin = not transaction.id, header.server_id, transaction.file
+        if origin != self._origin:
+            self._origin = origin
+            self._origin_text = (
+                f'000,"snapshot":"{"false" if transaction.id else "true"}","server_id":{header.server_id},"gtid":',
+                f',"file":{json_string(transaction.file)},"pos":',
+            )
+        before_gtid, before_offset = self._origin_text
         # Slicing is faster than writing each number.
         micros = str(transaction.committed_at_us or header.timestamp * 10**6 or 1000)
-        now_ns = time.time_ns()
-        if now_ns // 10**6 != self._now_ms:
-            self._now_ms = now_ns // 10**6
-            self._end = f'}},"transaction":null,"ts_ms":{self._now_ms},"ts_us":{now_ns // 1000},"ts_ns":{now_ns},"op":'
-        if transaction.file != self._file:
-            self._file, self._quoted_file = transaction.file, json_string(transaction.file)
         gtid = f'"{transaction.gtid}"' if transaction.gtid else "null"
         return (
-            f'{self._names}"ts_ms":{micros[:-3]},"ts_us":{micros},"ts_ns":{micros}000,'
-            f'"snapshot":"{"false" if transaction.id else "true"}","server_id":{header.server_id},"gtid":{gtid},'
-            f'"file":{self._quoted_file},"pos":{offset},"thread":{transaction.thread or "null"},"row":'
+            f'{self._names}{micros[:-3]},"ts_us":{micros},"ts_ns":{micros}{before_gtid}{gtid}{before_offset}{offset},'
+            f'"thread":{transaction.thread or "null"},"row":'
         ), self._end
 
     def truncate(self, header: Header, transaction: Transaction) -> Record:
@@ -81,14 +89,14 @@ class RecordEncoder:
     def records(self, event: Rows, transaction: Transaction) -> list[Record]:
         """The records for an event. A transaction without an id is a step of the snapshot."""
         source, end = self._envelopes.around_row(event.header, event.offset, transaction)
-        if event.change is Change.UPDATE:
+        if event.change is _UPDATE:
             return self._updates(event, source, end)
         image, key = self._for_all if event.has_all_columns else self._writers_for(event.rows[0])
         if not transaction.id:
             rest = f'{source}0{end}"r"}}'
             return [(key(row), f'{{"before":null,"after":{image(row)}{rest}'.encode(), None) for row in event.rows]
         records: list[Record] = []
-        if event.change is Change.INSERT:
+        if event.change is _INSERT:
             # For a single row, a comprehension is slower.
             for number, row in enumerate(event.rows):
                 value = f'{{"before":null,"after":{image(row)}{source}{number}{end}"c"}}'

@@ -13,6 +13,7 @@ from corral.mysql.binlog.tables import BINARY, Kind
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from decimal import Decimal
 
     from corral.mysql.binlog.tables import Column
 
@@ -72,6 +73,11 @@ def _date_writer(column: Column) -> Callable[[str], object]:
     return text if column.kind is Kind.TIMESTAMP else count
 
 
+def _decimal(value: Decimal) -> str:
+    text = str(value)  # much faster than a format
+    return f'"{value:f}"' if "E" in text else f'"{text}"'
+
+
 def _bytes(value: bytes) -> str:
     return f'"{base64.b64encode(value).decode()}"'
 
@@ -113,7 +119,7 @@ def _microseconds(value: str) -> int:
 
 
 _WRITERS: Final[dict[Kind, Callable[[Any], object]]] = {
-    Kind.DECIMAL: '"{:f}"'.format,
+    Kind.DECIMAL: _decimal,
     Kind.FLOAT: _float32,
     Kind.JSON: json_string,
     Kind.TIME: _microseconds,

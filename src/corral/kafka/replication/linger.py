@@ -60,10 +60,12 @@ class FetchLinger:
 
         def sample(earlier_s: float, earlier_wait_s: float | None) -> None:
             now_s, wait_s = loop.time(), cpu_wait_s()
+            # Lingering shortens the waits, and must not turn itself off by that.
+            share = _CPU_WAIT_SHARE / 2 if self.is_short_of_cpu else _CPU_WAIT_SHARE
             self.is_short_of_cpu = (
                 wait_s is not None
                 and earlier_wait_s is not None
-                and wait_s - earlier_wait_s > _CPU_WAIT_SHARE * (now_s - earlier_s)
+                and wait_s - earlier_wait_s > share * (now_s - earlier_s)
             )
             self._sampling = loop.call_later(_SAMPLE_S, sample, now_s, wait_s)
 

@@ -67,7 +67,7 @@ SECTIONS: Final = {
         "restore": Subcommand("corral.cli.backup.command", "Write a backup into an empty or another cluster."),
         "takeover": Subcommand("corral.cli.takeover", "Take over the data of a stopped KRaft cluster in place."),
         "recover": Subcommand("corral.cli.recover", "Make topics of logs that the coordination service has lost."),
-        "tiers": Subcommand("corral.cli.tiers", "Old segments of topics in a folder or an object store."),
+        "tiers": Subcommand("corral.cli.tiers", "Remote segments of topics in a folder or an object store."),
         "certs": Subcommand("corral.cli.certs", "Make certificates for tests."),
         "secure-znodes": Subcommand("corral.cli.secure_znodes", "Close the existing znodes to all but the brokers."),
         "simulate": Subcommand("corral.cli.simulate", "Try programs on simulated servers, networks and disks."),

@@ -266,3 +266,30 @@ def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Pat
                 assert secured.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
 
     asyncio.run(main())
+
+
+class Collecting(Echo):
+    """Sends no response, as for ``acks=0``."""
+
+    received = b""
+
+    def data_received(self, data: bytes) -> None:
+        self.received += data
+
+
+@pytest.mark.parametrize("protocol", [Collecting, Framed])
+def test_a_reset_ends_the_connection_after_all_that_has_arrived(
+    run: Callable[[Coroutine[object, object, None]], None], tmp_path: Path, protocol: type[Collecting | Framed]
+) -> None:
+    async def test() -> None:
+        made = connections(tmp_path, protocol)
+        served, client = await anext(made)
+        served.transport.write(b"never read, so that closing resets the connection")
+        for start in range(0, 50_000, 10_000):
+            client.sendall(LARGE[start : start + 10_000])
+        client.close()
+        await asyncio.wait_for(served.lost.wait(), 30)
+        assert served.received == LARGE[:50_000]
+        await made.aclose()
+
+    run(test())

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import weakref
 from collections import deque
 from contextlib import suppress
 from functools import partial
@@ -127,6 +128,8 @@ class TlsTransport(asyncio.Transport):
         self._full = _FULL_BYTES
         self._is_full = False
         self._is_reading = False
+        self._reader: weakref.ref[Callable[[], None]] | None = None
+        """The callback that the loop holds; see :meth:`_reader_dropped`."""
         self._awaited_bytes = 0
         """The socket's low-water mark, if it is raised."""
         self._has_read_eof = False
@@ -182,9 +185,24 @@ class TlsTransport(asyncio.Transport):
         """See asyncio.ReadTransport."""
         if not self._is_reading and not self._is_closing:
             self._is_reading = True
-            self._loop.add_reader(self._secured, self._read)
+            reader = self._read
+            self._reader = weakref.ref(reader, self._reader_dropped)
+            self._loop.add_reader(self._secured, reader)
             if self._has_read_eof or self._has_pending():
                 self._loop.call_soon(self._read)
+
+    def _reader_dropped(self, _reader: object) -> None:
+        """After a reset, uvloop calls the reader once more and drops it without notice. Data may precede the reset.
+
+        Reading until the socket is empty would show the reset too, but cost each request a system call.
+        """
+        if self._is_reading and not self._loop.is_closed():
+            self._loop.call_soon(self._renew_reader)
+
+    def _renew_reader(self) -> None:
+        if self._is_reading:
+            self.pause_reading()
+            self.resume_reading()
 
     def _read(self) -> None:
         try:

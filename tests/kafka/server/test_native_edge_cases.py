@@ -138,6 +138,7 @@ def test_a_request_without_a_session_gets_all_its_partitions(server: Server) -> 
         (1, 1, {}, 0),
         (20, SEGMENT_BATCHES - 1, {}, 0),
         (2, 1, {"max_bytes": 3 * len(BATCH)}, 0),
+        (2, 3, {"partition_max_bytes": 3 * len(BATCH) + 100}, 0),
         (2, 1, {"max_wait_ms": 0}, 0),
         (2, 1, {"min_bytes": 0}, 0),
         (2, 1, {"session_epoch": 0}, 0),

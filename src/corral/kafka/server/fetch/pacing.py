@@ -24,6 +24,8 @@ def pause_ms(reader: FetchReader) -> int:
     """
     if reader.size > _SMALL_RESPONSE_BYTES or reader.size > reader.left:
         return 0
-    if sum(1 for _, result in reader.results if result.records.size) < 2:
+    busy = [(size, position.wanted.bytes_max) for position, result in reader.results if (size := result.records.size)]
+    # A partition that fills more than half of its limit may have further batches that did not fit.
+    if len(busy) < 2 or any(2 * size > bytes_max for size, bytes_max in busy):
         return 0
     return min(len(reader.results) // PARTITIONS_PER_MS, _PAUSE_MAX_MS)

@@ -49,7 +49,7 @@ _MEANINGS: Final = {
     "min.compaction.lag.ms": "Records are not compacted before this time, so that consumers can see every change.",
     "min.insync.replicas": "Replicas that must have a record before acks=all succeeds. With fewer, writes fail.",
     "preallocate": "Whether new files get their full size at once.",
-    "remote.storage.enable": "Whether old segments are moved to remote storage.",
+    "remote.storage.enable": "Whether closed segments are copied to remote storage.",
     "retention.bytes": "The oldest records of a partition are deleted when it is larger than this. -1: no limit.",
     "retention.ms": "Records are deleted after this time. -1: never.",
     "segment.bytes": "The size of a file of records. Only whole files are deleted.",

@@ -9,7 +9,7 @@ from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates, e
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
-from corral.kafka.server.coordinators.gathered_requests import GatheredRequests
+from corral.kafka.server.coordinators.request_batcher import RequestBatcher
 from corral.kafka.server.handlers.groups.share_state import handle_state_request
 from corral.system.backoff import Backoff
 
@@ -46,7 +46,7 @@ class ShareStateStore:
         self._metadata = metadata
         self._node_id = node_id
         self._states = states
-        self._requests: GatheredRequests[Any] = GatheredRequests(links.new, _merge)
+        self._requests: RequestBatcher[Any] = RequestBatcher(links.new, _merge)
         metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))
         self._is_closed = False
 

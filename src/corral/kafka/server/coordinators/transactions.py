@@ -16,7 +16,7 @@ from corral.kafka.protocol.messages.transactions import (
     WriteTxnMarkersResponse,
 )
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
-from corral.kafka.server.coordinators.gathered_requests import GatheredRequests
+from corral.kafka.server.coordinators.request_batcher import RequestBatcher
 from corral.kafka.server.coordinators.timer import Timer
 from corral.kafka.server.deleted_topics import DeletedTopics
 from corral.kafka.server.handlers.markers import MarkerHandlers
@@ -59,7 +59,7 @@ class Transactions:
         """The logs must be open: their producer ids are not given out again."""
         self._metadata = metadata
         self._node_id = node_id
-        self._requests: GatheredRequests[WritableTxnMarker] = GatheredRequests(
+        self._requests: RequestBatcher[WritableTxnMarker] = RequestBatcher(
             links.new, lambda markers: WriteTxnMarkersRequest(markers=list(markers))
         )
         metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))

@@ -20,7 +20,7 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
-from corral.kafka.server.coordinators.gathered_requests import GatheredRequests
+from corral.kafka.server.coordinators.request_batcher import RequestBatcher
 from corral.kafka.transactions.transaction import SECOND_PROTOCOL
 from corral.system.backoff import Backoff
 
@@ -83,7 +83,7 @@ class TransactionAdmission:
         self._node_id = node_id
         self._replicas = replicas
         self._transactions = transactions
-        self._requests: GatheredRequests[AddPartitionsToTxnTransaction] = GatheredRequests(
+        self._requests: RequestBatcher[AddPartitionsToTxnTransaction] = RequestBatcher(
             links.new, lambda transactions: AddPartitionsToTxnRequest(transactions=list(transactions))
         )
         metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))

@@ -1,4 +1,4 @@
-"""Requests of one kind to other brokers: while one is under way, the next ones gather and then leave together.
+"""Batches requests of one kind to other brokers: while one is in flight, the next ones wait and then leave together.
 
 A broker answers the requests of a connection one after another, and many of them wait for other replicas. So it is
 much quicker to ask for a hundred transactions at once than a hundred times for one.
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 
 
-class _Gathering(Generic[Item]):
+class _BrokerQueue(Generic[Item]):
     """What is sent to one broker."""
 
     def __init__(self, link: Link, build: Callable[[Sequence[Item]], Message]) -> None:
@@ -57,13 +57,13 @@ class _Gathering(Generic[Item]):
         self._link.close()
 
 
-class GatheredRequests(Generic[Item]):
+class RequestBatcher(Generic[Item]):
     """Made by the broker for one kind of request. ``build`` makes a request of several items."""
 
     def __init__(self, new_link: Callable[[int], Link], build: Callable[[Sequence[Item]], Message]) -> None:
         self._new_link = new_link
         self._build = build
-        self._gatherings: dict[int, _Gathering[Item]] = {}
+        self._queues: dict[int, _BrokerQueue[Item]] = {}
         self._is_closed = False
 
     def send(self, broker_id: int, key: Hashable, item: Item, done: Done, *, kind: Hashable = None) -> None:
@@ -71,16 +71,16 @@ class GatheredRequests(Generic[Item]):
 
         A request has items of one kind, and at most one for each key.
         """
-        gathering = self._gatherings.get(broker_id)
-        if gathering is None:
-            gathering = self._gatherings[broker_id] = _Gathering(self._new_link(broker_id), self._build)
-        gathering.add(kind, key, item, lambda answer: None if self._is_closed else done(answer))
+        queue = self._queues.get(broker_id)
+        if queue is None:
+            queue = self._queues[broker_id] = _BrokerQueue(self._new_link(broker_id), self._build)
+        queue.add(kind, key, item, lambda answer: None if self._is_closed else done(answer))
 
     def keep_only(self, is_alive: Callable[[int], bool]) -> None:
         """Do not wait any longer for the responses of brokers that are gone."""
-        for broker_id in tuple(self._gatherings):
+        for broker_id in tuple(self._queues):
             if not is_alive(broker_id):
-                self._gatherings.pop(broker_id).close()
+                self._queues.pop(broker_id).close()
 
     def close(self) -> None:
         """Give everything up. Nobody gets a response any more."""

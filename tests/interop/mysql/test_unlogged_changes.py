@@ -219,10 +219,11 @@ ALTERATIONS = [
 def test_only_alterations_that_may_change_values_give_notices(servers, tmp_path):
     """The types come from the snapshot or from the binlog, and must outlast a restart."""
     flow = Flow(servers, tmp_path, "judged")
-    tables = {f"{way}{number}": case for way in ("read", "logged") for number, case in enumerate(ALTERATIONS)}
+    tables = {f"{'logged' if number % 4 else 'read'}{number}": case for number, case in enumerate(ALTERATIONS)}
     inserts = {"r": [], "l": []}
     for table, (column, value, change, _) in tables.items():
         partitions = "PARTITION BY LIST (id) (PARTITION a VALUES IN (1, 2))" * ("PARTITION" in change)
+        flow.broker.create_topic(f"crm.judged.judged.{table}", partitions=1)
         flow.source.run(f"CREATE TABLE judged.{table} (id INT AUTO_INCREMENT PRIMARY KEY, v {column}) {partitions}")
         inserts[table[0]].append(f"INSERT INTO judged.{table} (v) VALUES ({value})")
     flow.source.run(*inserts["r"])

@@ -12,7 +12,7 @@
 #include "broker/traffic.h"
 
 enum { API_KEY = 1, TURN_PARTITIONS = 500, PARTITIONS_PER_MS = 32 };
-enum { LINGER_PERIOD_MS = 15, LINGER_BYTES_MAX = 64 << 10 }; /* see `linger.py` */
+enum { LINGER_PERIOD_MS = 20, LINGER_BYTES_MAX = 64 << 10 }; /* see `linger.py` */
 
 /* The functions have the names of the methods of `Fetch`. Those that return an int return -1 with an exception. */
 

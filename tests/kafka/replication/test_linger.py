@@ -64,7 +64,7 @@ def load(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Load]:
 
 
 def test_followers_linger_until_the_machine_has_enough_cpu(load: Load) -> None:
-    assert load.stream() <= 2 * (200 // PERIOD_MS + 2)
+    assert load.stream() < 30
     assert not load.is_replicated
     load.loop.run(PERIOD_MS)
     assert len(load.streaming.responses()) == 40

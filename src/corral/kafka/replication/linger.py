@@ -1,8 +1,8 @@
-"""Serves followers every 15 ms instead of at once, while the machine is short of CPU.
+"""Serves followers every 20 ms instead of at once, while the machine is short of CPU.
 
 Each round of replication costs several requests on several brokers, however few records it carries. If all followers
 get the records of a period together, the high watermark moves once, and so producers and consumers are served once.
-On a saturated machine, that saves about as much waiting for a CPU as it adds.
+On a saturated machine, the tail latency stays about the same, because everybody waits less for a CPU.
 
 Only producers that pipeline their requests start it. It must not slow down those who wait for one write before they
 begin the next, so each such write interrupts it.
@@ -18,8 +18,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-PERIOD_MS: Final = 15
-"""A producer with ``linger.ms=5``, the default of Kafka 4, stays below its limit of requests in flight."""
+PERIOD_MS: Final = 20
 RESPONSE_BYTES_MAX: Final = 64 << 10
 """A follower that can get more is catching up, or the cost of its requests does not matter."""
 _SAMPLE_S: Final = 0.25
@@ -45,13 +44,25 @@ class ProducerConnection(Protocol):
 class FetchLinger:
     """See the module. Callers skip it unless ``is_short_of_cpu``, so usually it costs nothing."""
 
-    __slots__ = ("_held", "_interrupted_ms", "_loop", "_pipelined_ms", "_sampling", "is_short_of_cpu")
+    __slots__ = (
+        "_held",
+        "_interrupted_ms",
+        "_loop",
+        "_period",
+        "_pipelined_ms",
+        "_requests",
+        "_sampling",
+        "is_short_of_cpu",
+    )
 
     def __init__(self) -> None:
         self.is_short_of_cpu = False
         self._held: list[tuple[Callable[..., object], object]] = []
         self._interrupted_ms = -PERIOD_MS
         self._pipelined_ms = -_PIPELINING_MS
+        self._period = 0
+        self._requests: dict[int, int] = {}
+        """How many Produce requests have arrived in that period, by the ``id`` of their connection."""
         self._sampling: asyncio.TimerHandle | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop, cpu_wait_s: Callable[[], float | None]) -> None:
@@ -90,12 +101,17 @@ class FetchLinger:
 
     def producer_waits(self, connection: ProducerConnection) -> None:
         """A Produce request waits for replicas. That interrupts, unless its producer continues to send meanwhile."""
-        in_flight = connection.requests_in_flight
+        now_ms, in_flight = self._now_ms(), connection.requests_in_flight
+        if now_ms // PERIOD_MS != self._period:
+            self._period = now_ms // PERIOD_MS
+            self._requests.clear()
+        sent = self._requests[id(connection)] = self._requests.get(id(connection), 0) + 1
         connection.pipelining_credit = _PIPELINING_CREDIT if in_flight > 1 else connection.pipelining_credit - 1
-        if connection.pipelining_credit <= 0 or in_flight >= _IN_FLIGHT_MAX:
+        # A slower producer reaches its limit only when its oldest request is already on its way to the followers.
+        if connection.pipelining_credit <= 0 or min(sent, in_flight) >= _IN_FLIGHT_MAX:
             self.interrupt()
         else:
-            self._pipelined_ms = self._now_ms()
+            self._pipelined_ms = now_ms
 
     def interrupt(self) -> None:
         """Somebody is blocked until a write is replicated. Serve followers at once, now and for one period."""

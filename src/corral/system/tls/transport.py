@@ -29,6 +29,7 @@ _ALERT_S: Final = 1.0
 _FULL_BYTES: Final = 64 << 10
 """When more than this waits to be sent, the protocol is asked to pause."""
 _CORK: Final = getattr(socket, "TCP_CORK", None)
+_QUICK_ACK: Final = getattr(socket, "TCP_QUICKACK", None)
 _ALL_READ: Final = 0
 """After a read: nothing else has arrived."""
 _PERHAPS_MORE: Final = 1
@@ -261,6 +262,9 @@ class TlsTransport(asyncio.Transport):
         self._awaited_bytes = count
         with suppress(OSError):  # Then it only wakes up more often.
             self._secured.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, count or 1)
+            if count and _QUICK_ACK is not None:
+                # With Nagle's algorithm, the client holds the rest back until the delayed acknowledgement, for 40 ms.
+                self._secured.setsockopt(socket.IPPROTO_TCP, _QUICK_ACK, 1)
 
     def _fill(self, buffer: memoryview, awaited: int) -> tuple[int, int]:
         """Put what has arrived into a buffer. Returns the number of bytes, and what comes then."""

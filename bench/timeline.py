@@ -63,7 +63,7 @@ USERS = "finalize(combine_aggr(to_aggregate_state(users, 'approx_count_distinct'
 P99 = "finalize(combine_aggr(to_aggregate_state(durations, 'approx_quantile', ['DOUBLE', 'FLOAT'], [NULL, 0.99])))"
 LAST_DAY = "__time >= TIMESTAMP '2026-01-07'"
 HOUR = "date_trunc('hour', __time)"
-# What is asked, the rows that count, the group, and the aggregate over the data set and over single events.
+# What is asked, the rows that count, the group, and the aggregate over the datasource and over single events.
 QUERIES = [
     ("events of the week", "true", "1", "sum(events)", "count(*)"),
     ("events by hour", "true", HOUR, "sum(events)", "count(*)"),
@@ -87,7 +87,7 @@ def main() -> None:
 @click.argument("directory", type=click.Path(path_type=Path))
 @click.option("--millions", default=100, show_default=True)
 def rows(directory: Path, millions: int) -> None:
-    """Write events, and the data set of them."""
+    """Write events, and the datasource of them."""
     given = read_short(SPECIFICATION, directory)
     (directory / "raw").mkdir(parents=True, exist_ok=True)
     with connect(memory="4GB", temporary=directory / "spill") as connection:
@@ -129,7 +129,7 @@ def rows(directory: Path, millions: int) -> None:
 
 @main.command()
 @click.argument("directory", type=click.Path(path_type=Path, exists=True))
-@click.option("--runs", default=20, show_default=True, help="Of each query over the data set.")
+@click.option("--runs", default=20, show_default=True, help="Of each query over the datasource.")
 @click.option("--raw-runs", default=3, show_default=True, help="Of each query over single events.")
 def queries(directory: Path, runs: int, raw_runs: int) -> None:
     """Ask both sides the same."""

@@ -2,7 +2,7 @@
 
 python examples/timeline.py 127.0.0.1:9092
 
-Another process keeps the data set and answers queries. This one writes visits, and asks once a second, as a client of
+Another process keeps the datasource and answers queries. This one writes visits, and asks once a second, as a client of
 Apache Druid would.
 """
 

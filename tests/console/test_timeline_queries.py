@@ -1,4 +1,4 @@
-"""What the console's screen for data sets asks, of a folder and of a server."""
+"""What the console's screen for datasources asks, of a folder and of a server."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_buckets_without_rows_are_zero_for_sums_and_unknown_for_others(places):
 
 def test_mistakes_are_explained(places, tmp_path, monkeypatch):
     for arguments, message in [
-        (("nothing",), "there is no data set named nothing"),
+        (("nothing",), "there is no datasource named nothing"),
         (("visits", "yesterday"), "'yesterday' is not an ISO 8601 period"),
         (("visits", "", "sum:x"), "no measure 'sum:x'"),
         (("visits", "", "", "x"), "no dimension 'x'"),

@@ -1,4 +1,4 @@
-"""Data sets for tests, from rows written as dicts."""
+"""Datasources for tests, from rows written as dicts."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def make_data_set(
     *,
     unit: str = "day",
 ) -> None:
-    """Create a data set with these rows below ``home``, one file for each ``unit`` of time.
+    """Create a datasource with these rows below ``home``, one file for each ``unit`` of time.
 
     Without ``columns`` they are guessed from the values.
     """

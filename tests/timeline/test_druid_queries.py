@@ -487,7 +487,7 @@ def test_groups_as_lists(database):
 def test_wrong_queries_are_explained_before_anything_is_sent(database):
     for query, error, message in [
         ({"queryType": "movingAverage"}, SpecificationError, "queryType: 'movingAverage' is not supported"),
-        ({"queryType": "scan", "dataSource": "x"}, UnknownTableError, "there is no data set named x"),
+        ({"queryType": "scan", "dataSource": "x"}, UnknownTableError, "there is no datasource named x"),
         ({"queryType": "scan", "dataSource": {"type": "join"}}, SpecificationError, "dataSource.type: data sources"),
         ({"queryType": "scan", "filter": {"type": "x"}}, SpecificationError, "filter.type: filters of type 'x'"),
         ({"queryType": "timeseries", "aggregations": [{"type": "javascript", "name": "a"}]}, SpecificationError,

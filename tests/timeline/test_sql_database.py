@@ -1,4 +1,4 @@
-"""Queries over data sets: what they can read, and how they end early."""
+"""Queries over datasources: what they can read, and how they end early."""
 
 import shutil
 import threading
@@ -34,7 +34,7 @@ ENDLESS = "SELECT count(*) FROM range(1000000000) a, range(1000000000) b"
 
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory):
-    """Three hours of one data set, and one without rows."""
+    """Three hours of one datasource, and one without rows."""
     tmp_path = tmp_path_factory.mktemp("home")
     (tmp_path / "visits").mkdir()
     segments = []
@@ -74,7 +74,7 @@ def test_each_data_set_is_a_table(database):
 
 @pytest.fixture
 def changed(directory, tmp_path):
-    """A copy of the data sets, for tests that change them, and its database."""
+    """A copy of the datasources, for tests that change them, and its database."""
     home = shutil.copytree(directory, tmp_path / "copy")
     with Database(home) as opened:
         yield home, opened
@@ -117,10 +117,10 @@ def test_a_damaged_file_is_named(changed):
     ("sql", "problem"),
     [
         ("SELECT * FROM read_text('visits/manifest.json')", "read_text cannot be used"),
-        ("SELECT * FROM 'visits/0.parquet'", "no data set named visits/0.parquet"),
-        ("SELECT * FROM information_schema.tables", "no data set named information_schema.tables"),
+        ("SELECT * FROM 'visits/0.parquet'", "no datasource named visits/0.parquet"),
+        ("SELECT * FROM information_schema.tables", "no datasource named information_schema.tables"),
         ("SELECT (SELECT max(value) FROM duckdb_settings())", "duckdb_settings cannot be used"),
-        ('SELECT * FROM ".."', "no data set named .."),
+        ('SELECT * FROM ".."', "no datasource named .."),
         ("COPY (SELECT 1) TO 'visits/0.parquet'", "Only SELECT"),
         ("CREATE TABLE a AS SELECT 1", "Only SELECT"),
         ("SET threads=1", "Only SELECT"),

@@ -200,7 +200,7 @@ def test_the_time_zone_of_a_statement(database):
         ("SELECT regoin FROM one", PlanError, "no column regoin; there are __time, name"),
         ("SELECT nam FROM one", PlanError, "did you mean name"),
         ("SELECT x.name FROM one", PlanError, "no table x in FROM"),
-        ("SELECT name FROM two", PlanError, "no data set two; there are one"),
+        ("SELECT name FROM two", PlanError, "no datasource two; there are one"),
         ("SELECT name FROM one, one", PlanError, "two tables named one"),
         ("SELECT name FROM one a, one b", PlanError, "ambiguous: a and b"),
         ("SELECT 1 FROM INFORMATION_SCHEMA.TABLE", PlanError, "there are SCHEMATA, TABLES"),

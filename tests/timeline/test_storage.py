@@ -1,4 +1,4 @@
-"""The files of a data set: what counts after a commit, and after a crash."""
+"""The files of a datasource: what counts after a commit, and after a crash."""
 
 from __future__ import annotations
 

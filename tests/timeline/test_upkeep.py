@@ -1,4 +1,4 @@
-"""Merging and removing the files of a data set."""
+"""Merging and removing the files of a datasource."""
 
 from __future__ import annotations
 

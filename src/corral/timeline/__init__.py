@@ -3,4 +3,4 @@
 from typing import Final
 
 DEFAULT_FOLDER: Final = "corral-data/timeline"
-"""The default folder of data sets."""
+"""The default folder of datasources."""

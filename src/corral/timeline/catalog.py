@@ -1,4 +1,4 @@
-"""The data sets in a folder, as queries see them."""
+"""The datasources in a folder, as queries see them."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 
 
 class UnknownDataSetError(TimelineError):
-    """There is no data set of this name."""
+    """There is no datasource of this name."""
 
 
 class Catalog:
-    """Reads the manifests of all data sets below ``home``, and reads them again when they have changed.
+    """Reads the manifests of all datasources below ``home``, and reads them again when they have changed.
 
     It can be used by several threads. Writers need not be in this process.
     """
@@ -33,13 +33,13 @@ class Catalog:
         self._read: dict[str, tuple[tuple[int, int, int], Manifest | IcebergTable]] = {}
 
     def names(self) -> list[str]:
-        """The names of the data sets, in order."""
+        """The names of the datasources, in order."""
         return sorted(path.parent.name for path in self.home.glob(f"*/{manifests.FILE}"))
 
     def manifest(self, name: str) -> Manifest:
-        """The data set as it is now. Raises UnknownDataSetError and StorageError."""
+        """The datasource as it is now. Raises UnknownDataSetError and StorageError."""
         if name in ("", ".", "..") or "/" in name or "\0" in name:
-            raise UnknownDataSetError(f"there is no data set {name!r}")
+            raise UnknownDataSetError(f"there is no datasource {name!r}")
         directory = self.home / name
         try:
             status = (directory / manifests.FILE).stat()
@@ -50,7 +50,7 @@ class Catalog:
                 known = self._read[name] = (identity, _open(directory))
         except (FileNotFoundError, NotADirectoryError):
             self._read.pop(name, None)
-            raise UnknownDataSetError(f"there is no data set {name!r}") from None
+            raise UnknownDataSetError(f"there is no datasource {name!r}") from None
         return known[1] if isinstance(known[1], Manifest) else known[1].load().state.manifest
 
     def rows(self, manifest: Manifest, start_ms: int | None = None, end_ms: int | None = None) -> str:

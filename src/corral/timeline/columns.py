@@ -1,4 +1,4 @@
-"""The columns of a data set: what they hold, and how rows that are alike become one."""
+"""The columns of a datasource: what they hold, and how rows that are alike become one."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from corral.timeline.errors import ConflictError
 
 TIME: Final = "__time"
-"""The column that every data set has: the beginning of the row's interval."""
+"""The column that every datasource has: the beginning of the row's interval."""
 
 
 class ColumnType(enum.StrEnum):

@@ -1,6 +1,6 @@
-"""Queries over the data sets of a directory, in the SQL of DuckDB.
+"""Queries over the datasources of a directory, in the SQL of DuckDB.
 
-Each data set is a table. A statement can read these tables and nothing else, and it cannot write.
+Each datasource is a table. A statement can read these tables and nothing else, and it cannot write.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ class QueryError(TimelineError):
 
 
 class UnknownTableError(QueryError):
-    """A query names a table that is not a data set."""
+    """A query names a table that is not a datasource."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"there is no data set named {name}")
+        super().__init__(f"there is no datasource named {name}")
         self.name = name
 
 
@@ -68,7 +68,7 @@ class ResourceLimitError(QueryError):
 
 
 class DamagedDataError(QueryError):
-    """A file of a data set cannot be read."""
+    """A file of a datasource cannot be read."""
 
 
 class EngineUnavailableError(QueryError):
@@ -83,7 +83,7 @@ class _Statement(NamedTuple):
 
 
 class Rows(NamedTuple):
-    """The rows of a data set from one time to before another, in milliseconds since 1970."""
+    """The rows of a datasource from one time to before another, in milliseconds since 1970."""
 
     name: str
     start_ms: int | None = None
@@ -135,7 +135,7 @@ class Query:
             return ResourceLimitError(f"the query needs too much memory: {_first_part(error)}")
         message = _first_part(error)
         if _FILE.search(message):
-            return DamagedDataError(f"a file of a data set cannot be read: {message}")
+            return DamagedDataError(f"a file of a datasource cannot be read: {message}")
         if isinstance(error, duckdb.ConversionException) and (number := _BEYOND_LONG.search(message)):
             return QueryError(f"{number[1]} overflows a long (64 bits): compute it with doubles, as in SUM(1.0 * x)")
         return QueryError(message)
@@ -190,9 +190,9 @@ class Result:
 
 
 class Database:
-    """Runs queries over the data sets of a directory. All methods can be called from any thread.
+    """Runs queries over the datasources of a directory. All methods can be called from any thread.
 
-    ``directory`` has a subdirectory for each data set. Data sets may come, change and go at any time: a query reads
+    ``directory`` has a subdirectory for each datasource. Datasources may come, change and go at any time: a query reads
     the state of its beginning.
     """
 
@@ -240,11 +240,11 @@ class Database:
         self._temporary.cleanup()
 
     def names(self) -> list[str]:
-        """The names of all data sets, sorted."""
+        """The names of all datasources, sorted."""
         return self.catalog.names()
 
     def manifest(self, name: str) -> Manifest:
-        """The present state of a data set. Raises UnknownTableError, StorageError."""
+        """The present state of a datasource. Raises UnknownTableError, StorageError."""
         try:
             return self.catalog.manifest(name)
         except UnknownDataSetError:
@@ -307,7 +307,7 @@ class Database:
         try:
             query.execute(self._with_tables(sql, tables, has_with=has_with), parameters)
         except duckdb.IOException as error:
-            # The data set was changed after its manifest was read, and the old files are already deleted.
+            # The datasource was changed after its manifest was read, and the old files are already deleted.
             if _MISSING_FILE not in str(error):
                 raise
             query.execute(self._with_tables(sql, tables, has_with=has_with), parameters)
@@ -352,7 +352,7 @@ class Database:
         query.close()
 
     def _with_tables(self, sql: str, tables: Mapping[str, Rows], *, has_with: bool) -> str:
-        """The statement, with the data sets that it reads as tables."""
+        """The statement, with the datasources that it reads as tables."""
         if not tables:
             return sql
         manifests = {rows.name: self.manifest(rows.name) for rows in tables.values()}
@@ -373,18 +373,18 @@ class Database:
 
 
 def readable_manifests(catalog: Catalog) -> Iterator[Manifest]:
-    """The data sets that can be read. One that cannot does not hide the others."""
+    """The datasources that can be read. One that cannot does not hide the others."""
     for name in catalog.names():
         try:
             yield catalog.manifest(name)
         except UnknownDataSetError:
             pass  # deleted meanwhile
         except StorageError as error:
-            log.warning("a data set is left out: %s", error)
+            log.warning("a datasource is left out: %s", error)
 
 
 def _analyse(parser: duckdb.DuckDBPyConnection, sql: str) -> _Statement:
-    """Which data sets a statement reads. Raises QueryError if it does anything else."""
+    """Which datasources a statement reads. Raises QueryError if it does anything else."""
     with parser.cursor() as cursor:
         cursor.execute(
             "SELECT json_serialize_sql(?, skip_null := true, skip_empty := true, skip_default := true)", [sql]

@@ -1,4 +1,4 @@
-"""DuckDB, set up as data sets need it."""
+"""DuckDB, set up as datasources need it."""
 
 from __future__ import annotations
 

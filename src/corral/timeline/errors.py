@@ -1,4 +1,4 @@
-"""What can go wrong with a data set."""
+"""What can go wrong with a datasource."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a data set consists of: one small file that changes at once, after all that it names is on the disk.
+"""What a datasource consists of: one small file that changes at once, after all that it names is on the disk.
 
 The offsets in it say which records are in the segments it names. So a crash neither loses nor repeats a record.
 """
@@ -73,7 +73,7 @@ class FieldReport(NamedTuple):
 
 @dataclass(frozen=True)
 class Manifest:
-    """The state of a data set after one commit."""
+    """The state of a datasource after one commit."""
 
     name: str
     columns: tuple[Column, ...]
@@ -119,7 +119,7 @@ class Manifest:
 
 
 def write(directory: Path, manifest: Manifest, filesystem: FileSystem = REAL) -> None:
-    """Replace the manifest of a data set. Raises StorageError; then the old one holds."""
+    """Replace the manifest of a datasource. Raises StorageError; then the old one holds."""
     replace_file(directory / FILE, json.dumps(to_json(manifest), indent=1).encode(), filesystem)
 
 
@@ -143,7 +143,7 @@ def to_json(manifest: Manifest) -> dict[str, Any]:
 
 
 def read(directory: Path) -> Manifest:
-    """The manifest of a data set. Raises StorageError, and FileNotFoundError if there is none."""
+    """The manifest of a datasource. Raises StorageError, and FileNotFoundError if there is none."""
     path = directory / FILE
     data = path.read_bytes()
     try:

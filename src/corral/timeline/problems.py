@@ -1,4 +1,4 @@
-"""The records of a data set that could not be read, with the reasons."""
+"""The records of a datasource that could not be read, with the reasons."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _SHOWN: Final = 1000
 
 
 class Failure(NamedTuple):
-    """A record that is not in the data set, or not completely."""
+    """A record that is not in the datasource, or not completely."""
 
     time_ms: int
     """When it was read."""
@@ -51,7 +51,7 @@ def keep(directory: Path, failures: Iterable[Failure], limit: int) -> None:
 
 
 def read(directory: Path, manifest: Manifest) -> list[Failure]:
-    """The failures, newest last. Each record is there once, and only if the data set has got to it."""
+    """The failures, newest last. Each record is there once, and only if the datasource has got to it."""
     found: dict[tuple[Any, ...], Failure] = {}
     for line in _lines(directory / FILE):
         try:

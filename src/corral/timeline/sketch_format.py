@@ -37,11 +37,11 @@ def current_format() -> str:
 
 
 def find_conflict(manifest: Manifest) -> str | None:
-    """Why the stored sketches of a data set cannot be used; None if they can."""
+    """Why the stored sketches of a datasource cannot be used; None if they can."""
     has_sketches = manifest.segments and any(column.merge is Merge.STATE for column in manifest.columns)
     if not has_sketches or manifest.sketch_format == current_format():
         return None
     return (
         f"the sketches of {manifest.name} were stored by a DuckDB that computes them differently from DuckDB "
-        f"{duckdb.__version__}: install the earlier version, or fill a new data set"
+        f"{duckdb.__version__}: install the earlier version, or fill a new datasource"
     )

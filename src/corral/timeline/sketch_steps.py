@@ -1,4 +1,4 @@
-"""Refuses queries that divide time more finely than the sketches of a data set do.
+"""Refuses queries that divide time more finely than the sketches of a datasource do.
 
 With ``sketch_step`` one row has the sketch for a whole step, and the other rows of the step have none.
 """
@@ -45,10 +45,10 @@ def find_refusal(
     interval_ms: tuple[int | None, int | None],
     evaluate: Callable[[str], object],
 ) -> str | None:
-    """Why a query cannot use the sketches of a data set, if that is so.
+    """Why a query cannot use the sketches of a datasource, if that is so.
 
     Args:
-        manifest: Of the data set.
+        manifest: Of the datasource.
         time: The SQL of its time column.
         keys: The SQL of the query's group keys.
         interval_ms: The start and the end of the rows that the query reads.

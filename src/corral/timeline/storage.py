@@ -1,6 +1,6 @@
 """The writer of a datasource that is a folder.
 
-A data set is a folder with Parquet files and a manifest that names them. New files are written and synced first, then
+A datasource is a folder with Parquet files and a manifest that names them. New files are written and synced first, then
 the manifest changes at once. So after a crash a file without an entry in the manifest is rubbish, and the next writer
 deletes it. Files that were replaced stay for a while, because queries may still read them.
 
@@ -44,7 +44,7 @@ _NAME: Final = re.compile(r"[^\s./\\\x00-\x1f][^/\\\x00-\x1f]{0,199}")
 
 
 class DataSet(Writer):
-    """A data set, open for writing; a context manager.
+    """A datasource, open for writing; a context manager.
 
     Raises :class:`~corral.system.errors.DirectoryInUseError` if another process writes it, and ``FileNotFoundError`` if
     it does not exist.
@@ -77,11 +77,11 @@ class DataSet(Writer):
         filesystem: FileSystem = REAL,
         clock: Clock | None = None,
     ) -> Self:
-        """Create an empty data set in a folder of its own below ``home``. Raises FileExistsError if it exists."""
+        """Create an empty datasource in a folder of its own below ``home``. Raises FileExistsError if it exists."""
         directory = home / checked_name(name)
         columns = tuple(columns)
         if not columns or columns[0] != Column(TIME, ColumnType.TIME):
-            raise TimelineError(f"the first column of a data set must be {TIME}")
+            raise TimelineError(f"the first column of a datasource must be {TIME}")
         try:
             filesystem.make_directory(directory)
             sync_path(directory, filesystem)
@@ -89,7 +89,7 @@ class DataSet(Writer):
             raise DiskError("create the folder", error, directory) from error
         with DirectoryLock(directory):
             if (directory / manifests.FILE).exists():
-                raise FileExistsError(f"the data set {name} exists already")
+                raise FileExistsError(f"the datasource {name} exists already")
             manifests.write(directory, Manifest(name, columns, specification=specification or {}), filesystem)
         return cls(directory, filesystem=filesystem, clock=clock)
 
@@ -137,7 +137,7 @@ class DataSet(Writer):
     def _commit(self, change: Callable[[Manifest], Manifest]) -> None:
         held = manifests.read(self.directory)
         if held.version != self.manifest.version:
-            raise TimelineError(f"another process has written the data set {held.name}: open it again")
+            raise TimelineError(f"another process has written the datasource {held.name}: open it again")
         changed = change(held)
         listed = {segment.file for segment in changed.segments}
         for segment in held.segments:
@@ -207,10 +207,10 @@ def _is_link(path: Path) -> bool:
 
 
 def checked_name(name: str) -> str:
-    """``name``, if a data set can be called that."""
+    """``name``, if a datasource can be called that."""
     if not _NAME.fullmatch(name):
         raise TimelineError(
-            f"{name!r} cannot be the name of a data set: it is the name of a folder, so it has at most 200 characters, "
+            f"{name!r} cannot be the name of a datasource: it names a folder, so it has at most 200 characters, "
             "no slashes, and does not begin with a point"
         )
     return name
@@ -229,7 +229,7 @@ def lock_patiently(
 
 
 def is_written(directory: Path) -> bool:
-    """Whether a process has the data set open for writing."""
+    """Whether a process has the datasource open for writing."""
     try:
         DirectoryLock(directory).close()
     except DirectoryInUseError:
@@ -238,10 +238,10 @@ def is_written(directory: Path) -> bool:
 
 
 def delete(home: Path, name: str) -> None:
-    """Delete a data set with all its rows. Raises FileNotFoundError, or DirectoryInUseError while it is written."""
+    """Delete a datasource with all its rows. Raises FileNotFoundError, or DirectoryInUseError while it is written."""
     directory = home / checked_name(name)
     manifests.read(directory)
     with DirectoryLock(directory):
-        # Without its manifest it is not a data set any more, whatever happens to the rest.
+        # Without its manifest it is not a datasource any more, whatever happens to the rest.
         (directory / manifests.FILE).unlink()
         shutil.rmtree(directory)

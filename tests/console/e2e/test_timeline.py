@@ -1,4 +1,4 @@
-"""The console's screen for data sets, in a real browser."""
+"""The console's screen for datasources, in a real browser."""
 
 from __future__ import annotations
 
@@ -102,4 +102,4 @@ def test_a_measure_is_chosen_shown_and_shared(tmp_path: Path) -> None:
         assert page.get_by_label("Split by").input_value() == "page"
         assert page.evaluate("document.documentElement.scrollWidth") == 390
         page.goto(shared.replace("orders", "gone", 1))
-        page.get_by_role("alert").get_by_text("there is no data set named gone").wait_for()
+        page.get_by_role("alert").get_by_text("there is no datasource named gone").wait_for()

@@ -300,7 +300,7 @@ def test_a_specification_is_submitted(tmp_path):
         for wrong, reason in (
             ({}, "spec: is missing"),
             (specification(dataSource=None), "spec.dataSchema.dataSource: is missing"),
-            (specification(dataSource="../clicks"), "cannot be the name of a data set"),
+            (specification(dataSource="../clicks"), "cannot be the name of a datasource"),
             (specification(metricsSpec=[{"type": "average", "name": "a"}]), "metricsSpec[0].type: 'average' is not"),
             (specification(metricsSpec=[{"type": "count", "name": "region"}]), "two columns are called region"),
             (specification(dimensionsSpec={"dimensions": ["clicks"]}, metricsSpec=[]), "clicks: is a sum"),

@@ -257,7 +257,7 @@ def test_records_that_are_gone(broker: Broker, tmp_path: Path) -> None:
     create(broker, "short-lived")
     # More records than before, so the stored offset exists in the new topic, too.
     write(broker, "short-lived", [{}] * 20)
-    assert "If the topic was created again, delete the data set" in run(tmp_path, *command, status=1)
+    assert "If the topic was created again, delete the datasource" in run(tmp_path, *command, status=1)
     assert ask(tmp_path, "short-lived", "SELECT sum(count)") == [(5,)]
     assert "20 records stored" in run(tmp_path, *command, "--rebind", "earliest")
     assert "0 records stored" in run(tmp_path, *command, "--rebind", "earliest")

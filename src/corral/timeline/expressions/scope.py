@@ -65,7 +65,7 @@ _TYPES: Final = {
 
 
 def column_value(sql: str, kind: ValueType) -> Value:
-    """A column of a data set or of a subquery, as expressions see it."""
+    """A column of a datasource or of a subquery, as expressions see it."""
     return Value(each_of(split_values(sql)), ValueType.STRING) if kind is ValueType.MULTI_VALUE else Value(sql, kind)
 
 
@@ -90,7 +90,7 @@ class Scope:
 
     @classmethod
     def of(cls, columns: Iterable[Column], prefix: str = "") -> Self:
-        """The columns of a data set, under their own names. ``prefix`` qualifies them in the SQL."""
+        """The columns of a datasource, under their own names. ``prefix`` qualifies them in the SQL."""
         values = {}
         for column in columns:
             kind = ValueType.MULTI_VALUE if column.is_multi_value else _TYPES[column.type]

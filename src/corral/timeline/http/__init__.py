@@ -1,1 +1,1 @@
-"""Apache Druid's HTTP API over data sets. Begin with :mod:`corral.timeline.http.app`."""
+"""Apache Druid's HTTP API over datasources. Begin with :mod:`corral.timeline.http.app`."""

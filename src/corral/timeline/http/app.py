@@ -46,7 +46,7 @@ def make_app(
     clock: Clock | None = None,
     is_private: bool = False,
 ) -> ASGIApp:
-    """``tasks`` are those that fill data sets in this process; ``supervisors`` runs those that clients submit.
+    """``tasks`` are those that fill datasources in this process; ``supervisors`` runs those that clients submit.
 
     See :class:`Authorization` for ``users`` and ``is_private``.
     """

@@ -1,4 +1,4 @@
-"""What the server says about itself and about its data sets."""
+"""What the server says about itself and about its datasources."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class DescriptionRoutes:
     def _find(self, request: Request) -> Manifest:
         name = request.path_params["name"]
         if name not in self._database.names():
-            raise ApiError(HTTPStatus.NOT_FOUND, f"there is no data set {name}")
+            raise ApiError(HTTPStatus.NOT_FOUND, f"there is no datasource {name}")
         return self._database.manifest(name)
 
     def _columns(self, request: Request) -> dict[str, list[str]]:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class TimelineServer:
-    """Answers queries over the data sets in a directory, as Apache Druid does."""
+    """Answers queries over the datasources in a directory, as Apache Druid does."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The tasks that fill data sets, as Druid describes its supervisors."""
+"""The tasks that fill datasources, as Druid describes its supervisors."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ class RunningTask(Protocol):
 
     @property
     def name(self) -> str:
-        """Of the data set."""
+        """Of the datasource."""
 
 
 class SupervisorRoutes:
-    """Answers questions about the tasks of data sets."""
+    """Answers questions about the tasks of datasources."""
 
     def __init__(
         self, database: Database, tasks: Sequence[RunningTask], supervisors: Supervisors | None, clock: Clock
@@ -102,7 +102,7 @@ class SupervisorRoutes:
     def _find(self, key: str) -> Manifest:
         found = next((manifest for manifest in self._manifests() if _id(manifest) == key), None)
         if found is None:
-            raise ApiError(HTTPStatus.NOT_FOUND, f"[{key}] does not exist: no task fills a data set of this name")
+            raise ApiError(HTTPStatus.NOT_FOUND, f"[{key}] does not exist: no task fills a datasource of this name")
         return found
 
     def _supervisor(self, manifest: Manifest) -> Supervisor | None:

@@ -1,4 +1,4 @@
-"""What a data set consists of: the query ``segmentMetadata``."""
+"""What a datasource consists of: the query ``segmentMetadata``."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def segment_metadata(database: Database, query: dict[str, Any], run: Run) -> Ite
     source = query.get("dataSource")
     name = source.get("name") if isinstance(source, dict) else source
     if not isinstance(name, str):
-        raise SpecificationError("dataSource", "only a single data set is supported here")
+        raise SpecificationError("dataSource", "only a single datasource is supported here")
     manifest = database.manifest(name)
     wanted = query.get("analysisTypes")
     analyses = {

@@ -1,4 +1,4 @@
-"""The rows that a query reads: a data set, several, or the answer to another query."""
+"""The rows that a query reads: a datasource, several, or the answer to another query."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ class Source(NamedTuple):
 
     sql: str
     names: tuple[str, ...]
-    """Of the data sets. Empty for the answer to another query."""
+    """Of the datasources. Empty for the answer to another query."""
     columns: Mapping[str, Value]
     stored: tuple[Column, ...]
-    """The columns of data sets. Empty for the answer to another query."""
+    """The columns of datasources. Empty for the answer to another query."""
     moments: Mapping[str, str]
     """For columns that keep their first or last value: SQL for the time of that value."""
     interval: Interval | None
-    """The rows of data sets that are needed, if the source alone says it."""
+    """The rows of datasources that are needed, if the source alone says it."""
 
 
 def read_source(database: Database, query: dict[str, Any], parameters: list[object], place: str = "") -> Source:
@@ -58,7 +58,7 @@ def read_source(database: Database, query: dict[str, Any], parameters: list[obje
         names = [given]
     tables = [name for name in names if isinstance(name, str) and name]
     if not tables or len(tables) < len(names):
-        raise SpecificationError(place, "the name of a data set is missing")
+        raise SpecificationError(place, "the name of a datasource is missing")
     return _read_tables(database, tables)
 
 
@@ -71,7 +71,7 @@ def _read_tables(database: Database, names: list[str]) -> Source:
                 stored[column.name] = column
             if known.type is not column.type:
                 raise SpecificationError(
-                    "dataSource", f"the column {column.name} has not the same type in all data sets"
+                    "dataSource", f"the column {column.name} has not the same type in all datasources"
                 )
     sql = quote(names[0])
     if len(names) > 1:
@@ -99,7 +99,7 @@ class Rows:
             self._define(given, f"{place}virtualColumns[{i}]")
 
     def _times(self, database: Database) -> Interval | None:
-        """The interval of the rows, if they are those of data sets."""
+        """The interval of the rows, if they are those of datasources."""
         found = [database.manifest(name).times(*self.interval) for name in self.source.names]
         times = [each for each in found if each is not None]
         return Interval(min(each.start_ms for each in times), max(each.end_ms for each in times)) if times else None

@@ -233,7 +233,7 @@ class Loader:
 def stop_before(message: Message, cause: str) -> TimelineError:
     """The error for a message that the task must not pass."""
     place = f"{message.topic()}-{message.partition()} at offset {message.offset()}"
-    return TimelineError(f"{place}: {cause}. The data set stays before this record")
+    return TimelineError(f"{place}: {cause}. The datasource stays before this record")
 
 
 def _divide(values: Sequence[T]) -> Iterator[Sequence[T]]:

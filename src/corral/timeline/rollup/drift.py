@@ -29,7 +29,7 @@ _EXACT_CENTS_MAX: Final = 1e13
 _UNTIL_SNAPSHOT: Final = "until the topic has a new snapshot of the table"
 _NEGATIVE: Final = (
     "a count is below zero, so the topic lacks changes or has repeated some, and the figures differ from the table's: "
-    "give the table a primary key, and fill a new data set from a new topic"
+    "give the table a primary key, and fill a new datasource from a new topic"
 )
 _ROUNDED: Final = (
     "the change records have no primary key, so a sum of doubles is exact only to 15 digits of the largest value that "

@@ -69,7 +69,7 @@ def _long_sums(columns: Iterable[Column]) -> list[str]:
 
 
 def _merge(columns: Iterable[Column], source: str, given: Specification) -> str:
-    """A SELECT that merges the rows of a data set with equal times and dimensions."""
+    """A SELECT that merges the rows of a datasource with equal times and dimensions."""
     keys: list[str] = []
     values: dict[str, str] = {}
     sketches: dict[str, str] = {}

@@ -54,7 +54,7 @@ def describe(report: FieldReport) -> list[str]:
     if report.has_changes:
         warnings.append(
             "the topic has change records, but each is added like an event; "
-            'for the figures of the table, fill a new data set with format = "changes"'
+            'for the figures of the table, fill a new datasource with format = "changes"'
         )
     return [*warnings, *report.drift]
 

@@ -82,7 +82,7 @@ class Roller:
     def __init__(
         self, specification: Specification, connection: duckdb.DuckDBPyConnection, columns: Sequence[Column]
     ) -> None:
-        """``columns`` are those that the data set has: dimensions may have been found before."""
+        """``columns`` are those that the datasource has: dimensions may have been found before."""
         self._given = specification
         self._connection = connection
         self.columns = tuple(columns)
@@ -148,7 +148,7 @@ class Roller:
         ).fetchall()
         return stop_before(
             messages[position],
-            f"{problem}, so the figures would differ from those of the table. Fill a new data set with a "
+            f"{problem}, so the figures would differ from those of the table. Fill a new datasource with a "
             "specification that fits this value, or set allow_gaps = true to list such records in errors",
         )
 

@@ -1,4 +1,4 @@
-"""What each row of a source table has added to a data set, by primary key.
+"""What each row of a source table has added to a datasource, by primary key.
 
 A change retracts this, and not its own ``before`` image. So the sums stay right when a snapshot overlaps the log, when
 records are delivered twice or compacted away, and when the table or the specification gets a new column.
@@ -45,7 +45,7 @@ def delete_unlisted(directory: Path, files: Sequence[StateFile]) -> None:
 
 
 class RowState:
-    """The table ``row_state``, which has the columns of the data set, and its checkpoints."""
+    """The table ``row_state``, which has the columns of the datasource, and its checkpoints."""
 
     def __init__(self, connection: duckdb.DuckDBPyConnection, columns: Sequence[Column]) -> None:
         self._connection = connection

@@ -122,7 +122,7 @@ class Specification:
     """A task: which records it reads, and what becomes of them."""
 
     name: str
-    """Of the data set."""
+    """Of the datasource."""
     topics: tuple[str, ...]
     pattern: str | None
     """A regular expression for whole names of topics, instead of ``topics``."""
@@ -179,7 +179,7 @@ class Specification:
     """As it was written, without passwords."""
 
     def columns(self) -> tuple[Column, ...]:
-        """The columns of the data set, except for dimensions that are not known yet."""
+        """The columns of the datasource, except for dimensions that are not known yet."""
         return (Column(TIME, ColumnType.TIME), *self.dimensions, *(measure.column for measure in self.measures))
 
     def has_topic(self, name: str) -> bool:

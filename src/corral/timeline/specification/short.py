@@ -111,7 +111,7 @@ def read_short(given: Mapping[str, Any], folder: Path) -> Specification:
         given=redact_tree(given),
     )
     if not specification.name:
-        raise SpecificationError("name", "is missing: topic_pattern does not say how the data set is called")
+        raise SpecificationError("name", "is missing: topic_pattern does not say how the datasource is called")
     whole.end()
     check_names(specification, "measures")
     if is_changes:
@@ -127,7 +127,7 @@ def reads_changes(given: Mapping[str, Any]) -> bool:
 
 
 def stored_retention(given: Mapping[str, Any]) -> Period | None:
-    """The retention in the specification of a data set."""
+    """The retention in the specification of a datasource."""
     return read_stored_length(given["retention"]) if "retention" in given else None
 
 
@@ -174,7 +174,7 @@ def _ambiguous_unit(given: str, place: str) -> SpecificationError:
 
 
 def read_stored_length(given: object) -> Period:
-    """A length in the specification of a data set. Earlier versions accepted M, as minutes."""
+    """A length in the specification of a datasource. Earlier versions accepted M, as minutes."""
     return read_length(str(given).lower(), "step")
 
 

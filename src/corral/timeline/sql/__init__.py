@@ -1,4 +1,4 @@
-"""Apache Druid's SQL over data sets: parsed, translated to DuckDB's, and run.
+"""Apache Druid's SQL over datasources: parsed, translated to DuckDB's, and run.
 
 Begin with :mod:`corral.timeline.sql.statement`.
 """

@@ -192,7 +192,7 @@ class Expressions:
         return first, second
 
     def time_column(self, node: exp.Expr) -> Reading | None:
-        """The data set whose time this is, if the expression is nothing else."""
+        """The datasource whose time this is, if the expression is nothing else."""
         while isinstance(node, exp.Paren) or (isinstance(node, exp.Cast) and node.to.this is exp.DType.TIMESTAMP):
             node = node.this
         if not isinstance(node, exp.Column) or isinstance(node.this, exp.Star):

@@ -1,4 +1,4 @@
-"""Which rows of a data set a condition can be true for, judged by their time."""
+"""Which rows of a datasource a condition can be true for, judged by their time."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _FLIPPED: Final[dict[type[exp.Expr], type[exp.Expr]]] = {
 
 
 def narrow(expressions: Expressions, condition: exp.Expr, evaluate: Callable[[str], int | None]) -> None:
-    """Tell the data sets which of their rows can fulfil the condition of WHERE.
+    """Tell the datasources which of their rows can fulfil the condition of WHERE.
 
     ``evaluate`` computes a constant time in SQL, in milliseconds since 1970.
     """

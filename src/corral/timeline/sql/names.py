@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @dataclass(eq=False, slots=True)
 class Reading:
-    """A data set that a statement reads. It needs only the rows between two times, in milliseconds since 1970."""
+    """A datasource that a statement reads. It needs only the rows between two times, in milliseconds since 1970."""
 
     table: str
     """Its name in the translated statement."""
@@ -36,13 +36,13 @@ class Reading:
 
 @dataclass(slots=True)
 class Relation:
-    """Something in a FROM clause: a data set, a subquery, a table of the system."""
+    """Something in a FROM clause: a datasource, a subquery, a table of the system."""
 
     alias: str | None
     columns: dict[str, Value]
     """With the alias, as they stand in the translated statement."""
     times: dict[str, Reading] = field(default_factory=dict)
-    """The columns that are the time of a data set."""
+    """The columns that are the time of a datasource."""
     moments: dict[str, str] = field(default_factory=dict)
     """For columns that keep a first or last value: the SQL of the time of that value."""
     merged: set[str] = field(default_factory=set)
@@ -54,7 +54,7 @@ class Relation:
 
 
 def data_set_relation(reading: Reading, alias: str) -> Relation:
-    """The columns of a data set."""
+    """The columns of a datasource."""
     prefix = f"{quote(alias)}."
     return Relation(
         alias,
@@ -81,7 +81,7 @@ class Query(NamedTuple):
     sql: str
     columns: dict[str, ValueType]
     times: dict[str, Reading]
-    """The columns that are the time of a data set. A condition on them can be applied before the query, too."""
+    """The columns that are the time of a datasource. A condition on them can be applied before the query, too."""
 
 
 class Found(NamedTuple):
@@ -124,7 +124,7 @@ class Names:
         raise PlanError(f"{table}.*: there is no table {table} in FROM")
 
     def times(self) -> Interval | None:
-        """The interval of the rows, if there is only one data set."""
+        """The interval of the rows, if there is only one datasource."""
         readings = {id(each): each for relation in self.relations for each in relation.times.values()}
         if len(readings) != 1:
             return None

@@ -41,7 +41,7 @@ class Queries:
         """``evaluate`` computes a constant in SQL. With ``shows_estimates``, sketches in the result become numbers."""
         self._shows_estimates = shows_estimates
         self.readings: list[Reading] = []
-        """The data sets that the statement reads, once for each place."""
+        """The datasources that the statement reads, once for each place."""
         self.warnings: list[str] = []
         self._catalog = catalog
         self._settings = settings
@@ -211,7 +211,7 @@ class Queries:
                     self.warnings += filter(None, [find_partial_step(reading.manifest, interval)])
 
     def _items(self, node: exp.Select, expressions: Expressions) -> tuple[dict[str, Value], dict[str, Reading]]:
-        """The results by name, and those that are the time of a data set."""
+        """The results by name, and those that are the time of a datasource."""
         items: dict[str, Value] = {}
         times: dict[str, Reading] = {}
         for place, each in enumerate(node.expressions):
@@ -317,7 +317,7 @@ class Queries:
             sql, kinds = SystemTables(self._catalog).read(schema, name)
             return _as_source(Query(sql, kinds, {}), alias, columns)
         if schema not in {"", "druid"}:
-            raise PlanError(f"there is no table {schema}.{name}; data sets are in the schema druid")
+            raise PlanError(f"there is no table {schema}.{name}; datasources are in the schema druid")
         common = self._common.get(name) if not schema else None
         if isinstance(common, exp.Expr):
             query = self.translate(common.this)
@@ -327,7 +327,7 @@ class Queries:
         try:
             manifest = self._catalog.manifest(name)
         except UnknownDataSetError:
-            raise PlanError(f"there is no data set {name}{_known(self._catalog.names())}") from None
+            raise PlanError(f"there is no datasource {name}{_known(self._catalog.names())}") from None
         reading = Reading(f"#{len(self.readings) + 1}", manifest)
         self.readings.append(reading)
         return f"{quote(reading.table)} AS {quote(alias)}", data_set_relation(reading, alias)
@@ -446,5 +446,5 @@ def _unique(name: str, taken: dict[str, Value]) -> str:
 
 def _known(names: Sequence[str]) -> str:
     if not names:
-        return "; there are no data sets yet"
+        return "; there are no datasources yet"
     return f"; there are {', '.join(names[:20])}{', …' if len(names) > 20 else ''}"

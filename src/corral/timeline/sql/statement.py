@@ -113,7 +113,7 @@ def _explained(node: exp.Command) -> exp.Expr:
 
 
 def _describe(sql: str, tables: Mapping[str, Rows]) -> str:
-    """What EXPLAIN PLAN FOR answers: the statement for DuckDB, and the data sets that it reads."""
+    """What EXPLAIN PLAN FOR answers: the statement for DuckDB, and the datasources that it reads."""
     names = list(dict.fromkeys(rows.name for rows in tables.values()))
     readings = [
         {"table": table, "dataSource": rows.name, "startMs": rows.start_ms, "endMs": rows.end_ms}

@@ -1,4 +1,4 @@
-"""The tables that describe data sets: INFORMATION_SCHEMA, and Druid's schema ``sys``."""
+"""The tables that describe datasources: INFORMATION_SCHEMA, and Druid's schema ``sys``."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ _LONGS: Final = frozenset(
 
 
 class SystemTables:
-    """Makes these tables from the manifests of all data sets, when a statement reads them."""
+    """Makes these tables from the manifests of all datasources, when a statement reads them."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog

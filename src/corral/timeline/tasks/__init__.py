@@ -1,1 +1,1 @@
-"""Tasks: each reads topics, and keeps one data set."""
+"""Tasks: each reads topics, and keeps one datasource."""

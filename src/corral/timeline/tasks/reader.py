@@ -206,7 +206,7 @@ class Reader:
     def _another_log(self, topic: str, conflict: str) -> TimelineError:
         return TimelineError(
             f"the offsets of {self._given.name} belong to another log than {topic}: {conflict}. After corral move "
-            "cutover, run once with --rebind committed. If the topic was created again, delete the data set, "
+            "cutover, run once with --rebind committed. If the topic was created again, delete the datasource, "
             "or add the new records to it with --rebind earliest"
         )
 
@@ -325,8 +325,8 @@ class Reader:
         self._missed += max(0, first - position)
         if position > end and not self._given.resets:
             raise TimelineError(
-                f"{place} of {self._address} ends at {end}, but the data set is at {position}. "
-                "If the topic was created again, delete the data set, or set resetOffsetAutomatically"
+                f"{place} of {self._address} ends at {end}, but the datasource is at {position}. "
+                "If the topic was created again, delete the datasource, or set resetOffsetAutomatically"
             )
         # A new leader can have the offset that the former one refused. Beginning again would count records twice.
         if not first <= position <= end:

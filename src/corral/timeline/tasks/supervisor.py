@@ -32,13 +32,13 @@ class TaskFailure(NamedTuple):
 
 
 def data_set_of(given: Mapping[str, Any]) -> str:
-    """The name of the data set that a specification of Druid's fills; empty if it has none."""
+    """The name of the datasource that a specification of Druid's fills; empty if it has none."""
     spec = given.get("spec") or given
     return str((spec.get("dataSchema") or {}).get("dataSource") or "")
 
 
 def id_of(given: Mapping[str, Any]) -> str:
-    """The id of a specification: that of the data set, unless it has its own."""
+    """The id of a specification: that of the datasource, unless it has its own."""
     return str(given.get("id") or data_set_of(given))
 
 
@@ -51,7 +51,7 @@ class Supervisor:
         """``given`` has the passwords, too."""
         self.given = given
         self.name = data_set_of(given)
-        """Of the data set."""
+        """Of the datasource."""
         self.is_suspended = bool(given.get("suspended"))
         self.failures: deque[TaskFailure] = deque(maxlen=_ERRORS_KEPT)
         self._make_task = make_task
@@ -76,7 +76,7 @@ class Supervisor:
         return 0 if self._task is None else self._task.lag
 
     def start(self) -> None:
-        """Return when queries know the data set. What fails is tried again later."""
+        """Return when queries know the datasource. What fails is tried again later."""
         try:
             self._prepare()
         except Exception as error:

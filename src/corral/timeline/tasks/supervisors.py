@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("corral.timeline")
 
-# No data set can have a name that begins with a point.
+# No datasource can have a name that begins with a point.
 FILE: Final = ".supervisors.json"
 _LOCK: Final = ".supervisors.lock"
 _LOOK_S: Final = 1.0
@@ -40,7 +40,7 @@ _LOOK_S: Final = 1.0
 class Supervisors:
     """Runs the tasks that were submitted; a context manager. All methods can be called from any thread.
 
-    One process at a time does this for a folder of data sets. Another one takes over when it ends.
+    One process at a time does this for a folder of datasources. Another one takes over when it ends.
     """
 
     def __init__(
@@ -152,7 +152,7 @@ class Supervisors:
             self._replace(key, self._find(key).given)
 
     def terminate(self, key: str) -> None:
-        """Stop a task for ever. Its data set stays. Raises UnknownSupervisorError."""
+        """Stop a task for ever. Its datasource stays. Raises UnknownSupervisorError."""
         with self._changing:
             self._find(key)
             self._replace(key, None)
@@ -226,7 +226,7 @@ class Supervisors:
         self._running[key] = supervisor
 
     def _forget(self, name: str) -> None:
-        """Let a data set say that no task fills it."""
+        """Let a datasource say that no task fills it."""
         if self._has_data(name):
             # Another process that fills it has its own specification.
             with (

@@ -1,4 +1,4 @@
-"""One task: from the topics to the files of a data set.
+"""One task: from the topics to the files of a datasource.
 
 Records are added up in memory and stored together with the offsets after the last one. After a crash the next run
 begins at these offsets, so each record counts exactly once.
@@ -84,7 +84,7 @@ class _Run(NamedTuple):
 
 
 class Task:
-    """Keeps one data set. :meth:`run` is for a thread of its own."""
+    """Keeps one datasource. :meth:`run` is for a thread of its own."""
 
     def __init__(
         self,
@@ -130,13 +130,13 @@ class Task:
 
     @property
     def name(self) -> str:
-        """Of the data set."""
+        """Of the datasource."""
         return self.specification.name
 
     def check(self) -> None:
-        """Raise SpecificationError if the specification cannot work, or does not fit the data set.
+        """Raise SpecificationError if the specification cannot work, or does not fit the datasource.
 
-        Another task may keep the data set meanwhile.
+        Another task may keep the datasource meanwhile.
         """
         name = self.specification.name
         try:
@@ -155,7 +155,7 @@ class Task:
                 raise SpecificationError(name, f"DuckDB says: {error}") from error
 
     def prepare(self) -> None:
-        """Create the data set if it does not exist, so that queries know it from the start. Raises StorageError."""
+        """Create the datasource if it does not exist, so that queries know it from the start. Raises StorageError."""
         with self._open() as data_set:
             if data_set.manifest.specification != self.specification.given:
                 # The missing fields were those of the former specification.
@@ -253,7 +253,7 @@ class Task:
             raise TimelineError(conflict)
         if stored.segments and reads_changes(stored.specification) != self.specification.reads_changes:
             raise TimelineError(
-                f"{stored.name} cannot mix events and change records: delete the data set, or give the new one a name"
+                f"{stored.name} cannot mix events and change records: delete the datasource, or give the new one a name"
             )
         if self.specification.reads_changes and stored.segments:
             for topic in sorted(topic for topic in stored.offsets if not self.specification.has_topic(topic)):
@@ -271,14 +271,16 @@ class Task:
                 )
 
     def _columns(self, stored: Sequence[Column]) -> tuple[Column, ...]:
-        """Those of the data set and of the specification, which may be newer."""
+        """Those of the datasource and of the specification, which may be newer."""
         columns = {column.name: column for column in stored}
         folded = {name.lower(): name for name in columns}
         for column in self.specification.columns():
             known = columns.get(folded.get(column.name.lower(), column.name))
             if known is not None and not _can_fill(column, known):
                 kind = f"{known.merge or 'dimension'} of type {known.type}"
-                raise SpecificationError(column.name, f"is a {kind} in the data set: give the new column another name")
+                raise SpecificationError(
+                    column.name, f"is a {kind} in the datasource: give the new column another name"
+                )
             columns[column.name] = known or column
         return tuple(columns.values())
 
@@ -382,7 +384,7 @@ class Task:
         )
 
     def _store(self, run: _Run) -> None:
-        """Make everything that was read part of the data set."""
+        """Make everything that was read part of the datasource."""
         data_set, connection, roller, reader, progress = run
         given = self.specification
         roller.prepare_commit(data_set, self._clock.wall_ms())

@@ -1,4 +1,4 @@
-"""Keeps a data set small: merges its files, and removes those that are too old."""
+"""Keeps a datasource small: merges its files, and removes those that are too old."""
 
 from __future__ import annotations
 

@@ -42,6 +42,7 @@ async def _answer(call: Call) -> object:
                 "dimensions": data.dimensions,
                 "last_ms": data.last_ms,
                 **answer(source, name, data, text, measure, split or None),
+                "warnings": sorted(source.warnings),
             }
 
     return await asyncio.to_thread(read)

@@ -28,6 +28,9 @@ _MEMORY: Final = "512MiB"
 class Source(Protocol):
     """Runs queries on datasources. All methods block, and raise ConsoleError."""
 
+    warnings: set[str]
+    """Why the results of :meth:`select` so far may be wrong."""
+
     def names(self) -> list[str]:
         """The datasources."""
 
@@ -67,6 +70,7 @@ def open_source(setting: str | None) -> Iterator[Source]:
 class _Folder:
     def __init__(self, database: Database) -> None:
         self._database = database
+        self.warnings: set[str] = set()
 
     def names(self) -> list[str]:
         return self._database.names()
@@ -80,13 +84,16 @@ class _Folder:
     def select(self, sql: str) -> list[Any]:
         from corral.timeline.sql.statement import prepare, run
 
-        with run(self._database, prepare(self._database, sql, now_ms=time.time_ns() // 1_000_000)) as result:
+        statement = prepare(self._database, sql, now_ms=time.time_ns() // 1_000_000)
+        self.warnings.update(statement.warnings)
+        with run(self._database, statement) as result:
             return list(result)
 
 
 class _Server:
     def __init__(self, address: str) -> None:
         self._address = address
+        self.warnings: set[str] = set()
 
     def names(self) -> list[str]:
         return sorted(self._request("druid/v2/datasources", None))
@@ -111,7 +118,8 @@ class _Server:
             raise ConsoleError(reason, response.status if is_client_error else HTTPStatus.BAD_GATEWAY)
         try:
             found = json.loads(response.body)
-        except ValueError:
+            self.warnings.update(json.loads(response.headers.get("X-Druid-Response-Context", "{}")).get("warnings", ()))
+        except (ValueError, AttributeError):
             found = None
         if not isinstance(found, list):
             raise ConsoleError(f"what answers at {host} is not a timeline server", HTTPStatus.BAD_GATEWAY)

@@ -81,7 +81,11 @@ function results(answer, choice) {
   ];
   if (choice.split && largest > 0) columns.push({ title: "", cell: (row) => h(".share", bar((row[1] || 0) / largest)) });
   return [
-    h(".panel", timeChart(label, answer.times, lines, when)),
+    h(
+      ".panel",
+      answer.warnings.map((text) => h("p.warning", `▲ ${text}`)),
+      timeChart(label, answer.times, lines, when),
+    ),
     h(
       ".panel",
       table(columns, rows),

@@ -44,3 +44,8 @@ def test_damage_is_refused():
     for position in range(12, len(data)):
         with pytest.raises(ProtocolError):
             list(read_message_set(data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]))
+
+
+def test_a_batch_that_is_shorter_than_its_header_is_refused():
+    with pytest.raises(ProtocolError, match="impossible size 32"):
+        read_message_set(struct.pack(">qiib15x", 0, 20, 0, 2))

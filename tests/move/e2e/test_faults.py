@@ -127,9 +127,17 @@ def test_a_following_run_suspends_time_rules_and_refuses_records_of_a_new_topic(
     wait_until(lambda: settings_of(target, "live")["message.timestamp.before.max.ms"] == "60000")
 
 
-@pytest.mark.parametrize("policy", ["delete", "compact"])
-def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, policy):
-    name, decode = f"silent-{policy}", single_records.decode_fetch
+@pytest.mark.parametrize(
+    ("name", "policy", "part"),
+    [
+        ("silent-delete", "delete", b""),
+        ("silent-compact", "compact", b""),
+        ("incomplete", "compact", bytes(8) + (1 << 30).to_bytes(4) + b"\7" * 100),
+    ],
+    ids=["delete", "compact", "only a part of a batch"],
+)
+def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, name, policy, part):
+    decode = single_records.decode_fetch
     brokers[0].create_topic(name, cleanup_policy=policy)
     write(brokers[0], name, range(10))
 
@@ -137,13 +145,15 @@ def test_a_broker_that_withholds_records_is_reported(brokers, monkeypatch, polic
         response = decode(*arguments)
         for topic in response.responses:
             if topic.topic == name:
-                topic.partitions[0].records = b""
+                topic.partitions[0].records = part
         return response
 
     monkeypatch.setattr(single_records, "decode_fetch", withhold)
     monkeypatch.setattr(fetching, "_SUSPECT_S", 0)
     monkeypatch.setattr(fetching, "STALL_S", 0.1)
     assert "has not sent offsets 0 to 9" in move(brokers, name, "run", "--once", status=1)
+    # Verify reads the topic without the copier's code, so it sees the records.
+    assert "10 and 0 records" in move(brokers, name, "verify", status=1)
 
 
 @pytest.mark.parametrize("policy", ["compact", "delete"])

@@ -25,6 +25,11 @@ def whole_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
         start += header.size
 
 
+def has_whole_batch(data: bytes | bytearray | memoryview) -> bool:
+    """Whether the records of a response begin with a whole batch, or a whole message of an old format."""
+    return len(data) >= LENGTH_END + int.from_bytes(data[8:LENGTH_END])
+
+
 class AbortedTransactions:
     """Decides which batches of a partition a consumer with ``read_committed`` skips (KIP-98)."""
 

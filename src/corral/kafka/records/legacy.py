@@ -14,7 +14,16 @@ import zlib
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import CODEC_MASK, LENGTH_END, LOG_APPEND_TIME, MAGIC, NO_TIMESTAMP, Record, build_batch
+from corral.kafka.records.batch import (
+    CODEC_MASK,
+    HEADER_BYTES,
+    LENGTH_END,
+    LOG_APPEND_TIME,
+    MAGIC,
+    NO_TIMESTAMP,
+    Record,
+    build_batch,
+)
 from corral.kafka.records.compression import Codec, decompress
 
 if TYPE_CHECKING:
@@ -44,8 +53,9 @@ def _entries(data: bytes) -> Iterator[memoryview]:
     """The whole messages and batches. The last one of a response may be truncated."""
     view, start = memoryview(data), 0
     while len(data) - start >= _PREFIX.size:
-        size = LENGTH_END + _PREFIX.unpack_from(data, start)[1]
-        if size <= _PREFIX.size:
+        _, length, _, magic = _PREFIX.unpack_from(data, start)
+        size = LENGTH_END + length
+        if size <= _PREFIX.size or (magic >= MAGIC and size < HEADER_BYTES):
             raise ProtocolError(f"a message has the impossible size {size}")
         if start + size > len(data):
             return

@@ -19,6 +19,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import FetchPartitionData
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.fetched import has_whole_batch
 from corral.kafka.records.legacy import upgrade
 from corral.move.client import MoveClient
 from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
@@ -151,7 +152,10 @@ class Reader:
             # After the response, so that the records in it are known to be of the right topic.
             news = [partition for partition, data in results.items() if data.records or data.error_code]
             await self._check_identities(leader, news)
-            chunks = [chunk for each, data in results.items() if (chunk := await self._take(leader, each, data, size))]
+            # A broker sends its first batch whole (KIP-74), so a part of a batch does not fill a response.
+            has_room = not any(has_whole_batch(data.records or b"") for data in results.values())
+            taken = [await self._take(leader, each, data, has_room=has_room) for each, data in results.items()]
+            chunks = [chunk for chunk in taken if chunk]
             if not chunks:
                 await asyncio.sleep(PAUSE_S)
                 continue
@@ -189,8 +193,10 @@ class Reader:
                 if conflict := expected[partition.topic].conflict(identities[partition.topic], self._address):
                     raise PartitionError(partition, conflict)
 
-    async def _take(self, leader: int, partition: TopicPartition, data: FetchPartitionData, size: int) -> Chunk | None:
-        """Use the response for one partition. None if it says nothing new. ``size`` counts all its partitions."""
+    async def _take(
+        self, leader: int, partition: TopicPartition, data: FetchPartitionData, *, has_room: bool
+    ) -> Chunk | None:
+        """Use the response for one partition. None if it says nothing new."""
         before = self._positions[partition]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return await self._pass_over_deleted(leader, partition)
@@ -207,7 +213,7 @@ class Reader:
         if self._options.until is not None:
             end = min(end, self._options.until[partition])
         if self._positions[partition] == before < end:
-            await self._bear_silence(leader, partition, end, has_room=not size)
+            await self._bear_silence(leader, partition, end, has_room=has_room)
         else:
             self._silences.pop(partition, None)
         is_news = self._positions[partition] != before or partition not in self._ends

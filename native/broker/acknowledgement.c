@@ -49,7 +49,6 @@ Outcome delay_response(PyObject *context, PyObject *answer, int version, PyObjec
     if (int_field(request, REQUEST_ACKS) != ALL_REPLICAS || !PyList_GET_SIZE(waits)) return DECLINED;
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(waits); i++)
         if (!is_still_waiting(PyList_GET_ITEM(waits, i))) return DECLINED;
-    if (call_linger(context, names.producer_waits, SLOT(answer, in_response.connection), NULL) < 0) return RAISED;
     PyObject *delayed = new_delayed(context, answer, version, request);
     int status = delayed ? 0 : -1;
     for (Py_ssize_t i = 0; !status && i < PyList_GET_SIZE(waits); i++)

@@ -33,7 +33,6 @@ FollowerSlots in_follower = {{"broker_epoch"}, {"caught_up_ms"}, {"end_offset"},
                              {"fetched_ms"},   {"leader_end"},   {"start_offset"}};
 FetcherSlots in_fetcher = {{"_changed"},       {"_limits"},     {"_names"}, {"_partitions"}, {"_partition_backoffs"},
                            {"_session_epoch"}, {"_session_id"}, {"lags"}};
-FetchLingerSlots in_linger = {{"is_short_of_cpu"}};
 RateSlots in_rate = {{"_sums"}, {"_total"}, {"_window_ms"}, {"_windows"}};
 TopicTrafficSlots in_traffic = {{"bytes_out"}, {"fetch_requests"}, {"replication_bytes_out"}};
 FetchSessionSlots in_fetch_session = {{"due"},       {"epoch"},          {"is_follower"}, {"is_woken"},
@@ -85,7 +84,6 @@ static const struct {
     {"FOLLOWER", &broker.follower},
     {"Fetch", &broker.fetch, SLOTS(in_fetch)},
     {"FetchData", &broker.fetch_data},
-    {"FetchLinger", NULL, SLOTS(in_linger)},
     {"FetchReader", &broker.fetch_reader, SLOTS(in_fetch_reader)},
     {"FetchSession", &broker.fetch_session, SLOTS(in_fetch_session)},
     {"FetchedPartition", &broker.fetched_partition},
@@ -271,12 +269,10 @@ int add_broker_objects(PyObject *module) {
                                         "followers_ms",
                                         "get_buffer",
                                         "handle",
-                                        "hold",
                                         "is_active",
                                         "is_blocked",
                                         "is_limited",
                                         "leader",
-                                        "linger",
                                         "logs_everything",
                                         "loop",
                                         "monotonic_ms",
@@ -284,7 +280,6 @@ int add_broker_objects(PyObject *module) {
                                         "partition_changed",
                                         "popleft",
                                         "produce_run",
-                                        "producer_waits",
                                         "pwrite",
                                         "read_partition",
                                         "replicas",

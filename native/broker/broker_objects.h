@@ -101,11 +101,6 @@ typedef struct {
 extern FetcherSlots in_fetcher;
 
 typedef struct {
-    Slot is_short_of_cpu;
-} FetchLingerSlots;
-extern FetchLingerSlots in_linger;
-
-typedef struct {
     Slot sums, total, window_ms, windows;
 } RateSlots;
 extern RateSlots in_rate;
@@ -195,10 +190,10 @@ extern BrokerObjects broker;
 typedef struct {
     PyObject *decisions, *kinds, *lose, *topic_names, *rates, *sessions, *counted_topics, *acknowledged_end, *append,
         *authorizer, *batch_work, *budget, *buffer_updated, *call_soon, *clock, *decompress, *eof, *fetch_max_bytes,
-        *fetch_sessions, *followers_ms, *get_buffer, *handle, *hold, *is_active, *is_blocked, *is_limited, *leader,
-        *linger, *logs_everything, *loop, *monotonic_ms, *move_to_end, *partition_changed, *popleft, *produce_run,
-        *producer_waits, *pwrite, *read_partition, *replicas, *replication_quotas, *request_times, *send, *shared,
-        *spend, *throttling, *time, *timeouts, *topics, *traffic, *try_fetch, *unused_data, *wake, *wall_ms;
+        *fetch_sessions, *followers_ms, *get_buffer, *handle, *is_active, *is_blocked, *is_limited, *leader,
+        *logs_everything, *loop, *monotonic_ms, *move_to_end, *partition_changed, *popleft, *produce_run, *pwrite,
+        *read_partition, *replicas, *replication_quotas, *request_times, *send, *shared, *spend, *throttling, *time,
+        *timeouts, *topics, *traffic, *try_fetch, *unused_data, *wake, *wall_ms;
 } BrokerNames;
 extern BrokerNames names;
 

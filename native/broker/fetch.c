@@ -5,14 +5,12 @@
 #include "broker/fetch_codec.h"
 #include "broker/fetch_reader.h"
 #include "broker/fetch_sessions.h"
-#include "broker/partition.h"
 #include "broker/quotas.h"
 #include "broker/request_metrics.h"
 #include "broker/timeouts.h"
 #include "broker/traffic.h"
 
 enum { API_KEY = 1, TURN_PARTITIONS = 500, PARTITIONS_PER_MS = 32 };
-enum { LINGER_PERIOD_MS = 20, LINGER_BYTES_MAX = 64 << 10 }; /* see `linger.py` */
 
 /* The functions have the names of the methods of `Fetch`. Those that return an int return -1 with an exception. */
 
@@ -129,23 +127,10 @@ int wake_fetch(PyObject *fetch) {
     return status;
 }
 
-/* Returns 1 if the request lingers, else 0. */
-static int linger(PyObject *fetch) {
-    PyObject *reader = SLOT(fetch, in_fetch.reader);
-    if (!is_set(SLOT(fetch, in_fetch.session), in_fetch_session.is_follower) ||
-        int_field(SLOT(fetch, in_fetch.request), REQUEST_MAX_WAIT_MS) <= LINGER_PERIOD_MS ||
-        is_set(reader, in_fetch_reader.is_complete) ||
-        int_in(reader, in_fetch_reader.size) >= Py_MIN(LINGER_BYTES_MAX, int_in(reader, in_fetch_reader.left)))
-        return 0;
-    return call_linger(SLOT(fetch, in_fetch.context), names.hold, broker.look_again, fetch);
-}
-
 static int send_or_wait(PyObject *fetch) {
     PyObject *session = SLOT(fetch, in_fetch.session), *results = results_of(fetch);
     PyObject *wait_ms = FIELD(SLOT(fetch, in_fetch.request), REQUEST_MAX_WAIT_MS);
-    int lingers = linger(fetch);
-    if (lingers < 0) return -1;
-    if (!lingers && (has_enough(fetch) || int_of(wait_ms) <= 0)) return send_results(fetch);
+    if (has_enough(fetch) || int_of(wait_ms) <= 0) return send_results(fetch);
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(results); i++)
         if (is_set(FIELD(PyList_GET_ITEM(results, i), RESULT_POSITION), in_position.reads_store))
             return call_python(fetch, "_send_or_wait");
@@ -155,10 +140,6 @@ static int send_or_wait(PyObject *fetch) {
     if (set_slot(SLOT(fetch, in_fetch.answer), in_response.on_lost, PyObject_GetAttr(fetch, names.lose)) < 0) return -1;
     if (!int_in(session, in_fetch_session.session_id) && !is_set(session, in_fetch_session.is_follower))
         set_slot(fetch, in_fetch.first_results, Py_NewRef(results));
-    if (lingers) {
-        set_flag(session, in_fetch_session.is_woken, true);
-        return PyDict_Update(SLOT(session, in_fetch_session.woken), SLOT(session, in_fetch_session.due));
-    }
     if (watch_results(session, results) < 0) return -1;
     return PyDict_GET_SIZE(SLOT(session, in_fetch_session.woken)) ? wake_fetch(fetch) : 0;
 }

@@ -34,17 +34,6 @@ bool has_enough_replicas(PyObject *partition) {
     return PyTuple_GET_SIZE(SLOT(partition, in_partition.isr)) >= Py_MIN(wanted, assigned);
 }
 
-int call_linger(PyObject *context, PyObject *method, PyObject *first, PyObject *second) {
-    PyObject *linger = get_path(context, names.replicas, names.linger);
-    if (!linger) return -1;
-    PyObject *result = is_set(linger, in_linger.is_short_of_cpu)
-                           ? PyObject_CallMethodObjArgs(linger, method, first, second, NULL)
-                           : Py_NewRef(Py_False);
-    Py_DECREF(linger);
-    bool is_true = result == Py_True;
-    return drop_result(result) < 0 ? -1 : is_true;
-}
-
 static int notify(PyObject *watchers) {
     if (!PyDict_GET_SIZE(watchers)) return 0;
     PyObject *copy = PyDict_Keys(watchers);

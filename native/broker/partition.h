@@ -24,9 +24,6 @@ void release_topic(TopicReplicas *topic);
 
 bool has_enough_replicas(PyObject *partition);
 
-/* Calls a method of `context.replicas.linger` if it `is_short_of_cpu`. `second` may be NULL. Returns 1 for True. */
-int call_linger(PyObject *context, PyObject *method, PyObject *first, PyObject *second);
-
 /* `Partition.appended` */
 int note_appended(PyObject *partition);
 

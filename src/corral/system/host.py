@@ -8,7 +8,6 @@ import random
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corral.system.clock import Clock
@@ -19,7 +18,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
 _JOBS_AT_A_TIME: Final = 16
-_SCHEDULER_STATISTICS: Final = Path("/proc/thread-self/schedstat")
 
 SocketAddress: TypeAlias = tuple[Any, ...]
 """An address as sockets take it: IP address and port, with IPv6 also flow and scope."""
@@ -58,13 +56,6 @@ class Machine:
     def nonce(self) -> str:
         """A text of 40 characters that nobody can guess. A simulated machine repeats its texts in each run."""
         return f"{self._secrets.getrandbits(160):040x}"
-
-    def cpu_wait_s(self) -> float | None:
-        """How long the calling thread has been ready to run without getting a CPU. None if the system does not say."""
-        try:
-            return int(_SCHEDULER_STATISTICS.read_bytes().split()[1]) / 1e9
-        except (OSError, IndexError, ValueError):
-            return None
 
     def worker(self, name: str, loop: asyncio.AbstractEventLoop) -> Worker:
         """A worker for jobs that would block the event loop."""

@@ -8,7 +8,6 @@ from typing import Any
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
-from corral.kafka.replication.linger import FetchLinger
 from corral.system.clock import Clock
 
 
@@ -22,7 +21,7 @@ def test_a_write_that_is_not_replicated_in_time_has_failed(monkeypatch) -> None:
         append=lambda *_: SimpleNamespace(last_offset=7),
         when_replicated=lambda offset, done: waiting.append((offset, done)),
     )
-    replicas: Any = SimpleNamespace(find=lambda *_: replica, linger=FetchLinger())
+    replicas: Any = SimpleNamespace(find=lambda *_: replica)
 
     async def test() -> None:
         journal = TopicJournal("journal", replicas, Clock(), timeout_ms=1)

@@ -21,7 +21,6 @@ from corral.kafka.protocol.messages import data as messages
 from corral.kafka.records.batch import TRANSACTIONAL, BatchHeader
 from corral.kafka.records.compression import Codec
 from corral.kafka.replication.fetcher import Fetcher
-from corral.kafka.replication.linger import FetchLinger
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.security.acls import Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.server.fetch.reader import FetchReader
@@ -191,9 +190,6 @@ class Scenario:
         self.producers = [Producer(self.servers[0], rng, number) for number in range(5)]
         self.consumers = [Consumer(self.servers[number // 4], rng, number) for number in range(5)]
         self.history: list[Any] = []
-        if seed in (1, 2, 3):
-            # The machine is short of CPU.
-            self.servers[0].broker.replicas.linger.start(self.cluster.loop, self.cluster.loop.time)
 
     def _elect(self, leader: int, isr: list[int]) -> None:
         self.epoch += 1
@@ -305,7 +301,6 @@ def count_calls(patch: pytest.MonkeyPatch) -> Counter[str]:
         (leader_append, "_store"),
         (FetchReader, "read_partition"),
         (Fetcher, "_handle"),
-        (FetchLinger, "_release"),
     ):
         method = getattr(owner, name)
 
@@ -328,7 +323,6 @@ def test_both_paths_do_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
     for one, other in zip(compiled, reference, strict=True):
         assert one == other
     assert calls["_store"] > 300
-    assert bool(calls["_release"]) == (seed in (1, 2, 3))
     if seed == 0:
         assert all(left_to_python[name] < calls[name] / 2 for name in calls), (left_to_python, calls)
 

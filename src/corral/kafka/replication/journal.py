@@ -149,7 +149,6 @@ class TopicJournal:
         if replica.log.high_watermark >= end_offset:
             done(ErrorCode.NONE)
         else:
-            self._replicas.linger.interrupt()
             replica.when_replicated(end_offset, _once(done, self._timeout_ms))
 
     def end_offset(self, partition: int) -> int:

@@ -17,7 +17,6 @@ from corral.kafka.protocol.messages.brokers import (
     StopReplicaRequest,
     StopReplicaResponse,
 )
-from corral.kafka.replication.linger import FetchLinger
 from corral.kafka.replication.partition import Partition
 from corral.system.errors import StorageError, is_shortage
 from corral.system.repeated_warnings import RateLimitedLog
@@ -55,7 +54,6 @@ class Replicas:
         """The id of this broker; set before the controller speaks to it."""
         self.tells_followers = False
         """See :class:`~corral.kafka.replication.partition.Partition`."""
-        self.linger = FetchLinger()
         self._logs = logs
         self._clock = clock
         self._limited_log = RateLimitedLog(clock, log)

@@ -214,7 +214,6 @@ class Broker:
             await self.socket_server.stop_authentication()
             self.logs.abandon()
             raise
-        self.replicas.linger.start(self.loop, self._machine.cpu_wait_s)
         self.is_started = True
 
     def _connect_to_others(self) -> None:
@@ -592,7 +591,6 @@ class Broker:
         self.zookeeper.off_state(self.self_fencing.state_changed)
         self.self_fencing.close()
         self._isr_expiry.close()
-        self.replicas.linger.close()
         self.isr_requests.close()
         self.fetchers.close()
         self.controller_channel.close()

@@ -106,9 +106,6 @@ class SimulatedMachine(Machine):
         self._host = host
         self._draw_delay = draw_delay
 
-    def cpu_wait_s(self) -> None:
-        return None
-
     def worker(self, name: str, loop: asyncio.AbstractEventLoop) -> SimulatedWorker:
         return SimulatedWorker(self._draw_delay, cast("Loop", loop))
 

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.quotas.throttling import FETCHED_BYTES
-from corral.kafka.replication.linger import PERIOD_MS, RESPONSE_BYTES_MAX, FetchLinger
 from corral.kafka.server.fetch import codec as fetch_codec
 from corral.kafka.server.fetch.consumers import refuse
 from corral.kafka.server.fetch.followers import charge_quota
@@ -137,8 +136,7 @@ class Fetch:
 
     def _send_or_wait(self) -> None:
         session = self._session
-        lingers = self._linger()
-        if not lingers and (self._has_enough() or self._request.max_wait_ms <= 0):
+        if self._has_enough() or self._request.max_wait_ms <= 0:
             self._send()
             return
         session.request = self
@@ -150,25 +148,9 @@ class Fetch:
         self._answer.on_lost = self._lose
         if not session.session_id and not session.is_follower:
             self._first_results = self._reader.results
-        if lingers:
-            session.woken.update(session.due)
-            session.is_woken = True
-            return
         session.watch(self._reader.results)
         if session.woken:
             self.wake()
-
-    def _linger(self) -> bool:
-        """Let a follower look again at the end of a period, and not before. Returns whether it has to."""
-        linger, reader = self._context.replicas.linger, self._reader
-        return (
-            linger.is_short_of_cpu
-            and self._session.is_follower
-            and self._request.max_wait_ms > PERIOD_MS
-            and not reader.is_complete
-            and reader.size < min(RESPONSE_BYTES_MAX, reader.left)
-            and linger.hold(Fetch._look_again, self)
-        )
 
     def wake(self) -> None:
         """Look again, after everything that arrived with the new records is handled."""
@@ -322,6 +304,4 @@ class Fetch:
 _native: Final = NATIVE
 """See ``native/broker/fetch.c``."""
 if _native is not None:
-    _native.use_broker_objects(
-        Fetch=Fetch, FetchLinger=FetchLinger, look_again=_native.look_again, open_session=_open_session
-    )
+    _native.use_broker_objects(Fetch=Fetch, look_again=_native.look_again, open_session=_open_session)

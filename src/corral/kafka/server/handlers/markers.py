@@ -65,7 +65,6 @@ class MarkerHandlers:
         def wait(key: PartitionKey, partition: Partition, end_offset: int) -> None:
             nonlocal missing
             missing += 1
-            self.replicas.linger.interrupt()
             partition.when_replicated(end_offset, partial(replicated, key))
 
         def replicated(key: PartitionKey, code: ErrorCode) -> None:

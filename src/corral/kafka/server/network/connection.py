@@ -146,7 +146,6 @@ class Connection(asyncio.BufferedProtocol):
         "listener",
         "login",
         "next_fetch_ms",
-        "pipelining_credit",
         "principal",
         "raw_client_id",
         "request_bytes_max",
@@ -169,8 +168,6 @@ class Connection(asyncio.BufferedProtocol):
         """Whether anything was received or sent since the last search for idle connections."""
         self.next_fetch_ms = 0
         """See :mod:`corral.kafka.server.fetch.pacing`."""
-        self.pipelining_credit = 0
-        """See :class:`~corral.kafka.replication.linger.FetchLinger`."""
         self._service = service
         self._buffers = service.buffers
         self.request_bytes_max = service.request_bytes_max
@@ -251,11 +248,6 @@ class Connection(asyncio.BufferedProtocol):
     def is_waiting_for_broker(self) -> bool:
         """Whether the client has asked for something that the broker has not answered yet."""
         return bool(self._pending)
-
-    @property
-    def requests_in_flight(self) -> int:
-        """How many requests the broker has begun to handle, and not responded to."""
-        return len(self._pending)
 
     @property
     def certificate(self) -> bytes | None:

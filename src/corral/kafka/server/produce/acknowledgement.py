@@ -11,7 +11,6 @@ from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from corral.kafka.server.network.connection import PendingResponse
-    from corral.kafka.server.produce.context import ProduceContext
     from corral.kafka.server.timeouts import Timeouts
 
 Wait: TypeAlias = tuple[int, Partition, int, int]
@@ -31,13 +30,10 @@ class Unacknowledged(NamedTuple):
     throttle_ms: int
 
 
-def respond(context: ProduceContext, answer: PendingResponse, version: int, request: Unacknowledged) -> None:
+def respond(timeouts: Timeouts, answer: PendingResponse, version: int, request: Unacknowledged) -> None:
     """Send the response, now or later."""
     if request.waits:
-        linger = context.replicas.linger
-        if linger.is_short_of_cpu and request.acks == ALL_REPLICAS:
-            linger.producer_waits(answer.connection)
-        DelayedResponse(context.timeouts, answer, version, request)
+        DelayedResponse(timeouts, answer, version, request)
     else:
         answer.send((request.response,) if request.response else (), request.throttle_ms)
 

@@ -344,4 +344,4 @@ class Produce:
         positions = produce_codec.write_response(response, results, throttle_ms, version)
         response[:4] = (len(response) - 4).to_bytes(4)
         pending = Unacknowledged(response, positions, self._waits, request.acks, request.timeout_ms, throttle_ms)
-        respond(context, answer, version, pending)
+        respond(context.timeouts, answer, version, pending)

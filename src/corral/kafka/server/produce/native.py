@@ -34,7 +34,7 @@ def _finish(
 ) -> None:
     """For C: do what is left of the request in ``data``."""
     if isinstance(rest, Unacknowledged):
-        respond(context, answer, version, rest)
+        respond(context.timeouts, answer, version, rest)
         return
     head = bytes(data[4:8]) + (b"\0" if version >= FLEXIBLE else b"")
     request = Produce(context, answer, data, rest.body_position, version, head)

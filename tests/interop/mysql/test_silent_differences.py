@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 from contextlib import closing, suppress
 from dataclasses import replace
 
@@ -134,6 +135,11 @@ def test_a_binlog_that_was_reset_is_not_continued(request, kind, other, rotates)
     assert difference(source, target, f"{name}.t") == []
 
 
+def purge(source):
+    last = source.run("FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1][0]
+    wait_until(lambda: len(source.run(f"PURGE BINARY LOGS TO '{last}'", "SHOW BINARY LOGS")) == 1, limit_s=LIMIT_S)
+
+
 @pytest.mark.parametrize(("kind", "other"), [("mysql_with_gtids", "mariadb"), ("mariadb", "mysql")])
 @pytest.mark.parametrize("is_failover", [False, True], ids=["higher_files", "failover"])
 def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, other, is_failover):
@@ -148,10 +154,6 @@ def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, othe
             change = f"{column} = REPLACE({column}, '{old}', '{new}')"
             target.run(f"UPDATE corral_replicator.{table} SET {change} WHERE {key} = '{name}'")
 
-    def purge():
-        last = source.run("FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1][0]
-        wait_until(lambda: len(source.run(f"PURGE BINARY LOGS TO '{last}'", "SHOW BINARY LOGS")) == 1, limit_s=LIMIT_S)
-
     source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
     reset_log(source)
     with Task(source, target, name, include=(name,)) as task:
@@ -161,7 +163,7 @@ def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, othe
     if is_failover:
         fail_over()
     else:
-        purge()
+        purge(source)
     with task:
         source.run(inserts[1])
         task.catch_up()
@@ -182,12 +184,32 @@ def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, othe
         source.run(f"SET timestamp = {now_s}", *(f"DELETE FROM {name}.t LIMIT 1" for _ in range(2)))
     else:
         source.run(*(f"DELETE FROM {name}.t LIMIT 1" for _ in range(2)))
-        purge()
+        purge(source)
     with task, pytest.raises(ReplicationError, match="has used its GTIDs again") as raised:
         task.fail()
     with task.starting_at(read_position(str(raised.value).partition("rewind` to ")[2].partition(", and")[0])):
         source.run(f"INSERT INTO {name}.t VALUES (9)")
         wait_for_rows(task, f"SELECT MAX(id) FROM {name}.t", ((9,),))
+
+
+@pytest.mark.parametrize("options", [[], ["--server-id=77"]], ids=["restart", "failover"])
+def test_an_idle_source_whose_files_have_expired_is_followed(tmp_path, mysql, options, caplog):
+    name = f"idle{len(options)}"
+    with Database("mariadb", tmp_path / "idle", 9) as source:
+        source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
+        with Task(source, mysql, name, include=(name,)) as task:
+            task.catch_up()
+        stopped = source.run("SELECT UNIX_TIMESTAMP()")
+        wait_until(lambda: source.run("SELECT UNIX_TIMESTAMP() - 1") > stopped)
+        source.kill(signal.SIGTERM)
+        source._options += options
+        source.start()
+        purge(source)
+        with task:
+            source.run(f"INSERT INTO {name}.t VALUES (1)")
+            task.catch_up()
+        assert difference(source, mysql, f"{name}.t") == []
+    assert "If RESET MASTER came before" in caplog.text
 
 
 @pytest.mark.parametrize("kind", ["mysql", "mysql_with_gtids"])

@@ -6,6 +6,7 @@ and leave out the new transactions before it.
 
 from __future__ import annotations
 
+import logging
 import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
     from corral.mysql.source.database import Source
 
+log = logging.getLogger("corral.replicator")
+
 _NOT_IN_LOG: Final = 1236
 
 
@@ -31,14 +34,15 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
     now_s = float(source.query("SELECT UNIX_TIMESTAMP(SYSDATE(6))")[0][0])
     status = dict(source.query("SHOW GLOBAL STATUS WHERE variable_name IN ('Com_reset', 'Uptime')"))
     created, resets = position.file_created, int(status[b"Com_reset"])
-    is_in_doubt = False
+    is_in_doubt = is_unchecked = False
     if position.server != source.server.identity:
         # After a failover the files are others, but replicas keep the timestamps of statements.
         is_mariadb = source.server.is_mariadb
         is_known = position.latest_s and position.has_gtids and source.has_gtids
         last = parse_position(position.gtids, is_mariadb=is_mariadb).last_ids() if is_known else []
         is_reset = any(_timestamp(source, address, gtid, replica_id) > position.latest_s for gtid in last)
-        is_in_doubt = bool(last) and (_begins_at(source, position) or _is_young(source, address, position, replica_id))
+        is_unchecked = bool(last) and _begins_at(source, position)
+        is_in_doubt = bool(last) and _is_young(source, address, position, replica_id)
     elif position.file in source.log_files():
         created = _creation_time(address, position, replica_id)
         if created == int(now_s):
@@ -49,7 +53,9 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
     else:
         is_reset = bool(created) and not _was_purged(source, position)
         has_restarted = int(now_s) - int(status[b"Uptime"]) > position.latest_s
-        is_in_doubt = bool(created) and (has_restarted or resets != position.resets) and _begins_at(source, position)
+        is_at_start = bool(created) and _begins_at(source, position)
+        is_in_doubt = is_at_start and resets > (0 if has_restarted else position.resets)
+        is_unchecked = is_at_start and has_restarted
     if is_reset:
         raise log_was_reset(position.file)
     if is_in_doubt:
@@ -58,6 +64,9 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
             f" after RESET MASTER: continue with `task rewind` to {position.gtids}, and if there was a reset, run"
             " 'corral replicator verify --repair' or take new snapshots"
         )
+    if is_unchecked:
+        # Each idle source looks like this once its files expire. A reset would have to end at exactly these GTIDs.
+        log.warning("the source's log begins at %s. If RESET MASTER came before, run `verify`", position.gtids)
     return replace(position, file_created=created, latest_s=max(position.latest_s, int(now_s)), resets=resets)
 
 

@@ -164,6 +164,7 @@ def test_a_comparison_finds_single_rows(pair: tuple[Database, Database]) -> None
         f"INSERT INTO big VALUES {numbers}",
         "CREATE TABLE documents (name VARCHAR(20) PRIMARY KEY, j JSON)",
         """INSERT INTO documents VALUES ('a', '{"b":[1,2.5,null],"a":"\\u00fc"}'), ('b', NULL)""",
+        "INSERT INTO documents VALUES ('c', 'null'), ('d', '[true]')",
         "CREATE TABLE without_key (v INT)",
         "INSERT INTO without_key VALUES (1), (1), (2)",
     )
@@ -185,12 +186,13 @@ def test_a_comparison_finds_single_rows(pair: tuple[Database, Database]) -> None
             "DELETE FROM big WHERE id = 11999",
             "INSERT INTO big VALUES (-1, NULL)",
             """UPDATE documents SET j = '{"a": 1}' WHERE name = 'b'""",
+            "UPDATE documents SET j = IF(name = 'c', NULL, '[1]') WHERE name > 'b'",
             "ALTER TABLE every DROP c3",
             "UPDATE without_key SET v = 3 WHERE v = 1",
         )
         found = differences()
         assert found["compared.big"] == ["`id` = 11999", "|", "`id` = -1", "|", "`id` = 7000", "None"]
-        assert found["compared.documents"] == ["|", "|", "`name` = _utf8mb4 X'62'", "None"]
+        assert found["compared.documents"] == ["|", "|", *(f"`name` = _utf8mb4 X'6{n}'" for n in "234"), "None"]
         assert found["compared.without_key"][-1].startswith("3 rows, and 3 at the target, are not the same")
         assert found["compared.every"][-1].startswith("the columns are id, c0, c1, c2, c3")
         with closing(Repair(task.settings, LIMIT_S)) as repair:

@@ -75,6 +75,15 @@ def compare(
         target.close()
 
 
+def _read_document(text: str | bytes) -> list[Any]:
+    """A JSON value for comparisons. Without the wrappers, null would equal SQL's NULL, and true would equal 1."""
+
+    def read_number(digits: str) -> tuple[Decimal]:
+        return (Decimal(digits),)
+
+    return [json.loads(text, parse_int=read_number, parse_float=read_number)]
+
+
 class _Side:
     """One of the two tables. Conditions always have the column names of the source."""
 
@@ -110,9 +119,7 @@ class _Side:
             return rows
         return [
             tuple(
-                json.loads(value, parse_float=Decimal)
-                if value is not None and column.name in self._documents
-                else value
+                _read_document(value) if value is not None and column.name in self._documents else value
                 for column, value in zip(self.reader.table.columns, row, strict=True)
             )
             for row in rows

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 
 import pytest
@@ -13,6 +13,8 @@ from confluent_kafka import Consumer, TopicPartition
 from corral.cli.timeline.command import timeline
 from corral.mysql.schema.selection import Selection
 from corral.mysql.settings import TaskSettings, Topics
+from corral.mysql.sinks.topic_sink import TopicSink
+from corral.mysql.source.start_position import read_position
 from corral.testing import Broker
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import Task
@@ -70,6 +72,16 @@ class Flow:
 
     def order(self, number, amount):
         self.change(f"INSERT INTO orders (id, customer, amount) VALUES ({number}, 1, {amount})")
+
+    def notices(self):
+        """Their keys, from the name of the table on."""
+        keys, prefix = set(), self.task.settings.topics.prefix
+        settings = {"bootstrap.servers": self.broker.address, "group.id": "notices", "enable.partition.eof": True}
+        with closing(Consumer(settings)) as consumer:
+            consumer.assign([TopicPartition(f"{prefix}.unlogged", 0, 0)])
+            while not (message := consumer.poll(60)).error():
+                keys.add(message.key().decode().removeprefix(f"{prefix}.{self.name}."))
+        return keys
 
     def total(self, *options, **more):
         """The sum after a run, or why that has failed."""
@@ -180,6 +192,7 @@ def test_the_sum_follows_the_table_through_schema_changes(servers, tmp_path):
 ALTERATIONS = [
     # The column v, its value, the change, and the keys of the notices after the table's topic.
     ("INT", 1, "ADD INDEX (v), COMMENT 'DROP v', ALTER v SET DEFAULT 2, ENGINE = InnoDB", []),
+    ("INT, Big INT", 1, "MODIFY Big BIGINT", []),
     ("INT", 1, "ADD w TEXT, ADD COLUMN (x INT DEFAULT NULL, y DATE NULL), ADD UNIQUE KEY (v)", []),
     ("INT UNSIGNED", 1, "MODIFY v BIGINT COMMENT 'a, b' FIRST, MODIFY id BIGINT NOT NULL AUTO_INCREMENT", []),
     ("BIGINT", 1, "STRICT CHANGE COLUMN v `v` SMALLINT UNSIGNED NOT NULL", []),
@@ -209,8 +222,11 @@ ALTERATIONS = [
     ("DATETIME", "NOW()", "STRICT MODIFY v DATETIME(6)", [":v"]),
     ("INT", 1, "ADD a INT NOT NULL, ADD (b INT DEFAULT 1, c INT AS (v), d INT)", [":a", ":b", ":c"]),
     ("INT, g INT AS (v + 1)", 1000, "MODIFY v TINYINT", [":g", ":v"]),
+    ("INT", 1, "ADD w INT, ALTER COLUMN w SET DEFAULT 5", [":w"]),
     ("INT", 1, "DROP v", [":v"]),
     ("INT", 1, "RENAME COLUMN v TO w", [":v", ":w"]),
+    ("INT", 1, "MODIFY V BIGINT", [":v"]),
+    ("INT", 1, "MODIFY ID BIGINT AUTO_INCREMENT", [""]),
     ("INT", 1, "MODIFY id CHAR(9)", [""]),
     ("INT", 1, "REORGANIZE PARTITION a INTO (PARTITION a VALUES IN (2))", [""]),
 ]
@@ -234,13 +250,53 @@ def test_only_alterations_that_may_change_values_give_notices(servers, tmp_path)
         flow.source.run(f"SET sql_mode = '{mode}'", f"ALTER TABLE judged.{table} {change.removeprefix('STRICT')}")
     with flow.task:
         flow.change()
-    keys = set()
-    settings = {"bootstrap.servers": flow.broker.address, "group.id": "notices", "enable.partition.eof": True}
-    with closing(Consumer(settings)) as consumer:
-        consumer.assign([TopicPartition("crm.judged.unlogged", 0, 0)])
-        while not (message := consumer.poll(60)).error():
-            keys.add(message.key().decode().removeprefix("crm.judged.judged."))
-    assert keys == {table + key for table, (*_, expected) in tables.items() for key in expected}
+    assert flow.notices() == {table + key for table, (*_, expected) in tables.items() for key in expected}
+
+
+def test_a_new_key_gives_a_notice_also_without_stored_types(servers, tmp_path, monkeypatch):
+    """As in a task of an older version."""
+    flow = Flow(servers, tmp_path, "older")
+    changes = {
+        "indexed": "ADD UNIQUE (v)",
+        "converted:v": "MODIFY v CHAR(9)",
+        "rekeyed": "DROP PRIMARY KEY, ADD PRIMARY KEY (id, v)",
+        "retyped": "MODIFY id CHAR(9)",
+        "dropped": "DROP id",
+        "promoted": "ADD UNIQUE (id)",
+    }
+    for key in changes:
+        table, primary = key.removesuffix(":v"), "PRIMARY KEY" * (key != "promoted")
+        flow.source.run(f"CREATE TABLE older.{table} (id INT NOT NULL {primary}, v INT) SELECT 1 AS id, 1 AS v")
+    with monkeypatch.context() as patch:
+        patch.setattr(TopicSink, "store_types", lambda *_: None)
+        with flow.task:
+            flow.change()
+    with flow.task:
+        flow.change(*(f"ALTER TABLE {key.removesuffix(':v')} {change}" for key, change in changes.items()))
+    assert flow.notices() == changes.keys() - {"indexed"}
+
+
+@pytest.mark.parametrize("has_gtids", [True, False])
+def test_only_a_rewind_over_unread_transactions_gives_notices(servers, tmp_path, has_gtids):
+    with ExitStack() as opened:
+        source, broker = servers
+        if not has_gtids:
+            source = opened.enter_context(Database("mysql-8.4", tmp_path / "s", 8, ["--gtid-mode=OFF"]))
+        flow = Flow((source, broker), tmp_path, f"rewound{has_gtids:d}")
+        broker.create_topic(f"crm.{flow.name}.unlogged", partitions=1)
+
+        def log_end():
+            return read_position("{}:{}".format(*source.run("SHOW BINARY LOGS")[-1]))
+
+        with flow.task:
+            flow.order(1, 10)
+        with flow.task.starting_at(log_end()):
+            flow.change()
+        assert flow.notices() == set()
+        source.run(f"DELETE FROM {flow.name}.orders")
+        with flow.task.starting_at(log_end()):
+            flow.change()
+        assert "orders" in flow.notices()
 
 
 def test_a_changed_filter_and_a_skip_give_notices(servers, tmp_path):

@@ -101,8 +101,8 @@ class Pipeline:
         source.check_log(self.read_from)
         self._log_kept_s = source.log_kept_s()
         sink.start(self._position, is_new=start is None and stored.position is None)
-        if start and stored.position and start.has_gtids and stored.position.has_gtids:
-            for name in () if self._has(stored.position, start.gtids) else source.tables(settings.selection):
+        if start and stored.position and self._is_ahead(start, stored.position):
+            for name in source.tables(settings.selection):
                 sink.note_skipped(name)
         if start is not None or not sink.is_recovering:
             self._reach(None)
@@ -272,6 +272,11 @@ class Pipeline:
     def _has(self, position: Position, gtids: str) -> bool:
         """Whether all of these transactions are before a position."""
         return position.has(gtids, is_mariadb=self._source.server.is_mariadb)
+
+    def _is_ahead(self, start: Position, stored: Position) -> bool:
+        """Whether a rewind is known to leave out transactions. Offsets can be compared only on one server."""
+        is_comparable = start.has_gtids == stored.has_gtids and (start.has_gtids or start.server == stored.server)
+        return is_comparable and not self._has(stored, start.gtids)
 
     def _reach(self, gtid: str | None) -> None:
         read_from = self.read_from if self._is_replaying else next(iter(self._prepared_after.values()), None)

@@ -33,16 +33,19 @@ class AlteredValues:
     def __init__(
         self, types: Mapping[str, str] | None, schema: TableSchema | None, session: Session, charsets: Charsets
     ) -> None:
-        """``types`` has the definitions under which the values were read, by names in small letters; None if unknown.
+        """``types`` has the definitions under which the values were read, by column name; None if unknown.
 
         A column that it lacks was added later, and has only NULL. ``schema`` is the table as it is now.
         """
         self._is_known = types is not None
-        self._old = {name: read_type(read_tokens(text), charsets) for name, text in (types or {}).items()}
+        self._old = {name.lower(): read_type(read_tokens(text), charsets) for name, text in (types or {}).items()}
+        self._old_names = set(types or ())
         self._columns = {column.name.lower(): column for column in (schema.columns if schema else ())}
         self._session = session
         self._is_strict = bool((session.sql_mode or 0) & _STRICT)
         self._charsets = charsets
+        self._defaulted: set[str] = set()
+        """The columns in ALTER COLUMN ... SET DEFAULT, which fills one that the same statement adds."""
         self.reformatted: set[str] = set()
         """The columns whose values only get more digits, as from 1.5 to 1.50."""
 
@@ -52,7 +55,9 @@ class AlteredValues:
             return set()
         tokens = [token for token in statement.tokens if token.start >= statement.mentions[0].end]
         del tokens[: {"NOWAIT": 1, "WAIT": 2}.get(tokens[0].word, 0) if tokens else 0]
-        changed = {name.lower() for clause in _split(tokens) for name in self._changed_by(clause)}
+        clauses = _split(tokens)
+        self._defaulted = {each[1 + (each[1].word == "COLUMN")].name.lower() for each in clauses if _sets_default(each)}
+        changed = {name.lower() for clause in clauses for name in self._changed_by(clause)}
         if changed & self._old.keys() or (changed and not self._is_known):
             changed |= {name for name, column in self._columns.items() if column.is_generated}
         return changed
@@ -107,6 +112,7 @@ class AlteredValues:
             return False
         words = outer_words(definition[1:])
         has_default = "DEFAULT" in words and ("DEFAULT", "NULL") not in pairwise(token.word for token in definition)
+        has_default |= definition[0].name.lower() in self._defaulted
         return has_default or "AS" in words or not self._read(definition).is_nullable
 
     def _keeps(self, definition: Sequence[Token]) -> bool:
@@ -116,10 +122,17 @@ class AlteredValues:
             return False
         if old is None:
             return new.is_nullable
+        if definition[0].name not in self._old_names:
+            # MODIFY renames a column to the spelling of the statement, and records tell capitals from small letters.
+            return False
         if old.scale != new.scale:
             self.reformatted.add(name)
         is_padded = old.family == "CHAR" and (self._session.sql_mode or 0) & _PADS_CHAR
         return new.keeps(old, is_strict=self._is_strict) and not is_padded
+
+
+def _sets_default(clause: Sequence[Token]) -> bool:
+    return clause[0].word == "ALTER" and ("SET", "DEFAULT") in pairwise(token.word for token in clause)
 
 
 def _split(tokens: Sequence[Token]) -> list[list[Token]]:

@@ -42,7 +42,7 @@ class SentTypes(NamedTuple):
 
     key: list[str]
     columns: dict[str, str]
-    """The definitions by the names in small letters; empty if consumers have no rows."""
+    """The definitions by column name; empty if consumers have no rows."""
 
 
 class RecordSink(Sink):
@@ -162,19 +162,22 @@ class RecordSink(Sink):
     def _follow_alter(self, name: TableName, statement: Statement, event: Query) -> bool:
         """Tell of changed values, or send them again. Returns True if all rows must be discarded instead."""
         selection, sent = self._selection, self._sent_types.get(name)
-        values = AlteredValues(sent and sent.columns, self._source.schema(name), event.session, self._source.charsets)
+        schema = self._source.schema(name)
+        values = AlteredValues(sent and sent.columns, schema, event.session, self._source.charsets)
         changed = values.find(statement)
         condition = selection.condition(name)
         is_refiltered = not changed.isdisjoint(names_in(condition)) or (
             statement.converts(condition) and statement.has_words("COLLATE", "CONVERT")
         )
-        key = sent.key if sent else []
+        key = sent.key if sent else [column.lower() for column in (schema.record_key if schema else ())]
+        # With known types, the next record shows a new key.
+        is_rekeyed = sent is None and schema is not None and _may_change_key(statement, schema, changed)
         # Consumers find a row by the text of its key, or else of all its values.
         changed |= values.reformatted.intersection(key) if key else values.reformatted
         changed -= selection.hidden_columns(name, changed)
-        if not (changed or is_refiltered) or not self._has_sent(name):
+        if not (changed or is_refiltered or is_rekeyed) or not self._has_sent(name):
             return False
-        if is_refiltered or not changed.isdisjoint(key) or (self._settings.truncates and not key):
+        if is_refiltered or is_rekeyed or not changed.isdisjoint(key) or (self._settings.truncates and not key):
             return True
         if self._settings.truncates:
             self.restart_snapshot(name)
@@ -223,12 +226,12 @@ class RecordSink(Sink):
         table, source, schema = encoder.table, self._source, self._source.cached_schema(name)
         columns = {}
         for column in table.columns:
-            lower, now = str(column.name).lower(), schema and schema.column(str(column.name))
+            label, now = str(column.name), schema and schema.column(str(column.name))
             charset = source.collations.get(column.collation or 0, ("", "utf8mb4"))[1]
-            columns[lower] = write_type(column, charset, source.charsets)
+            columns[label] = write_type(column, charset, source.charsets)
             # The binlog lacks this, and the source may be ahead of it.
-            if now and now.is_numbered and (before.columns if before else {}).get(lower, _NUMBERED).endswith(_NUMBERED):
-                columns[lower] += _NUMBERED
+            if now and now.is_numbered and (before.columns if before else {}).get(label, _NUMBERED).endswith(_NUMBERED):
+                columns[label] += _NUMBERED
         return SentTypes([str(table.columns[index].name).lower() for index in table.primary_key or ()], columns)
 
     def _note_types(self, name: TableName, types: SentTypes) -> None:
@@ -264,6 +267,14 @@ class RecordSink(Sink):
 
 def _header_now() -> Header:
     return Header(int(time.time()), 0, 0, 0, 0, 0)
+
+
+def _may_change_key(statement: Statement, schema: TableSchema, changed: set[str]) -> bool:
+    """For an ALTER TABLE whose old key is unknown. ``schema`` is the table afterwards."""
+    if statement.has_words("PRIMARY") or changed - {column.name.lower() for column in schema.columns}:
+        return True
+    # Without a primary key, the server uses the first unique key on columns that are NOT NULL.
+    return "PRIMARY" not in dict(schema.unique_keys) and statement.has_words("UNIQUE", "DROP", "MODIFY", "CHANGE")
 
 
 def _find_swapped(moves: Mapping[TableName, TableName]) -> TableName | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
@@ -115,6 +116,38 @@ async def test_requests_are_found_however_they_arrive() -> None:
             await asyncio.sleep(0.01)
         assert await client.receive(sum(map(len, requests))) == b"".join(requests)
     assert service.requests == requests
+
+
+@on_each_loop
+async def test_pipelined_responses_keep_their_order_and_their_bytes() -> None:
+    """They complete in any order. Some are throttled, some are empty (acks=0), and the socket takes few at once."""
+    service, rng = Service(), random.Random(0)
+    waiting: asyncio.Queue[PendingResponse] = asyncio.Queue()
+    service.handler = lambda response, request: waiting.put_nowait(response)
+    # TCP takes 64 KiB at once on the loopback interface, however small its buffer is.
+    broker_end, client_end = socket.socketpair()
+    broker_end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+    await asyncio.get_running_loop().connect_accepted_socket(lambda: Connection(service, "PLAINTEXT"), broker_end)
+    client = Client(*await asyncio.open_connection(sock=client_end))
+    try:
+        for _ in range(60):
+            client.send(*[PRODUCE] * 5)
+            responses = [await asyncio.wait_for(waiting.get(), 20) for _ in range(5)]
+            kinds, sizes = (bytes, bytes, bytearray, bytearray, memoryview), (2, 50, 50, 9000, 9000, 40_000)
+            parts = {
+                response: [rng.choice(kinds)(rng.randbytes(rng.choice(sizes))) for _ in range(rng.randrange(3))]
+                for response in responses
+            }
+            for response in rng.sample(responses, 5):
+                response.send(parts[response], int(rng.random() < 0.1))
+                if rng.random() < 0.3:
+                    await asyncio.sleep(0)
+            expected = b"".join(part for response in responses for part in parts[response])
+            assert await client.receive(len(expected)) == expected
+    finally:
+        service.connections.close_all()
+        client.writer.close()
+        await asyncio.sleep(0)
 
 
 @on_each_loop

@@ -391,9 +391,22 @@ def test_a_changed_acl_holds_for_the_next_request(client: Client) -> None:
         assert fetch(client, 1).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
-def test_a_truncated_batch_is_not_served_from_memory(client: Client) -> None:
-    partition = client.server.broker.partition()
-    partition.log.truncate_to(1)
-    # Python writes a batch that cannot be changed in place.
-    partition.append(batch(b"new"), 0)
-    assert values_of(fetch(client, 1)) == [(1, b"new")]
+def test_memory_serves_what_the_file_holds(client: Client) -> None:
+    """Batches have few sizes, so that new ones take the exact positions of truncated ones."""
+    rng, partition, values = random.Random(0), client.server.broker.partition(), [b"old"] * 2
+    for _ in range(200):
+        value = rng.randbytes(rng.choice((300,) * 8 + (3900, 5000)))
+        if rng.random() < 0.15:
+            del values[max(2, len(values) - rng.randint(1, 4)) :]
+            partition.log.truncate_to(len(values))
+        if rng.random() < 0.03:
+            partition.log.active_segment.release()
+        if rng.random() < 0.25:
+            # Python writes a batch that cannot be changed in place.
+            partition.append(batch(value), 0)
+        else:
+            assert produce(client, value)[0] == (0, len(values))
+        values.append(value)
+        for count in (1, rng.randint(2, 14)):
+            offset = max(len(values) - count, 0)
+            assert values_of(fetch(client, offset)) == list(enumerate(values))[offset:]

@@ -114,6 +114,7 @@ EXPRESSIONS = [
     ("array_offset([1], -1)", None), ("array_ordinal(array(1, 2), 1)", 1), ("array_offset_of(['a'], 'b')", None),
     ("array_overlap([1, 2], [2, 3])", 1), ("array_append([1], 2)", [1, 2]), ("array_slice([1, 2, 3], 1, 3)", [2, 3]),
     ("array_concat([1], [2.5])", [1, 2]), ("<LONG>[]", []), ("array_prepend('z', ['a'])", ["z", "a"]),
+    ("cast([1.9, -1.9], 'ARRAY<LONG>')", [1, -1]), ("cast(['1.9', 'x'], 'ARRAY<LONG>')", [1, None]),
     ("json_value(extra, '$.user.id', 'LONG')", 7), ("json_value(extra, '$.nothing')", None),
     ("json_query(extra, '$.user')", '{"id":7}'), ("json_value(extra, '$.user')", None),
     ("json_keys(extra, '$.user')", ["id"]),

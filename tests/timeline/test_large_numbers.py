@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import json
 
+import duckdb
 import pytest
 
 from corral.timeline.catalog import Catalog
 from corral.timeline.database import Database, QueryError
 from corral.timeline.engine import connect
 from corral.timeline.errors import TimelineError
+from corral.timeline.expressions.language import translate
+from corral.timeline.expressions.scope import Scope
+from corral.timeline.rollup.grouping import create_pending_table, merge_rows
 from corral.timeline.sql.statement import prepare, run
 from corral.timeline.storage import DataSet
 from corral.timeline.tasks.upkeep import merge_files
@@ -46,10 +50,53 @@ def test_a_long_sum_may_exceed_64_bits(tmp_path, per_run):
         query(tmp_path, "SELECT SUM(b) FROM clicks")
 
 
-@pytest.mark.parametrize("number", ["1e19", "'18446744073709551615'"])
+def test_a_stored_infinity_stays_beside_a_large_sum():
+    """Earlier versions let sums of doubles overflow."""
+    given = short(measures={"a": "sum(a) as long", "d": "sum(d)"})
+    with connect(threads=1) as connection:
+        create_pending_table(connection, "pending", given.columns(), given)
+        connection.execute(f"INSERT INTO pending (a, d) VALUES ({LARGE}, 'inf'), ({LARGE}, 1)")
+        merge_rows(connection, "pending", given.columns(), given)
+        assert connection.execute("SELECT sum(a), sum(d) FROM pending").fetchall() == [(2 * LARGE, float("inf"))]
+
+
+@pytest.mark.parametrize("number", ["1e19", "'18446744073709551615'", "'-1e40'", f"'{10**33}'", "'1e400'"])
 def test_a_cast_does_not_turn_a_large_number_into_null(tmp_path, number):
     with pytest.raises(QueryError, match="overflows a long"):
         query(tmp_path, f"SELECT CAST({number} AS BIGINT)")
+
+
+def test_a_cast_to_a_long_drops_the_fraction(tmp_path):
+    longs = {"0.9999999": 0, "-1.99999999e0": -1, f"{2**63 - 1}.5": 2**63 - 1, "INF": None, "NaN": None, "x": None}
+    casts = ", ".join(f"CAST('{text}' AS BIGINT)" for text in longs)
+    assert query(tmp_path, f"SELECT {casts}") == [tuple(longs.values())]
+
+
+def evaluate(expression):
+    scope = Scope({})
+    with connect(threads=1) as connection:
+        return connection.execute(f"SELECT {translate(expression, scope).sql}", scope.parameters).fetchone()[0]
+
+
+@pytest.mark.parametrize(("base", "exponent"), [(3, 39), (-2, 63), (-7, 22), (2**63 - 1, 1), (0, 0), (-1, 2**31 - 1)])
+def test_a_power_of_longs_is_exact(base, exponent):
+    assert evaluate(f"({base}) ^ {exponent}") == base**exponent
+
+
+@pytest.mark.parametrize(
+    ("expression", "cause"),
+    [("2 ^ 63", "Overflow"), ("2 ^ -1", "negative exponent"), ("cast([1e30], 'ARRAY<LONG>')", "out of range")],
+)
+def test_a_result_that_is_not_a_long_fails(expression, cause):
+    with pytest.raises(duckdb.Error, match=cause):
+        evaluate(expression)
+
+
+def test_a_power_that_fails_concerns_only_its_record(tmp_path):
+    given = short(fields={"p": "a ^ b"}, measures={"p": "sum(p) as long"})
+    _, problems = store(tmp_path, given, [sent({"a": 3, "b": 39}, {"a": 2, "b": -1}, {"a": 3, "b": 40}, {"a": 2})])
+    assert problems == ["p cannot be computed"] * 2
+    assert stored_rows(tmp_path) == [(3**39,)]
 
 
 def test_a_value_that_is_too_large_is_reported(tmp_path):

@@ -63,8 +63,14 @@ def as_long(value: Value) -> str:
     if value.type is ValueType.DOUBLE:
         return f"CAST(CASE WHEN isfinite({value.sql}) THEN trunc({value.sql}) END AS BIGINT)"
     text = as_string(value)
-    # DuckDB rounds '1.5' when it casts it to BIGINT, and a double would lose digits of large numbers.
-    return f"CAST(trunc(TRY_CAST({text} AS DECIMAL(38, 6))) AS BIGINT)"
+    double = as_double(value)
+    # DuckDB rounds '1.5' as a BIGINT and '0.9999999' as a DECIMAL, and a double would lose digits of large numbers.
+    # '1e400' is infinite as a double, too, but only 'inf' and 'nan' have an n.
+    return (
+        f"(CASE WHEN abs({double}) < 9e15 THEN CAST(trunc({double}) AS BIGINT) "
+        f"WHEN abs({double}) < 1e19 THEN CAST(trunc(TRY_CAST({text} AS DECIMAL(38, 6))) AS BIGINT) "
+        f"WHEN NOT contains(lower({text}), 'n') THEN CAST({double} AS BIGINT) END)"
+    )
 
 
 def as_number(value: Value) -> Value:
@@ -102,8 +108,8 @@ def cast(value: Value, target: ValueType) -> Value:
     if element is None:
         return value
     if value.type in ARRAYS:
-        kind = {ValueType.STRING: "VARCHAR", ValueType.LONG: "BIGINT", ValueType.DOUBLE: "DOUBLE"}[element]
-        return Value(f"TRY_CAST({value.sql} AS {kind}[])", target)
+        converted = cast(Value("element", ARRAYS[value.type]), element)
+        return Value(f"list_transform({value.sql}, lambda element: {converted.sql})", target)
     one = cast(value, element).sql
     if is_multi_value(one):
         return Value(to_list(one), target)

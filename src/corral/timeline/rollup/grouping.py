@@ -146,7 +146,8 @@ def _split_large_sums(connection: duckdb.DuckDBPyConnection, name: str, columns:
     if not connection.execute(f"SELECT 1 FROM merged WHERE {is_large} LIMIT 1").fetchall():
         return
     # The further rows must not add to other sums or to sketches. Extremes, first and last values can be repeated.
-    values = {quote(each.name): f"0 * {quote(each.name)}" for each in columns if each.merge is Merge.SUM}
+    sums = [quote(each.name) for each in columns if each.merge is Merge.SUM]
+    values = {column: f"CASE WHEN {column} IS NOT NULL THEN 0 END" for column in sums}
     values |= {quote(each.name): "NULL" for each in columns if each.merge is Merge.STATE}
     values[name] = f"sign({name}) * {_LONG_MAX}"
     replaced = ", ".join(f"{sql} AS {column}" for column, sql in values.items())

@@ -64,10 +64,14 @@ def _plus(arguments: Arguments) -> Value:
 
 def _power(arguments: Arguments) -> Value:
     left, right = as_number(arguments[0]), as_number(arguments[1])
-    result = f"pow({left.sql}, {right.sql})"
-    if left.type is right.type is LONG:
-        return Value(f"CAST({result} AS BIGINT)", LONG)
-    return Value(result, DOUBLE)
+    if DOUBLE in (left.type, right.type):
+        return Value(f"pow({left.sql}, {right.sql})", DOUBLE)
+    # A double has too few digits for a long, but enough for its square root.
+    root = f"CAST(pow({left.sql}, {right.sql} // 2) AS BIGINT)"
+    odd = f"CASE WHEN {right.sql} % 2 = 1 THEN {left.sql} ELSE 1 END"
+    # Druid fails, too. DuckDB's error() is not allowed within the TRY around a transform.
+    refusal = "CAST('a power of longs cannot have a negative exponent: use pow(x, y)' AS BIGINT)"
+    return Value(f"(CASE WHEN {right.sql} < 0 THEN {refusal} ELSE {root} * {root} * {odd} END)", LONG)
 
 
 def _negate(arguments: Arguments) -> Value:

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -19,8 +19,12 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from corral.cli.main import corral
 from corral.cli.timeline.command import timeline
 from corral.kafka.client.properties import parse_client_properties
+from corral.kafka.security.authorizer import ACL_AUTHORIZER
+from corral.mysql.settings import Topics
+from corral.mysql.sinks.topic_clients import check_source_topics
 from corral.testing import Broker
 from corral.timeline.catalog import Catalog, UnknownDataSetError
 from corral.timeline.engine import connect
@@ -334,15 +338,53 @@ def test_mistakes_are_reported(broker: Broker, tmp_path: Path) -> None:
     assert "a value was expected" in CliRunner().invoke(timeline, ["check", str(specification)]).output
 
 
-def test_a_change_that_cannot_be_retracted_holds_the_offset(broker: Broker, tmp_path: Path) -> None:
+def test_a_change_that_cannot_be_retracted_holds_the_offset(
+    broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("corral.timeline.tasks.task._BATCH_RECORDS", 1)
     create(broker, "partial")
     write(broker, "partial", [{"op": "c", "after": {"id": 1}}, {"op": "u", "before": None, "after": {"id": 1}}])
     specification = tmp_path / "partial.toml"
     specification.write_text(f'topic = "partial"\nservers = "{broker.address}"\nformat = "changes"')
     output = run(tmp_path, "run", str(specification), "--once", status=1)
     assert "partial-0 at offset 1: the change record does not have the whole row" in output
-    assert Catalog(tmp_path).manifest("partial").offsets["partial"][0] <= 1
+    offset = Catalog(tmp_path).manifest("partial").offsets["partial"][0]
+    assert offset <= 1
+    assert f"partial: {offset} records stored" in output
     admin = AdminClient({"bootstrap.servers": broker.address})
     for future in admin.delete_records([TopicPartition("partial", 0, 2)]).values():
         future.result()
     assert "allow_gaps" in run(tmp_path, "run", str(specification), "--once", status=1)
+
+
+def test_notices_that_cannot_be_read_stop_the_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def allow(operation: str, topic: str, user: str = "*") -> None:
+        rule = ["--allow-principal", f"User:{user}", "--operation", operation, "--topic", topic]
+        assert CliRunner().invoke(corral, ["acl", "add", *rule, "-b", broker.address]).exit_code == 0
+
+    settings = {"authorizer.class.name": ACL_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+    with Broker(properties=settings) as broker:
+        for topic in ("crm.shop.orders", "erp.shop.orders", "erp.unlogged"):
+            create(broker, topic)
+        given = {"name": "orders", "topic": ["crm.shop.orders", "erp.shop.orders"], "format": "changes"}
+        properties = parse_client_properties({"bootstrap.servers": str(broker.address)}, "test")
+
+        def open_reader(**more: Any) -> closing[Reader]:
+            specification = read_short(given | more, tmp_path)
+            return closing(Reader(specification, properties, Manifest("orders", ()), threading.Event()))
+
+        monkeypatch.setattr("corral.timeline.tasks.reader._LOOK_S", 0)
+        with open_reader() as running:
+            allow("Describe", "erp.unlogged")
+            with pytest.raises(TimelineError, match=r"cannot read erp\.unlogged, .* Grant the ACL Read"):
+                wait_until(lambda: running.gather(records=1, size=1, seconds=0.1).messages, "the refusal")
+        # An ACL on a topic hides it from those whom it does not name.
+        allow("Read", "crm.unlogged", "other")
+        allow("Read", "erp.unlogged")
+        with pytest.raises(TimelineError, match=r"cannot read crm\.unlogged, "):
+            open_reader()
+        with open_reader(allow_gaps=True) as warned:
+            assert "cannot read crm.unlogged" in warned.gaps[0]
+        # A replicator task that reads the same topics does not start either.
+        [finding] = check_source_topics(Topics(str(broker.address), "crm"), [])
+        assert finding.is_error

@@ -90,7 +90,7 @@ def check_source_topics(topics: Topics, names: list[str]) -> Iterator[Finding]:
     _, errors = run_blocking(_client(topics), lambda client: describe_topics(client, [notices])).split()
     if errors and errors[notices].code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         problem = f"the task may not read {notices}, so it cannot tell if a TRUNCATE or a cascade lacks records"
-        yield Finding(False, problem, "give it the ACL Read for this topic")
+        yield Finding(True, problem, "give it the ACL Read for this topic, even if it does not exist")
 
 
 def portable_properties(path: Path) -> dict[str, str]:

@@ -19,7 +19,7 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.timeline.errors import TimelineError
 from corral.timeline.rollup.fields import columns_read
 from corral.timeline.tasks.sharing import EVERYTHING, Share
-from corral.timeline.tasks.unlogged_changes import Notices, describe_gaps, describe_refill
+from corral.timeline.tasks.unlogged_changes import Notices, UnreadableNoticesError, describe_gaps, describe_refill
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
@@ -96,7 +96,7 @@ class Reader:
         self._client = KafkaClient(properties, "corral-timeline", timeout_s=_STOP_S, retry_s=0)
         self.identities = dict(stored.identities)
         self.gaps: list[str] = []
-        """A warning for each topic with a notice, if the specification allows gaps."""
+        """A warning for each notice, or that notices cannot be read, if the specification allows gaps."""
         self._rebind = rebind
         self._share = share
         self._missed = 0
@@ -144,11 +144,15 @@ class Reader:
         if not self._given.reads_changes:
             return
         topics = {topic for topic, _ in self.positions}
-        causes = self._notices.read(self._request(lambda client: self._notices.find_partitions(client, topics)))
-        self.gaps = describe_gaps(causes, topics, columns_read(self._given))
+        try:
+            causes = self._notices.read(self._request(lambda client: self._notices.find_partitions(client, topics)))
+        except UnreadableNoticesError as error:
+            self.gaps, advice = [str(error)], "Grant the ACL Read on that topic, even if it does not exist"
+        else:
+            self.gaps = describe_gaps(causes, topics, columns_read(self._given))
+            advice = describe_refill(self._given.name)
         if self.gaps and not self._given.allows_gaps:
-            refill = describe_refill(self._given.name)
-            raise TimelineError(f"{self.gaps[0]}. {refill}. To go on anyway, set allow_gaps = true")
+            raise TimelineError(f"{self.gaps[0]}. {advice}. To go on anyway, set allow_gaps = true")
 
     def _bind(self, places: Collection[TopicPartition]) -> None:
         """Learn the identities of topics before they are read. Stored offsets are valid only in their own log."""

@@ -223,8 +223,8 @@ class Task:
             run = _Run(data_set, connection, roller, reader, Progress(stored))
             try:
                 return self._work(run, share, current_share)
-            except (ConflictError, TableUnavailableError):
-                # These records are read again.
+            except Exception:
+                # These records are not stored, and will be read again.
                 self.counts = self.counts.plus(Counts(*(-count for count in run.progress.counts)))
                 self.missed -= run.progress.missed
                 self._failures.clear()

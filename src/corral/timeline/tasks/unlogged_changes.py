@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
@@ -11,6 +10,7 @@ from corral.kafka.admin.cluster import describe_topics
 from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
+from corral.timeline.errors import TimelineError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
@@ -18,9 +18,14 @@ if TYPE_CHECKING:
     from corral.kafka.client.client import KafkaClient
     from corral.kafka.client.properties import ClientProperties
 
-log = logging.getLogger("corral.timeline")
-
 _TIMEOUT_S: Final = 30.0
+
+
+class UnreadableNoticesError(TimelineError):
+    """The broker refuses a topic that can have notices."""
+
+    def __init__(self, topic: str, cause: object) -> None:
+        super().__init__(f"cannot read {topic}, so a TRUNCATE or a cascade would go unnoticed: {cause}")
 
 
 def describe_refill(name: str) -> str:
@@ -50,10 +55,12 @@ class Notices:
     def __init__(self, properties: ClientProperties, group: str) -> None:
         self._properties = properties
         self._group = group
-        self._reported: set[str] = set()
 
     async def find_partitions(self, client: KafkaClient, topics: Iterable[str]) -> list[TopicPartition]:
-        """Where notices about these topics can be. The replicator creates its topic with the first notice."""
+        """Where notices about these topics can be. The replicator creates its topic with the first notice.
+
+        Raises UnreadableNoticesError. Without an ACL, a broker does not say whether a topic exists.
+        """
         # A prefix, a database and a table can all have dots in their names.
         names = {
             f"{topic.rsplit('.', dots)[0]}.unlogged" for topic in topics for dots in range(2, topic.count(".") + 1)
@@ -61,14 +68,13 @@ class Notices:
         if not names:
             return []
         described, errors = (await describe_topics(client, sorted(names))).split()
-        for name, error in ({} if described else errors).items():
-            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and name not in self._reported:
-                self._reported.add(name)
-                log.warning("cannot read %s, so a TRUNCATE or a cascade may go unnoticed: %s", name, error)
+        for name, error in errors.items():
+            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise UnreadableNoticesError(name, error)
         return [partition for topic in described.values() for partition in topic.topic_partitions]
 
     def read(self, partitions: Collection[TopicPartition]) -> dict[str, str]:
-        """The cause for each key that has a notice. Raises KafkaException."""
+        """The cause for each key that has a notice. Raises KafkaException and UnreadableNoticesError."""
         import confluent_kafka
         from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException
 
@@ -91,6 +97,8 @@ class Notices:
                     causes[key] = value
                 elif error.code() == KafkaError._PARTITION_EOF:
                     unread.discard(TopicPartition(message.topic() or "", message.partition() or 0))
+                elif error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
+                    raise UnreadableNoticesError(message.topic() or min(unread)[0], error.name())
                 elif not error.retriable() and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
                     raise KafkaException(error)
         # A tombstone withdraws a notice.

@@ -8,10 +8,11 @@ import pytest
 
 from corral.timeline.catalog import Catalog
 from corral.timeline.database import Database
+from corral.timeline.native_queries import find_warnings
 from corral.timeline.rollup.fields import columns_read
 from corral.timeline.sql.statement import prepare
 from corral.timeline.tasks.unlogged_changes import describe_gaps
-from tests.support.timeline_messages import Sent, short, store, stored_rows
+from tests.support.timeline_messages import NOON_MS, Sent, sent, short, store, stored_rows
 
 GIVEN = {"format": "changes", "measures": {"n": "count", "amount": "sum(amount) as long"}}
 
@@ -36,6 +37,9 @@ def test_an_altered_column_is_reported_until_a_snapshot(tmp_path, before, kind):
     assert "ALTER TABLE of amount" in warnings_after(tmp_path, row(2, kind, amount=7))
     with Database(tmp_path) as database:
         assert "ALTER TABLE" in prepare(database, "SELECT SUM(amount) FROM clicks", now_ms=0).warnings[0]
+        inner = {"queryType": "groupBy", "dataSource": {"type": "union", "dataSources": ["clicks"]}}
+        [warning] = find_warnings(database, {"dataSource": {"type": "query", "query": inner}})
+        assert warning.startswith("clicks: clicks has rows from before and after an ALTER TABLE")
     assert not warnings_after(tmp_path, row(1, kind, amount=7), row(2, kind, amount=7))
     assert stored_rows(tmp_path, "SELECT sum(n), sum(amount)") == [(2, 14)]
 
@@ -45,6 +49,20 @@ def test_a_changed_specification_is_reported_until_a_snapshot(tmp_path):
     assert "former specification" in warnings_after(tmp_path, where="amount > 1")
     assert not warnings_after(tmp_path, row(1, amount=1), row(2, amount=2), where="amount > 1")
     assert stored_rows(tmp_path, "SELECT sum(n), sum(amount)") == [(1, 2)]
+
+
+def test_a_native_query_warns_of_a_divided_sketch(tmp_path):
+    given = short(time="at", sketch_step="1h", measures={"n": "count", "users": "distinct(user)"})
+    store(tmp_path, given, [sent({"at": NOON_MS, "user": "ann"})])
+
+    def warnings(field, start):
+        aggregations = [{"type": "hyperUnique", "name": "a", "fieldName": field}]
+        query = {"dataSource": "clicks", "intervals": [f"2026-01-01T{start}Z/2027-01-01"], "aggregations": aggregations}
+        return find_warnings(database, query)
+
+    with Database(tmp_path) as database:
+        assert "wholly or not at all" in warnings("users", "11:30")[0]
+        assert warnings("users", "11:00") == warnings("n", "11:30") == []
 
 
 def test_a_notice_about_a_column_concerns_only_those_that_read_it():

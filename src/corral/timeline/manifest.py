@@ -95,6 +95,10 @@ class Manifest:
     table: TableSnapshot | None = None
     """None for a folder. The segments of a table name their files by absolute locations."""
 
+    def describe_drift(self) -> list[str]:
+        """The warnings for a query of the datasource."""
+        return [f"{self.name}: {sign}" for sign in self.report.drift]
+
     def times(self, start_ms: int | None = None, end_ms: int | None = None) -> Interval | None:
         """The interval of the rows between two times, if there can be any."""
         if not self.segments:

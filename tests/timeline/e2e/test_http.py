@@ -162,6 +162,10 @@ def test_result_formats(server):
     assert plain.text == '[{"a":1}]\n'
     assert "X-Druid-Response-Context" not in plain.headers
     assert "BIT_AND" in ask(server, "SELECT BIT_AND(1)").headers["X-Druid-Response-Context"]
+    column = {"name": "year", "expression": "timestamp_extract(__time, 'ISOYEAR')"}
+    scan = {"queryType": "scan", "dataSource": "visits", "virtualColumns": [column], "columns": ["year"]}
+    native = requests.post(f"{server.url}/druid/v2", json=scan, timeout=60)
+    assert "ISOYEAR" in native.headers["X-Druid-Response-Context"]
 
 
 def test_values_that_json_does_not_have(server):

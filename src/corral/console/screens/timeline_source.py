@@ -76,9 +76,10 @@ class _Folder:
         return self._database.names()
 
     def ask(self, query: dict[str, Any]) -> list[Any]:
-        from corral.timeline.native_queries import run
+        from corral.timeline.native_queries import find_warnings, run
 
         answer: list[Any] = json.loads("".join(run(self._database, query)))
+        self.warnings.update(find_warnings(self._database, query))
         return answer
 
     def select(self, sql: str) -> list[Any]:

@@ -74,9 +74,7 @@ class QueryRoutes:
                 parameters=parameters,
                 context=context,
             )._replace(query_id=query_id)
-            if statement.warnings:
-                answer_headers["X-Druid-Response-Context"] = json.dumps({"warnings": statement.warnings})
-                self._log_once(statement.warnings)
+            self._warn(statement.warnings, answer_headers)
             result = run(self._database, statement)
             try:
                 writer = Writer(result, statement, format_, headers)
@@ -102,8 +100,10 @@ class QueryRoutes:
             answer_headers,
         )
 
-    def _log_once(self, warnings: Sequence[str]) -> None:
-        """Dashboards do not show the headers of a response, and repeat their queries."""
+    def _warn(self, warnings: Sequence[str], headers: dict[str, str]) -> None:
+        """Add the header, and log each warning once: dashboards do not show headers, and repeat their queries."""
+        if warnings:
+            headers["X-Druid-Response-Context"] = json.dumps({"warnings": warnings})
         for warning in set(warnings) - self._logged:
             self._logged.add(warning)
             log.warning("in the result of a query: %s", warning)
@@ -112,12 +112,15 @@ class QueryRoutes:
         query = await read_json(request)
         context = query.get("context") or {}
         query_id = str(context.get("queryId") or uuid.uuid4()) if isinstance(context, dict) else str(uuid.uuid4())
+        headers = {"X-Druid-Query-Id": query_id}
+
+        def start() -> Iterator[str]:
+            pieces = native_queries.run(self._database, query, query_id)
+            self._warn(native_queries.find_warnings(self._database, query), headers)
+            return pieces
+
         return await self._execution.answer(
-            request,
-            lambda: native_queries.run(self._database, query, query_id),
-            lambda: self._database.cancel(query_id),
-            "application/json",
-            {"X-Druid-Query-Id": query_id},
+            request, start, lambda: self._database.cancel(query_id), "application/json", headers
         )
 
     async def _cancel_sql(self, request: Request) -> Response:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from sqlglot import exp
 
+from corral.timeline.expressions.functions.times import ISO_YEAR_WARNING
 from corral.timeline.sql.aggregates import AGGREGATES
 
 
@@ -16,7 +17,7 @@ def find_differences(statement: exp.Expr) -> Iterator[str]:
         if name == "BIT_AND":
             yield "BIT_AND is the AND of the values; Druid begins with 0, and so always gives 0"
         elif "ISOYEAR" in _units(node, name):
-            yield "ISOYEAR is the year of the ISO week; Druid gives the calendar year, which differs around New Year"
+            yield ISO_YEAR_WARNING
         elif isinstance(node, exp.Select) and _limits_ordered_subquery(node):
             yield "Druid ignores the ORDER BY of a subquery, so LIMIT can take other rows: put ORDER BY beside LIMIT"
 

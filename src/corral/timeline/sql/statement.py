@@ -72,7 +72,7 @@ def prepare(
     translated = query.sql
     if settings.outer_limit is not None:
         translated = f"SELECT * FROM ({translated}) LIMIT {settings.outer_limit}"
-    drift = [f"{each.manifest.name}: {sign}" for each in queries.readings for sign in each.manifest.report.drift]
+    drift = [warning for each in queries.readings for warning in each.manifest.describe_drift()]
     warnings = list(dict.fromkeys([*find_differences(last), *queries.warnings, *drift]))
     return Statement(translated, tables, list(query.columns.values()), settings, query_id, warnings)
 

@@ -78,6 +78,9 @@ _PARTS: Final = {
     "CENTURY": "((year({0}) + 99) // 100)",
     "MILLENNIUM": "((year({0}) + 999) // 1000)",
 }
+ISO_YEAR_WARNING: Final = (
+    "ISOYEAR is the year of the ISO week; Druid gives the calendar year, which differs around New Year"
+)
 
 
 def _timestamp_extract(arguments: Arguments) -> Value:

@@ -100,7 +100,7 @@ class KafkaConnection:
         """``configs`` are keys of topics with underscores."""
         wanted = [CreatableTopicConfig(name=key.replace("_", "."), value=str(value)) for key, value in configs.items()]
         topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1, configs=wanted)
-        response = await self.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 4)
+        response = await self.ask(CreateTopicsRequest(topics=[topic], timeout_ms=120_000), 4)
         assert response.topics[0].error_code == 0, response
 
     async def produce(

@@ -59,7 +59,7 @@ def test_topics_offsets_and_groups(cluster, name, versions):
         assert errors["too-many"].code == ErrorCode.INVALID_REPLICATION_FACTOR
         await topics.wait_for_leaders(client, {name: 2})
         partitions = (await state.describe_topics(client, [name])).complete()[name].topic_partitions
-        entries = (await configs.describe_topic_configs(client, [name], with_details=True)).complete()[name]
+        entries = (await configs.describe_topic_configs(client, [name])).complete()[name]
         assert (entries["retention.ms"].value, entries["retention.ms"].is_own) == ("5000000", True)
         assert not entries["segment.ms"].is_own
         missing = TopicPartition(name, 2)

@@ -15,6 +15,7 @@ PAGES = (REPOSITORY / "README.md", REPOSITORY / "bench" / "RESULTS.md")
 _BLOCK = re.compile(r"(<!-- results: ([\w-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _README_ROWS = (
     *(("Kafka", "messaging", name, ("records_s", "cpu_us", "p99_ms")) for name in HEADLINE),
+    *(("Kafka", "messaging", name, ("records_s",)) for name in ("thirty", "flat-out+production", "thirty+production")),
     ("Kafka", "messaging", "p100", ("memory_mib",)),
     ("Kafka", "broker-failover", "killed", ("outage_ms",)),
     ("Kafka", "broker-failover", "silent", ("outage_ms",)),
@@ -22,7 +23,7 @@ _README_ROWS = (
     ("ZooKeeper", "java-client", "writes", ("ops_s", "cpu_us_per_op")),
     ("ZooKeeper", "failover", "killed", ("outage_ms",)),
 )
-"""Service, measurement, load and metrics. They are chosen before the run, so that losses show, too."""
+"""Service, measurement, load and metrics. Among them are the loads with which Apache is faster."""
 
 
 def render(page: str, measured: list[Result]) -> str:

@@ -378,7 +378,7 @@ def test_notices_that_cannot_be_read_stop_the_task(tmp_path: Path, monkeypatch: 
             allow("Describe", "erp.unlogged")
             with pytest.raises(TimelineError, match=r"cannot read erp\.unlogged, .* Grant the ACL Read"):
                 wait_until(lambda: running.gather(records=1, size=1, seconds=0.1).messages, "the refusal")
-        # An ACL on a topic hides it from those whom it does not name.
+        # Once a topic has an ACL, principals without one cannot see the topic.
         allow("Read", "crm.unlogged", "other")
         allow("Read", "erp.unlogged")
         with pytest.raises(TimelineError, match=r"cannot read crm\.unlogged, "):

@@ -50,7 +50,7 @@ class AlteredValues:
         """The columns whose values only get more digits, as from 1.5 to 1.50."""
 
     def find(self, statement: Statement) -> set[str]:
-        """The names of the columns in small letters, old and new ones."""
+        """The old and new column names, in lower case."""
         if statement.tokens[0].word != "ALTER":
             return set()
         tokens = [token for token in statement.tokens if token.start >= statement.mentions[0].end]
@@ -123,7 +123,7 @@ class AlteredValues:
         if old is None:
             return new.is_nullable
         if definition[0].name not in self._old_names:
-            # MODIFY renames a column to the spelling of the statement, and records tell capitals from small letters.
+            # MODIFY gives a column the letter case of the statement, and field names in records are case-sensitive.
             return False
         if old.scale != new.scale:
             self.reformatted.add(name)

@@ -255,7 +255,7 @@ class TlsTransport(asyncio.Transport):
                 return
 
     def _await(self, count: int) -> None:
-        """Let the socket be readable only when it has so many bytes. Encryption makes nothing shorter.
+        """Set the low-water mark to ``count`` bytes. Ciphertext is never shorter than its plaintext.
 
         Kafka's Java client sends two records for each partition of a request, and each would wake the process up.
         """

@@ -83,6 +83,6 @@ class RequestBatcher(Generic[Item]):
                 self._queues.pop(broker_id).close()
 
     def close(self) -> None:
-        """Give everything up. Nobody gets a response any more."""
+        """Drop all waiting requests without a response."""
         self._is_closed = True
         self.keep_only(lambda _: False)

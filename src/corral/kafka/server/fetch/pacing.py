@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.fetch.reader import FetchReader
 
 PARTITIONS_PER_MS: Final = 32
-"""Reading so many idle partitions takes about a twentieth of a millisecond."""
+"""The pause is 1 ms for each 32 partitions. Reading 32 idle partitions takes about 0.05 ms."""
 _PAUSE_MAX_MS: Final = 5
 _SMALL_RESPONSE_BYTES: Final = 64 << 10
 

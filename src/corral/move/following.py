@@ -18,6 +18,7 @@ from corral.move.client import MoveClient
 from corral.move.group_offsets import read_groups
 from corral.move.inventory import change_settings
 from corral.move.quotas import apply_quotas, fetch_quotas
+from corral.move.state import SETTINGS
 from corral.move.topic_settings import NOT_COPIED, is_optional
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ class Following:
         for name, topic in plan.topics.items():
             if name in plan.obstacles:
                 continue
-            own_key, inherited_key = ("settings", self._name, name), ("inherited", self._name, name)
+            own_key, inherited_key = (SETTINGS, self._name, name), ("inherited", self._name, name)
             own = {setting: value for setting, value in topic.settings.items() if setting not in NOT_COPIED}
             inherited = dict(topic.inherited)
             # A setting that the source's topic drops gets the value of the source's broker, not of the target's.

@@ -64,7 +64,7 @@ def read_cluster(endpoint: ClientProperties) -> ClusterState:
     return with_client(endpoint, describe_cluster)
 
 
-def _is_glob(pattern: str) -> bool:
+def is_glob(pattern: str) -> bool:
     """Names of topics have none of these characters."""
     return any(sign in pattern for sign in "*?[")
 
@@ -74,7 +74,7 @@ def describe_absent(endpoint: ClientProperties, patterns: Iterable[str], topics:
     return [
         f"{endpoint.bootstrap_servers} has no topic {name} that can be moved, or this user lacks the ACL Describe"
         for name in sorted(set(patterns))
-        if not _is_glob(name) and name not in topics
+        if not is_glob(name) and name not in topics
     ]
 
 
@@ -83,7 +83,7 @@ def read_topics(endpoint: ClientProperties, patterns: Iterable[str]) -> dict[str
     wanted = frozenset(patterns)
     if not wanted:
         return {}
-    globs = list(filter(_is_glob, wanted))
+    globs = list(filter(is_glob, wanted))
     found = {
         name: topic
         for name, topic in read_cluster(endpoint).topics.items()

@@ -6,27 +6,23 @@ import asyncio
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
-from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
-from corral.move.checkpoints.reports import losses_in, patterns_in, reports_in
 from corral.move.checkpoints.topic import read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.reading import ReadOptions, reading
-from corral.move.copy.time_rules import suspended_rules
 from corral.move.errors import MoveError
 from corral.move.inventory import describe_open, read_ends, read_topics
+from corral.move.state import history, reports_in, topics_of_move
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
-    from corral.move.checkpoints.ranges import OffsetMap
 
 _COUNTED_OFFSETS: Final = 100_000
 """A larger lag is not counted, because counting reads the batches from the source."""
@@ -59,34 +55,12 @@ class Status:
         self._state = with_client(target, read_state).entries
         self.workers = reports_in(self._state, name)
         self.topics = read_topics(source, patterns or ["*"])
-        self.other_topics: list[str] = []
-        """Topics of the source that are not part of the move."""
         if patterns is None:
-            given = {*patterns_in(self._state, name), *(each for worker in self.workers for each in worker.patterns)}
-            copied = {topic for topic, _ in self._maps}
-            ours = {
-                topic: described
-                for topic, described in self.topics.items()
-                if topic in copied or any(fnmatchcase(topic, pattern) for pattern in given)
-            }
-            if ours:
-                self.other_topics = sorted(self.topics.keys() - ours.keys())
-                self.topics = ours
-
-    @cached_property
-    def _maps(self) -> dict[TopicPartition, OffsetMap]:
-        return read_progress(self._target, self._name)
+            self.topics = {topic: self.topics[topic] for topic in topics_of_move(self._state, name, list(self.topics))}
 
     def history(self) -> list[str]:
         """Warnings about what earlier runs have lost or left unfinished."""
-        warnings = [str(loss) for loss in losses_in(self._state, self._name) if loss.partition.topic in self.topics]
-        if not self.workers:
-            warnings += [
-                f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"
-                for topic, rules in suspended_rules(self._state, self._name).items()
-                if rules and topic in self.topics
-            ]
-        return warnings
+        return history(self._state, self._name, self.topics)
 
     def measure(self) -> tuple[dict[str, TopicStatus], list[str]]:
         """The progress of each topic, and what holds it up."""
@@ -95,10 +69,11 @@ class Status:
         ends = read_ends(self._source, self.topics.values())
         high_watermarks = read_ends(self._source, self.topics.values(), committed=False)
         rows = {topic: TopicStatus() for topic in self.topics}
+        maps = read_progress(self._target, self._name)
         behind = {}
         for partition, (first, end) in ends.items():
             row = rows[partition.topic]
-            known = None if partition.topic in conflicts else self._maps.get(partition)
+            known = None if partition.topic in conflicts else maps.get(partition)
             row.copied += 0 if known is None else len(known)
             behind[partition] = range(max(first, 0 if known is None else known.copied_until), end)
             if hidden := range(end, high_watermarks[partition][1]):

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.admin.topics import NewTopic, create_topics
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.client import with_client
-from corral.move.copy.batches import NO_LIMIT
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Mapping
@@ -22,6 +21,7 @@ NOT_COPIED: Final = frozenset(
     {"leader.replication.throttled.replicas", "follower.replication.throttled.replicas", COPIED_BY}
 )
 """Settings of topics that only make sense in their cluster."""
+_LARGEST_BATCH_BYTES: Final = (1 << 31) - 1
 _UNLIMITED: Final = str((1 << 63) - 1)
 NO_TIME_RULES: Final = {
     "message.timestamp.type": "CreateTime",
@@ -67,7 +67,7 @@ def time_rules(settings: Mapping[str, str]) -> dict[str, str]:
 
 def batch_limit(settings: Mapping[str, str]) -> int:
     """The size in bytes of the largest batch that a topic accepts."""
-    return min(int(settings.get(key, NO_LIMIT)) for key in ("max.message.bytes", "segment.bytes"))
+    return min(int(settings.get(key, _LARGEST_BATCH_BYTES)) for key in ("max.message.bytes", "segment.bytes"))
 
 
 def losses(topic: str, source: Mapping[str, str], target: Mapping[str, str]) -> Iterator[str]:
@@ -83,7 +83,7 @@ def losses(topic: str, source: Mapping[str, str], target: Mapping[str, str]) -> 
             yield f"{topic} deletes records earlier at the target ({key} is {target[key]}; the source has {here})"
     if "compact" in target.get("cleanup.policy", "") and "compact" not in source.get("cleanup.policy", ""):
         yield f"{topic} is compacted only at the target, so older records of a key are deleted there (cleanup.policy)"
-    if int(target.get("max.message.bytes", NO_LIMIT)) < int(source.get("max.message.bytes", "0")):
+    if int(target.get("max.message.bytes", _LARGEST_BATCH_BYTES)) < int(source.get("max.message.bytes", "0")):
         yield f"{topic} takes only smaller records at the target (max.message.bytes)"
 
 

@@ -12,7 +12,7 @@ from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.bindings import bind, find_conflicts
-from corral.move.checkpoints.reports import REPORT_S, Report, losses_in, write_patterns, write_report
+from corral.move.checkpoints.reports import write_patterns, write_report
 from corral.move.checkpoints.topic import (
     SLOTS,
     create_progress_topic,
@@ -26,7 +26,7 @@ from corral.move.copy.copier import Copier, CopyContext, Counts
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.pace import Pace
 from corral.move.copy.same_offsets import SameOffsetsCopier
-from corral.move.copy.time_rules import TimeRules, suspended_rules
+from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import TakenOverError
 from corral.move.errors import MoveError
 from corral.move.following import Following
@@ -34,6 +34,7 @@ from corral.move.inventory import OPEN_WAIT_S, describe_absent, describe_open, r
 from corral.move.opposite import fetch_copied_ends
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
+from corral.move.state import REPORT_S, Report, losses_in, suspended_rules
 from corral.recipes import OwnershipLostError
 
 if TYPE_CHECKING:

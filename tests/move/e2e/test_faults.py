@@ -36,6 +36,7 @@ from tests.support.kafka.random_cluster import (
     producer_of,
     settings_of,
 )
+from tests.support.move.commands import run
 from tests.support.waiting import wait_until
 
 
@@ -236,7 +237,12 @@ def test_verify_trusts_neither_the_copier_nor_its_checkpoints(brokers, monkeypat
         reading, "select", lambda data, first, *more, **options: select(data, first + 4, *more, **options)
     )
     assert "6 records copied" in move(brokers, "wrong", "run", "--once")
-    assert "the target lacks 4, at the source's offsets 0 to 3" in move(brokers, "wrong", "verify", status=1)
+    with monkeypatch.context() as patch:
+        # The copier cannot read anything now, not even its checkpoints.
+        patch.setattr(single_records, "decode_fetch", None)
+        output = run(brokers, "wrong", "verify", has_topic=False, status=1)
+    assert "the target lacks 4, at the source's offsets 0 to 3" in output
+    assert output.count("DIFFERENT") == 1
     change_settings(endpoint(target), "wrong", {"retention.bytes": "1000000"})
     wait_until(lambda: "deletes records earlier at the target (retention.bytes" in move(brokers, "wrong", "plan"))
 
@@ -360,5 +366,6 @@ def test_a_newer_format_is_refused(brokers):
     try:
         for arguments in (["run", "--once"], ["status"], ["plan"]):
             assert "has format 2" in move(brokers, "format", *arguments, status=1)
+        assert "earlier runs are not known: __corral_move at" in move(brokers, "format", "verify")
     finally:
         set_version(1)

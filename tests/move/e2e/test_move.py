@@ -78,6 +78,7 @@ def test_a_group_goes_on_at_the_right_record_and_can_return(brokers: tuple[Broke
     assert "elsewhere" not in shown
     assert "`corral move run` is not running with --name shop" in shown
     assert "not compared: elsewhere" in run(brokers, "shop", "verify", has_topic=False)
+    assert "elsewhere-0: DIFFERENT" in run(brokers, "shop", "verify", "--topic", "*", has_topic=False, status=1)
 
 
 def test_killed_runs_lose_and_repeat_nothing(brokers: tuple[Broker, Broker]) -> None:

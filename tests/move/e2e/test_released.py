@@ -47,7 +47,9 @@ def test_a_move_continues(brokers):
     write(producer_of(source), range(30))
     create_group(source, "classic", "billing", ("orders", 0), 4)
     ends = replay_move(source, target)
-    assert "10 records copied" in command("move", "run", "--once", *ends)
+    source.create_topic("other")
+    assert "not part of this move, and not compared: other" in command("move", "verify", *ends, status=1)
+    assert "10 records copied" in command("move", "run", "--once", "--topic", "orders", *ends)
     assert command("move", "verify", *ends).count("the same, 15 and 15 records") == 2
     assert "from 4 to 4" in command("move", "cutover", "billing", *ends)
 

@@ -20,12 +20,12 @@ from corral.move.inventory import OPEN_WAIT_S
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from corral.kafka.client.properties import ClientProperties
 
 ALL_TOPICS: Final = ("*",)
-"""The patterns if none are given."""
+"""The patterns if none are given. Compare with ``is`` to tell that from ``--topic '*'``."""
 MOVE: Final = "move"
 """The name of a move if none is given."""
 
@@ -104,6 +104,16 @@ def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:
             raise click.ClickException(explain(error.args[0])) from error
 
     return with_clusters
+
+
+def report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
+    """Print messages. The exit status is 1 if there is an error."""
+    for warning in warnings:
+        click.echo(f"Warning: {warning}", err=True)
+    lines = [f"Error: {error}" for error in errors]
+    if lines:
+        click.echo("\n".join(lines), err=True)
+        raise click.exceptions.Exit(1)
 
 
 def _connect(address: str, path: Path | None, *, is_needed: bool) -> ClientProperties:

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from corral.cli.move.clusters import ALL_TOPICS, MOVE, two_clusters, wait_option
+from corral.cli.move.clusters import ALL_TOPICS, MOVE, report, two_clusters, wait_option
 from corral.cli.move.cutover import cutover
 from corral.cli.move.progress import copying_bar
 from corral.cli.move.promote import promote
+from corral.cli.move.verify import verify
 from corral.cli.options import client_configuration_option, json_option, log_level_option
 from corral.cli.output import print_json, print_rows
 from corral.move.acls import read_acls
@@ -20,22 +21,20 @@ from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.cluster_metadata import Item, MetadataCopy
-from corral.move.copy.time_rules import suspended_rules
 from corral.move.errors import MoveError
 from corral.move.estimate import make_estimate
 from corral.move.group_offsets import read_groups
-from corral.move.inventory import describe_absent
 from corral.move.plan import make_plan
 from corral.move.quotas import fetch_quotas
+from corral.move.state import suspended_rules
 from corral.move.status import Status
-from corral.move.verify.run import verify_topics
 from corral.move.worker import Worker
 from corral.ops.doctor.machine import in_words
 from corral.system.log_lines import log_to_stderr
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
     from corral.kafka.client.properties import ClientProperties
 
@@ -58,6 +57,7 @@ def move() -> None:
 
 move.add_command(cutover)
 move.add_command(promote)
+move.add_command(verify)
 
 
 @move.command()
@@ -120,7 +120,7 @@ def plan(
     click.echo(f"ACLs to copy: {'none, the cluster has no authorizer' if acls is None else len(acls)}")
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
     click.echo(_NOT_COPIED)
-    _report(found.warnings, found.obstacles.values())
+    report(found.warnings, found.obstacles.values())
 
 
 def in_time(seconds: float) -> str:
@@ -129,16 +129,6 @@ def in_time(seconds: float) -> str:
     if minutes < 2:
         return f"{max(1, round(seconds))} s"
     return f"{minutes} min" if minutes < 2 * _MINUTE_S else f"{minutes / _MINUTE_S:.0f} h"
-
-
-def _report(warnings: Iterable[str], errors: Iterable[str] = ()) -> None:
-    """Print messages. The exit status is 1 if there is an error."""
-    for warning in warnings:
-        click.echo(f"Warning: {warning}", err=True)
-    lines = [f"Error: {error}" for error in errors]
-    if lines:
-        click.echo("\n".join(lines), err=True)
-        raise click.exceptions.Exit(1)
 
 
 @move.command()
@@ -216,7 +206,7 @@ def run(
         asyncio.run(_run(worker, zookeeper, client_configuration, show))
     copied = sum(worker.counts.records.values())
     click.echo(f"{copied:,} record{'' if copied == 1 else 's'} copied")
-    _report((), worker.missing())
+    report((), worker.missing())
 
 
 async def _run(
@@ -257,7 +247,7 @@ def status(
     source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], name: str, as_json: bool
 ) -> None:
     """Show for each topic how many records are missing at the target, how fast they come, and why not."""
-    state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
+    state = Status(source, target, name, None if patterns is ALL_TOPICS else patterns)
     topics, problems = state.measure()
     rows: list[tuple[object, ...]] = []
     for topic, row in topics.items():
@@ -272,7 +262,7 @@ def status(
     print_rows((*titles, "LAG IS EXACT") if as_json else titles, rows, as_json=as_json)
     if not state.workers:
         problems.append("`corral move run` is not running" + ("" if name == MOVE else f" with --name {name}"))
-    _report([*state.history(), *problems])
+    report([*state.history(), *problems])
 
 
 @move.command()
@@ -297,29 +287,4 @@ def metadata(
     for name, problem in sorted(items, key=lambda item: bool(item.problem)):
         click.echo(f"Not copied: {name}: {problem}" if problem else f"{'To copy' if dry_run else 'Copied'}: {name}")
     click.echo("Not copied: feature levels, subscriptions to client metrics, and the brokers' files")
-    _report((), errors)
-
-
-@move.command()
-@wait_option
-@two_clusters
-def verify(
-    source: ClientProperties, target: ClientProperties, patterns: tuple[str, ...], name: str, wait: float
-) -> None:
-    """Read both clusters as a consumer does, and check that the target has every record of the source.
-
-    The exit status is 1 if it lacks any, also if they are only not copied yet.
-    """
-    state = Status(source, target, name, None if patterns == ALL_TOPICS else patterns)
-    if not state.topics:
-        raise MoveError(f"no topic of {source.bootstrap_servers} matches")
-    different = 0
-    for verdict in verify_topics(source, target, state.topics, wait):
-        click.echo(verdict.text)
-        _report(verdict.warnings)
-        different += not verdict.is_same
-    warnings = state.history()
-    if state.other_topics:
-        warnings.append(f"not part of this move, and not compared: {', '.join(state.other_topics)}")
-    errors = [f"partitions that are not the same: {different}"] if different else []
-    _report(warnings, [*describe_absent(source, patterns, state.topics), *errors])
+    report((), errors)

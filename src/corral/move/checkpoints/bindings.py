@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
-from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state, state_of, write_state
+from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state, write_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
 from corral.move.copy.loop_prevention import moves_from
+from corral.move.state import state_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping

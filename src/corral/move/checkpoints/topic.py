@@ -4,9 +4,7 @@ The topic has a partition for each slot, a fixed share of the source's partition
 transactions as the copies. So after a crash nothing is missing or there twice. Only one producer writes to such a
 partition, so that the open transaction of a worker that died hides nothing from the successor of another one.
 
-The last partition has state records, written without transactions: the format's version, the identities of the topics,
-which producers copy, how the workers are, and which settings were copied last. Readers ignore records of kinds that
-they do not know, so a new kind needs no new version.
+The last partition has the state records (:mod:`corral.move.state`).
 """
 
 from __future__ import annotations
@@ -23,8 +21,8 @@ from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.ranges import CopiedRange, OffsetMap
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
-from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, create_topics, read_cluster
+from corral.move.state import FORMAT_KEY, STATE_PARTITION, VERSION, decode_state
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -32,14 +30,9 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 
-_FORMAT_KEY: Final = ("format",)
-_VERSION: Final = 1
-"""Covers the keys and values of checkpoints, the number of slots and :func:`slot_of`. Without the record it is 1."""
-SLOTS: Final = 8
+SLOTS: Final = STATE_PARTITION
 """Workers share the partitions of the source by slots. A slot has always the same partitions and the same transactional
 id, so that a new worker fences the one before."""
-STATE_PARTITION: Final = SLOTS
-"""The partition for state records."""
 _SETTINGS: Final = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 """Only closed segments are compacted, so they are small."""
 
@@ -120,28 +113,17 @@ class State(NamedTuple):
 
 async def read_state(client: MoveClient, position: int = 0) -> State:
     """The newest state record for each key, from an offset on. Raises ClientError, MoveError."""
-    entries: dict[tuple[str, ...], Any] = {}
+    records = []
     async for offset, record in walk(client, PROGRESS_TOPIC, STATE_PARTITION, position):
-        entries[tuple(json.loads(record.key or b""))] = json.loads(record.value or b"null")
+        records.append((record.key, record.value))
         position = offset + 1
-    version = entries.get(_FORMAT_KEY, {}).get("version", _VERSION)
-    if version != _VERSION:
-        raise MoveError(
-            f"{PROGRESS_TOPIC} at {client.address} has format {version}, and this version of Corral knows {_VERSION}: "
-            "use the version that began the move"
-        )
-    return State(entries, position)
-
-
-def state_of(state: Mapping[tuple[str, ...], Any], kind: str, move: str) -> dict[tuple[str, ...], Any]:
-    """The state records of one kind and one move, by the rest of their keys."""
-    return {key[2:]: value for key, value in state.items() if key[:2] == (kind, move) and value is not None}
+    return State(decode_state(records, client.address), position)
 
 
 async def record_format(client: MoveClient) -> None:
     """Check the version of the progress topic, or store it. Raises ClientError, MoveError."""
-    if _FORMAT_KEY not in (await read_state(client)).entries:
-        await write_state(client, {_FORMAT_KEY: {"version": _VERSION}})
+    if FORMAT_KEY not in (await read_state(client)).entries:
+        await write_state(client, {FORMAT_KEY: {"version": VERSION}})
 
 
 async def write_state(client: MoveClient, entries: Mapping[tuple[str, ...], Any]) -> None:

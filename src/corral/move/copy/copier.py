@@ -14,7 +14,7 @@ from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.records.keyed import keyed_batch
-from corral.move.checkpoints.reports import Loss, write_losses
+from corral.move.checkpoints.reports import write_losses
 from corral.move.checkpoints.topic import fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
 from corral.move.client import MoveClient
@@ -24,6 +24,7 @@ from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.writing import TimeRuleError, Writer
 from corral.move.errors import MoveError, PartitionError
 from corral.move.inventory import PROGRESS_TOPIC
+from corral.move.state import Loss
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:

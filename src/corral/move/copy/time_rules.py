@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.move.checkpoints.topic import read_state, state_of, write_state
+from corral.move.checkpoints.topic import read_state, write_state
 from corral.move.inventory import change_settings, read_topics
+from corral.move.state import TIME_RULES, suspended_rules
 from corral.move.topic_settings import NO_TIME_RULES, time_rules
 
 if TYPE_CHECKING:
@@ -24,14 +25,7 @@ if TYPE_CHECKING:
     from corral.move.client import MoveClient
     from corral.move.plan import Plan
 
-_TIME_RULES: Final = "time-rules"
-
 log = logging.getLogger("corral.move")
-
-
-def suspended_rules(state: Mapping[tuple[str, ...], Any], move: str) -> dict[str, dict[str, str | None]]:
-    """The settings to restore for each topic that a move has created. None stands for the broker's default."""
-    return {topic: rules for (topic,), rules in state_of(state, _TIME_RULES, move).items()}
 
 
 class TimeRules:
@@ -47,7 +41,7 @@ class TimeRules:
 
     async def claim(self, client: MoveClient, topics: Iterable[str]) -> None:
         """Record that the move is about to create these topics."""
-        await write_state(client, {(_TIME_RULES, self._move, topic): {} for topic in topics})
+        await write_state(client, {(TIME_RULES, self._move, topic): {} for topic in topics})
 
     async def suspend(self, client: MoveClient, plan: Plan, changed: Mapping[str, Collection[str]]) -> None:
         """Suspend the rules that are in force. ``changed`` has the settings that were copied since the plan."""
@@ -61,10 +55,10 @@ class TimeRules:
             rules = {key: value for key, value in suspended[name].items() if key not in changed.get(name, ())}
             rules |= {key: topics[name].settings.get(key) for key in in_force}
             if rules != suspended[name]:
-                await write_state(client, {(_TIME_RULES, self._move, name): rules})
+                await write_state(client, {(TIME_RULES, self._move, name): rules})
             if in_force and not await asyncio.to_thread(self._lift, name, in_force):
                 self._forbidden.add(name)
-                await write_state(client, {(_TIME_RULES, self._move, name): suspended[name]})
+                await write_state(client, {(TIME_RULES, self._move, name): suspended[name]})
         self.topics.clear()
         self.topics.update(ours - self._forbidden)
 
@@ -86,4 +80,4 @@ class TimeRules:
         for name, rules in suspended_rules(state, self._move).items():
             if rules and name in self.topics:
                 await asyncio.to_thread(change_settings, self._target, name, rules)
-                await write_state(client, {(_TIME_RULES, self._move, name): {}})
+                await write_state(client, {(TIME_RULES, self._move, name): {}})

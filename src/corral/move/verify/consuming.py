@@ -110,6 +110,15 @@ class PlainConsumer:
         return watermarks[0], watermarks[1]
 
     def records(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Consumed]:
+        """As :meth:`messages`, with what the comparison needs."""
+        for message in self.messages(partition, offsets, is_compacted=is_compacted):
+            key, value, (kind, timestamp) = message.key(), message.value(), message.timestamp()
+            # Messages of magic 0 have no timestamp, and their copies have -1.
+            timestamp = timestamp if kind else -1
+            digest = hash((timestamp, key is None, key, value is None, value, _headers_of(message)))
+            yield Consumed(message.offset() or 0, timestamp, key, value is None, digest)
+
+    def messages(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Message]:
         """The committed records at these offsets. It ends only when the consumer has reached the last offset."""
         import confluent_kafka
         from confluent_kafka import KafkaError
@@ -127,11 +136,7 @@ class PlainConsumer:
                     return
                 if error is None and offset >= position:
                     position = offset + 1
-                    key, value, (kind, timestamp) = message.key(), message.value(), message.timestamp()
-                    # Messages of magic 0 have no timestamp, and their copies have -1.
-                    timestamp = timestamp if kind else -1
-                    digest = hash((timestamp, key is None, key, value is None, value, _headers_of(message)))
-                    yield Consumed(offset, timestamp, key, value is None, digest)
+                    yield message
                 elif error is not None and error.code() == KafkaError._PARTITION_EOF:
                     # The event counts only for the offset that it names.
                     position = max(position, offset)

@@ -1,0 +1,131 @@
+"""The state records of a move: which topics it was given, how its workers are, and what it has lost. This has no I/O.
+
+They are in the last partition of the progress topic, apart from the checkpoints, and are written without transactions.
+Readers ignore records of kinds that they do not know, so a new kind needs no new version.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.errors import MoveError
+from corral.move.inventory import PROGRESS_TOPIC, is_glob
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterable, Sequence
+
+Entries: TypeAlias = Mapping[tuple[str, ...], Any]
+"""The newest value of each key. Most keys begin with the kind of the record and the name of the move."""
+
+STATE_PARTITION: Final = 8
+FORMAT_KEY: Final = ("format",)
+VERSION: Final = 1
+"""Covers the keys and values of checkpoints, and how partitions map to slots. Without the record it is 1."""
+
+LOSS: Final = "loss"
+PATTERN: Final = "pattern"
+SETTINGS: Final = "settings"
+TIME_RULES: Final = "time-rules"
+WORKER: Final = "worker"
+
+REPORT_S: Final = 5.0
+"""How often a worker reports."""
+_SILENT_S: Final = 4 * REPORT_S
+"""A worker without a report for this long does not run any more."""
+
+
+def decode_state(records: Iterable[tuple[bytes | None, bytes | None]], address: str) -> dict[tuple[str, ...], Any]:
+    """The entries from the keys and values of state records, oldest first. Raises MoveError."""
+    try:
+        entries = {tuple(json.loads(key or b"")): json.loads(value or b"null") for key, value in records}
+    except (ValueError, TypeError) as error:
+        raise MoveError(f"{PROGRESS_TOPIC} at {address} has a record that no move has written: {error}") from error
+    version = entries.get(FORMAT_KEY, {}).get("version", VERSION)
+    if version != VERSION:
+        raise MoveError(
+            f"{PROGRESS_TOPIC} at {address} has format {version}, and this version of Corral knows {VERSION}: "
+            "use the version that began the move"
+        )
+    return entries
+
+
+def state_of(state: Entries, kind: str, move: str) -> dict[tuple[str, ...], Any]:
+    """The state records of one kind and one move, by the rest of their keys."""
+    return {key[2:]: value for key, value in state.items() if key[:2] == (kind, move) and value is not None}
+
+
+class Report(NamedTuple):
+    """How a worker is."""
+
+    slots: Sequence[int]
+    rates: Mapping[str, float]
+    """Records a second, by topic."""
+    problems: Sequence[str]
+    patterns: Sequence[str]
+    """The topics that it copies, as names or patterns."""
+
+
+def reports_in(state: Entries, move: str) -> list[Report]:
+    """The reports of workers that run."""
+    since_ms = time.time_ns() // 1_000_000 - _SILENT_S * 1000
+    return [
+        Report(value["slots"], value["rates"], value["problems"], value.get("patterns", ()))
+        for value in state_of(state, WORKER, move).values()
+        if value["at_ms"] >= since_ms
+    ]
+
+
+def patterns_in(state: Entries, move: str) -> set[str]:
+    """The names and patterns of topics that the runs of a move were given."""
+    # Older versions did not store their patterns, but the settings of each topic.
+    stored = {pattern for kind in (PATTERN, SETTINGS) for (pattern,) in state_of(state, kind, move)}
+    return stored | {pattern for worker in reports_in(state, move) for pattern in worker.patterns}
+
+
+def topics_of_move(state: Entries, move: str, topics: Sequence[str]) -> list[str]:
+    """Those of the source's topics that a move was given. All of them, if it was given none of them."""
+    patterns = patterns_in(state, move)
+    globs = list(filter(is_glob, patterns))
+    given = [topic for topic in topics if topic in patterns or any(fnmatchcase(topic, glob) for glob in globs)]
+    return given or list(topics)
+
+
+class Loss(NamedTuple):
+    """Offsets that the source deleted before they were copied."""
+
+    partition: TopicPartition
+    offsets: range
+
+    def __str__(self) -> str:
+        span = f"{self.offsets[0]} to {self.offsets[-1]}"
+        return f"{self.partition}: the source deleted offsets {span} before they were copied"
+
+
+def losses_in(state: Entries, move: str) -> list[Loss]:
+    """The losses of all runs of a move."""
+    return [
+        Loss(TopicPartition(topic, int(partition)), range(int(start), stop))
+        for (topic, partition, start), stop in state_of(state, LOSS, move).items()
+    ]
+
+
+def suspended_rules(state: Entries, move: str) -> dict[str, dict[str, str | None]]:
+    """The settings to restore for each topic that a move has created. None stands for the broker's default."""
+    return {topic: rules for (topic,), rules in state_of(state, TIME_RULES, move).items()}
+
+
+def history(state: Entries, move: str, topics: Container[str]) -> list[str]:
+    """Warnings about what earlier runs have lost or left unfinished."""
+    warnings = [str(loss) for loss in losses_in(state, move) if loss.partition.topic in topics]
+    if not reports_in(state, move):
+        warnings += [
+            f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"
+            for topic, rules in suspended_rules(state, move).items()
+            if rules and topic in topics
+        ]
+    return warnings

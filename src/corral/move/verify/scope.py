@@ -1,0 +1,54 @@
+"""Which topics ``verify`` compares, and what it has to say about the others."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.errors import MoveError
+from corral.move.inventory import PROGRESS_TOPIC, describe_absent, read_cluster, read_topics
+from corral.move.state import STATE_PARTITION, decode_state, history, patterns_in, topics_of_move
+from corral.move.verify.consuming import PlainConsumer
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from corral.kafka.client.properties import ClientProperties
+    from corral.move.inventory import Topic
+    from corral.move.state import Entries
+
+
+class Scope(NamedTuple):
+    topics: dict[str, Topic]
+    warnings: list[str]
+
+
+def read_scope(source: ClientProperties, target: ClientProperties, move: str, patterns: Sequence[str] | None) -> Scope:
+    """The topics that match; without patterns, those that the runs were given. Raises ClientError, MoveError."""
+    from confluent_kafka import KafkaException
+
+    topics = read_topics(source, patterns or ["*"])
+    warnings = []
+    try:
+        state = _read_state(target)
+    except (MoveError, KafkaException) as error:
+        # The comparison does not depend on the state. Without it, more is compared.
+        state = {}
+        warnings.append(f"the topics and the losses of earlier runs are not known: {error}")
+    if patterns is None:
+        warnings += [f"not compared: {line}" for line in describe_absent(source, patterns_in(state, move), topics)]
+        given = {name: topics[name] for name in topics_of_move(state, move, list(topics))}
+        if others := sorted(topics.keys() - given.keys()):
+            warnings.append(f"not part of this move, and not compared: {', '.join(others)}")
+        topics = given
+    return Scope(topics, [*history(state, move, topics), *warnings])
+
+
+def _read_state(target: ClientProperties) -> Entries:
+    if PROGRESS_TOPIC not in read_cluster(target).topics:
+        return {}
+    partition = TopicPartition(PROGRESS_TOPIC, STATE_PARTITION)
+    with PlainConsumer(target, wait_s=0) as consumer:
+        offsets, _ = consumer.offsets(partition)
+        records = [(each.key(), each.value()) for each in consumer.messages(partition, offsets, is_compacted=True)]
+    return decode_state(records, target.bootstrap_servers)
